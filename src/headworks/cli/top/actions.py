@@ -1,5 +1,6 @@
-"""What can be done with units in the live view, and what it means. Pure. The web console says the same sentences:
-`console/static/actions.js`.
+"""The unit actions of the live view, and their descriptions. Pure.
+
+The web console uses the same descriptions: `console/static/actions.js`.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ EFFECTS = {
 FOR_MANY = ("start", "restart", "stop", "hold", "unhold")
 NAMED_MAX = 5
 
-# key: the verbs that it stands for; the first one that is possible is meant
+# The verbs of each key. The first available one applies.
 KEYS = {
     "s": ("start", "run"),
     "x": ("stop",),
@@ -38,28 +39,30 @@ KEYS = {
 
 
 def targets(platform: PlatformState, selected: str, marked: frozenset[str]) -> tuple[str, ...]:
-    """The instances that an action is about: those that are marked, else the selected one."""
+    """The targets of an action: the marked instances, or else the selected one."""
     chosen = sorted(name for name in marked if name in platform.units)
     return tuple(chosen) or ((selected,) if selected in platform.units else ())
 
 
 def possible(platform: PlatformState, names: Sequence[str]) -> tuple[UnitAction, ...]:
-    """What can be done with these instances now."""
+    """The actions that are currently available for these instances."""
     if len(names) != 1:
-        some = ((verb, tuple(name for name in names if _takes(verb, platform.units[name]))) for verb in FOR_MANY)
-        return tuple(UnitAction(verb, fitting) for verb, fitting in some if fitting)
+        by_verb = (
+            (verb, tuple(name for name in names if _applies_to(verb, platform.units[name]))) for verb in FOR_MANY
+        )
+        return tuple(UnitAction(verb, eligible) for verb, eligible in by_verb if eligible)
     unit = platform.units[names[0]]
     return tuple(UnitAction(verb, tuple(names)) for verb in _verbs(platform, names[0], unit))
 
 
-def _takes(verb: str, unit: Answer) -> bool:
-    """Whether one of several units is meant: a held one takes only `unhold`, and no other needs that."""
+def _applies_to(verb: str, unit: Answer) -> bool:
+    """Whether a bulk action applies to a unit. Held units accept only `unhold`, which no other unit needs."""
     return (unit.get("wanted") == "held") == (verb == "unhold")
 
 
 def _verbs(platform: PlatformState, name: str, unit: Answer) -> list[str]:
     if unit.get("wanted") == "held":
-        return ["unhold"]  # a held unit takes no others
+        return ["unhold"]
     if unit.get("kind") == "task":
         verbs = ["run", *(["stop"] if unit["pid"] else [])]
     else:
@@ -70,13 +73,12 @@ def _verbs(platform: PlatformState, name: str, unit: Answer) -> list[str]:
 
 
 def action_of(key: str, actions: Sequence[UnitAction]) -> UnitAction | None:
-    """The action that a key stands for, when it is possible."""
+    """The available action that a key is bound to, if any."""
     by_verb = {action.verb: action for action in actions}
     return next((by_verb[verb] for verb in KEYS.get(key, ()) if verb in by_verb), None)
 
 
 def key_of(verb: str) -> str:
-    """The key for a verb."""
     return next(key for key, verbs in KEYS.items() if verb in verbs)
 
 
@@ -87,12 +89,12 @@ def title(action: UnitAction) -> str:
 
 
 def named(action: UnitAction) -> str:
-    """The names of several instances, but not of very many."""
+    """The names of an action's targets, truncated to `NAMED_MAX`."""
     names = [short(name) for name in action.targets[:NAMED_MAX]]
     more = len(action.targets) - len(names)
     return ", ".join(names) + (f" and {more} more" if more else "")
 
 
 def command(action: UnitAction) -> str:
-    """The command that does the same."""
+    """The equivalent `hw` command."""
     return f"hw {action.verb} {' '.join(map(short, action.targets))}"

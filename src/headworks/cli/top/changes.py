@@ -1,4 +1,4 @@
-"""News of the platform, and what is known after each. Threads send them: `feed.py` and `output_reader.py`."""
+"""Updates from the threads in `feed.py` and `output_reader.py`, and how each changes the view's state."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from headworks.client import Answer, name_of
 from headworks.client.waiting import trouble_of
 
 NEW, OLDER, NEWER, OLDEST = "new", "older", "newer", "oldest"
-LINES_MAX = 5000  # of output that are kept
-USAGE = ("cpu_percent", "rss_bytes")  # measured now and then; changes of a state come without them
+LINES_MAX = 5000  # output lines kept in memory
+USAGE = ("cpu_percent", "rss_bytes")  # sampled periodically; absent from state changes
 
 
 @dataclass(frozen=True, slots=True)
 class UnitsChanged:
-    """Entries of `hw.ps/1`. `is_all`: there are no others; with `is_own` none on this node."""
+    """Entries of `hw.ps/1`. With `is_all` they are the complete list, limited to this node if `is_own` is set."""
 
     units: Sequence[Answer]
     gone: Sequence[str] = ()
@@ -36,16 +36,17 @@ class StateUpdate:
 
 @dataclass(frozen=True, slots=True)
 class SystemUnavailable:
-    """The system process does not answer. `answer`: what boot says; None: nothing of the platform runs any more."""
+    """The system process is not responding. `answer` is boot's report, or None if the platform has stopped."""
 
     answer: Answer | None
 
 
 @dataclass(frozen=True, slots=True)
 class OutputRead:
-    """Lines of output. `turn`: of which choice of the user. `place`: new ones, `older` ones before those that are
-    shown, `newer` ones behind them that were left out, or the `oldest` in place of all. `left`: more lines in that
-    direction.
+    """A batch of output lines for the selection numbered `turn`.
+
+    `place` is `new` for live output, `older` for lines before those shown, `newer` for skipped lines after them, or
+    `oldest` to replace them all. `left` counts the remaining lines in that direction.
     """
 
     turn: int
@@ -56,8 +57,7 @@ class OutputRead:
 
 @dataclass(frozen=True, slots=True)
 class ThreadFailed:
-    """A thread has ended by an exception, which the loop raises: so the terminal is given back before it is
-    reported."""
+    """A thread raised an exception. The loop re-raises it, so that the terminal is restored before it is printed."""
 
     error: BaseException
 
@@ -66,7 +66,7 @@ News = UnitsChanged | StateUpdate | SystemUnavailable | OutputRead | Notice | Th
 
 
 def start_thread(inbox: Inbox[News], work: Callable[[], None]) -> None:
-    """Do this in the background; the process does not wait for its end."""
+    """Run `work` in a daemon thread, and forward its exception to the inbox."""
 
     def run() -> None:
         try:
@@ -78,7 +78,7 @@ def start_thread(inbox: Inbox[News], work: Callable[[], None]) -> None:
 
 
 def platform_after(platform: PlatformState, news: News) -> PlatformState:
-    """What is known of the platform after this."""
+    """Apply an update to the platform state."""
     match news:
         case UnitsChanged():
             return replace(platform, units=_units_after(platform.units, news), away="")
@@ -88,22 +88,28 @@ def platform_after(platform: PlatformState, news: News) -> PlatformState:
                 fields["problems"] = _steady(platform, fields["problems"])
             return replace(platform, **fields)
         case SystemUnavailable(answer=dict() as answer):
-            return _told_by_boot(platform, answer)
+            return _merge_boot_report(platform, answer)
     return platform
 
 
 def _steady(platform: PlatformState, new: Answer) -> Answer:
-    """The problems, with those of units that fail again and again and have just been started: otherwise the list would
-    jump with each attempt.
-    """
-    old = {one["instance"]: one for one in platform.problems.get("problems", ()) if keeps_failing(platform, one)}
-    found = [old.pop(one["instance"], one) if one["again_at"] is None else one for one in new["problems"]]
-    left = [one for one in old.values() if one["instance"] not in {other["instance"] for other in found}]
-    return {**new, "problems": [*found, *left], "count": new["count"] + len(left)}
+    """The new problems, plus those of crash-looping units that just restarted, so that the list does not flicker."""
+    old = {
+        problem["instance"]: problem
+        for problem in platform.problems.get("problems", ())
+        if keeps_failing(platform, problem)
+    }
+    current = [
+        old.pop(problem["instance"], problem) if problem["again_at"] is None else problem for problem in new["problems"]
+    ]
+    retained = [
+        problem for problem in old.values() if problem["instance"] not in {other["instance"] for other in current}
+    ]
+    return {**new, "problems": [*current, *retained], "count": new["count"] + len(retained)}
 
 
 def keeps_failing(platform: PlatformState, problem: Answer) -> bool:
-    """Whether a service that is wanted has not run for a while since its last failures."""
+    """Whether a service that should be running has failed repeatedly and has not yet been stable since."""
     unit = platform.units.get(problem["instance"], {})
     return unit.get("wanted") == "up" and (unit.get("failures") or 0) > 1
 
@@ -119,14 +125,14 @@ def _units_after(known: Mapping[str, Answer], news: UnitsChanged) -> Mapping[str
 
 
 def _with_usage(unit: Answer, old: Answer | None) -> Answer:
-    """The unit with what was measured of its run before."""
+    """Carry over the last usage sample of the same run."""
     if old is None or unit.get("run") != old.get("run") or unit.get(USAGE[1]) is not None:
         return unit
     return {**unit, **{name: old.get(name) for name in USAGE}}
 
 
-def _told_by_boot(platform: PlatformState, answer: Answer) -> PlatformState:
-    """Boot knows what runs, but not what is wanted: that stays as it was."""
+def _merge_boot_report(platform: PlatformState, answer: Answer) -> PlatformState:
+    """Merge boot's report. It lacks the desired state, which therefore keeps its last value."""
     units = dict(platform.units)
     for unit in answer["units"]:
         known = {key: value for key, value in unit.items() if value is not None}
@@ -136,13 +142,14 @@ def _told_by_boot(platform: PlatformState, answer: Answer) -> PlatformState:
 
 
 def output_after(output: OutputText, news: OutputRead, *, is_read: bool) -> OutputText:
-    """The output with these lines. `is_read`: the user looks at an older place, so that nothing may move; what does not
-    fit then is only counted.
+    """Add lines to the output buffer.
+
+    `is_read` means that the user has scrolled back, so the view must not move; lines that do not fit are only counted.
     """
     if news.place == OLDER:
         lines = [*news.lines, *output.lines]
-        first, over = output.first - len(news.lines), max(0, len(lines) - LINES_MAX)
-        return OutputText(lines[: len(lines) - over], first, news.left > 0, output.newer + over)
+        first, excess = output.first - len(news.lines), max(0, len(lines) - LINES_MAX)
+        return OutputText(lines[: len(lines) - excess], first, news.left > 0, output.newer + excess)
     if news.place == OLDEST:
         return OutputText(news.lines, newer=news.left)
     if output.is_loading and not output.lines:
@@ -157,8 +164,8 @@ def output_after(output: OutputText, news: OutputRead, *, is_read: bool) -> Outp
 
 
 def _appended(output: OutputText, fresh: Sequence[OutputLine]) -> OutputText:
-    """With these lines at its end, and without the oldest when there are too many."""
+    """Append lines, and drop the oldest beyond `LINES_MAX`."""
     lines = [*output.lines, *fresh]
-    over = max(0, len(lines) - LINES_MAX)
-    has_older = output.has_older or (over > 0 and lines[0].offset >= 0)
-    return replace(output, lines=lines[over:], first=output.first + over, has_older=has_older)
+    excess = max(0, len(lines) - LINES_MAX)
+    has_older = output.has_older or (excess > 0 and lines[0].offset >= 0)
+    return replace(output, lines=lines[excess:], first=output.first + excess, has_older=has_older)

@@ -1,7 +1,7 @@
-"""Control: what a key does. Pure: the scene before, and what the user has chosen after.
+"""Key handling: maps a scene and a key to the next UI state. Pure.
 
-What concerns more than the screen is an effect, which `live_view.py` carries out. Keys that other tools have for the
-same are accepted, too: those of htop, k9s, lazydocker, process-compose, vi and less.
+Anything beyond the screen is returned as an effect, which `live_view.py` executes. The equivalent keys of htop, k9s,
+lazydocker, process-compose, vi and less are accepted too.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from headworks.cli.top.model import FULL, HEALTH, LIST, OUTPUT, PANE, WHY, Choic
 from headworks.cli.top.panes import scroll_position
 
 TYPED_MAX = 200
-KEY_NOTICE = "key"  # the id of what is told about a key, until the next one
+KEY_NOTICE = "key"  # the ID of a notice about a key press, which the next key dismisses
 
-# What other tools and terminals call the same.
+# Aliases from other tools and terminals.
 SAME = {
     "k": "up",
     "j": "down",
@@ -50,8 +50,10 @@ ORDER_KEYS = {"P": "cpu", "M": "memory", "T": "for", "N": "name"}  # as in htop
 
 @dataclass(frozen=True, slots=True)
 class Effect:
-    """Something to be done: `leave`, `suspend`, `redraw`, `request` an action, or read other output: `older`, `newer`,
-    the `oldest` or `newest`."""
+    """A side effect of a key.
+
+    `kind` is `leave`, `suspend`, `redraw`, `request`, or the output to read: `older`, `newer`, `oldest` or `newest`.
+    """
 
     kind: str
     action: UnitAction | None = None
@@ -61,11 +63,11 @@ Result = tuple[Choice, Effect | None]
 
 
 def press(scene: Scene, key: str) -> Result:
-    """What the user has chosen after this key, and what is to be done."""
+    """Return the UI state after a key press, and its effect, if any."""
     choice = scene.choice
-    choice = replace(choice, notices=tuple(one for one in choice.notices if one.id != KEY_NOTICE))
+    choice = replace(choice, notices=tuple(notice for notice in choice.notices if notice.id != KEY_NOTICE))
     scene = replace(scene, choice=choice)
-    if not key:  # something that the terminal has sent
+    if not key:  # an unrecognized sequence from the terminal
         return choice, None
     if key in ("ctrl-l", "ctrl-z"):
         return choice, Effect("redraw" if key == "ctrl-l" else "suspend")
@@ -105,29 +107,29 @@ def _move(scene: Scene, key: str) -> Result:
         return choice, None
     page = max(1, list_height(scene) - 1)
     if choice.selected not in names:
-        at = len(names) - 1 if key == "end" else 0
+        index = len(names) - 1 if key == "end" else 0
     else:
         steps = {"up": -1, "down": 1, "page-up": -page, "page-down": page, "home": -len(names), "end": len(names)}
-        at = min(max(names.index(choice.selected) + steps[key], 0), len(names) - 1)
-    return selected(choice, names[at]), None
+        index = min(max(names.index(choice.selected) + steps[key], 0), len(names) - 1)
+    return selected(choice, names[index]), None
 
 
 def selected(choice: Choice, name: str) -> Choice:
-    """With another instance selected: the lower part begins at its own end or top."""
+    """Select an instance. If the selection changes, reset the scroll position and search of the lower pane."""
     return choice if name == choice.selected else replace(choice, selected=name, place=None, find="")
 
 
 def _scroll(scene: Scene, key: str) -> Result:
-    """Move within the lower part."""
-    place, more = scroll_position(scene, key)
-    return replace(scene.choice, place=place), Effect(more) if more else None
+    """Scroll the lower pane."""
+    position, more = scroll_position(scene, key)
+    return replace(scene.choice, place=position), Effect(more) if more else None
 
 
-# --- choosing what is shown
+# --- view selection
 
 
 def _escape(scene: Scene) -> Choice:
-    """One step back."""
+    """Go back one step."""
     choice = scene.choice
     if choice.focus != LIST:
         return replace(choice, focus=LIST, place=None, find="")
@@ -141,7 +143,7 @@ def _escape(scene: Scene) -> Choice:
 
 
 def _enter(scene: Scene) -> Choice:
-    """The lower part takes the whole screen, or gives it back."""
+    """Toggle full screen for the lower pane."""
     return replace(scene.choice, focus=LIST if scene.choice.focus == FULL else FULL)
 
 
@@ -150,7 +152,7 @@ def _tab(scene: Scene) -> Choice:
 
 
 def _show(pane: str) -> Callable[[Scene], Choice]:
-    """Show this in the lower part; the same key again shows the output."""
+    """A handler that shows this view in the lower pane, or returns to the output if it is already shown."""
 
     def chosen(scene: Scene) -> Choice:
         choice = scene.choice
@@ -163,7 +165,7 @@ def _show(pane: str) -> Callable[[Scene], Choice]:
 
 
 def _search(scene: Scene) -> Choice:
-    """Filter the list, or search in the output that has the keys."""
+    """Filter the list, or search the output if the lower pane has the focus."""
     if scene.choice.focus == LIST:
         return replace(scene.choice, typing="filter")
     return replace(scene.choice, typing="find", pane=OUTPUT)
@@ -172,14 +174,14 @@ def _search(scene: Scene) -> Choice:
 def _order(step: int) -> Callable[[Scene], Choice]:
     def chosen(scene: Scene) -> Choice:
         orders = list(ORDERS)
-        place = (orders.index(scene.choice.order) + step) % len(orders)
-        return replace(scene.choice, order=orders[place], top=0)
+        index = (orders.index(scene.choice.order) + step) % len(orders)
+        return replace(scene.choice, order=orders[index], top=0)
 
     return chosen
 
 
 def _mark(scene: Scene) -> Choice:
-    """Mark the selected instance or end that, and go to the next one."""
+    """Toggle the mark of the selected instance, and select the next one."""
     choice = scene.choice
     if not choice.selected:
         return choice
@@ -188,8 +190,8 @@ def _mark(scene: Scene) -> Choice:
 
 def _menu(scene: Scene) -> Choice:
     choice = scene.choice
-    found = actions.possible(scene.platform, actions.targets(scene.platform, choice.selected, choice.marked))
-    return replace(choice, menu=found) if found else _tell_to_select(choice)
+    available = actions.possible(scene.platform, actions.targets(scene.platform, choice.selected, choice.marked))
+    return replace(choice, menu=available) if available else _prompt_for_selection(choice)
 
 
 CHOICES: dict[str, Callable[[Scene], Choice]] = {
@@ -207,11 +209,11 @@ CHOICES: dict[str, Callable[[Scene], Choice]] = {
 }
 
 
-# --- typing, questions and lists
+# --- text input, confirmations and menus
 
 
 def _type(choice: Choice, key: str) -> Choice:
-    """A key while a filter is typed. The list follows each of them."""
+    """Handle a key while a filter or search is being typed. Results update on each key."""
     text: str = getattr(choice, choice.typing)
     if key == "enter":
         return replace(choice, typing="")
@@ -228,7 +230,7 @@ def _typed(choice: Choice, name: str, text: str) -> Choice:
 
 
 def _answer(choice: Choice, question: UnitAction, key: str) -> Result:
-    """Only `y` and Enter agree."""
+    """Handle a key at a confirmation prompt. Only `y` and Enter confirm."""
     choice = replace(choice, question=None)
     if key not in ("y", "Y", "enter"):
         return choice, None
@@ -246,19 +248,19 @@ def _in_help(scene: Scene, key: str) -> Result:
 
 
 def _act(scene: Scene, key: str) -> Choice:
-    """Ask before something is done."""
+    """Ask for confirmation of the action that a key is bound to."""
     choice, platform = scene.choice, scene.platform
     names = actions.targets(platform, choice.selected, choice.marked)
     if not names:
-        return _tell_to_select(choice)
-    found = actions.action_of(key, actions.possible(platform, names))
-    if found is not None:
-        return replace(choice, question=found)
+        return _prompt_for_selection(choice)
+    action = actions.action_of(key, actions.possible(platform, names))
+    if action is not None:
+        return replace(choice, question=action)
     verb, name = actions.KEYS[key][0], actions.named(UnitAction("", names))
     return replace(
         choice, notices=(Notice(KEY_NOTICE, f"cannot {verb} {name} now; press `a` for available actions", "yellow"),)
     )
 
 
-def _tell_to_select(choice: Choice) -> Choice:
+def _prompt_for_selection(choice: Choice) -> Choice:
     return replace(choice, notices=(Notice(KEY_NOTICE, "select a unit first: ↓", "yellow"),))

@@ -1,9 +1,9 @@
-"""The feed: asks the platform in the background, and has requests carried out. What it learns goes into an inbox.
+"""Queries the platform and submits requests in the background, and posts the results to an inbox.
 
-Changes of units come by themselves, over the WebSocket of the API. Everything else is asked for: soon after a change,
-or now and then. Each question then rests, so that it takes the system process at most a twentieth of the time.
+Unit changes are pushed over the API's WebSocket. Everything else is polled, periodically and soon after a change. Each
+query is throttled to at most a twentieth of the system process's time.
 
-Read next: `changes.py` (what the news are), `headworks/client/live.py`.
+Read next: `changes.py` (the update types), `headworks/client/live.py`.
 """
 
 from __future__ import annotations
@@ -29,32 +29,32 @@ from headworks.names import short_names
 if TYPE_CHECKING:
     import asyncio
 
-OTHERS_S = 2.0  # between two looks at other nodes: they do not tell of changes
-HEALTH_S = 2.2  # a fault is shown within five seconds, also one that takes two to measure
-AGAIN_S = 0.5  # while the system process is away
-REFUSED_MAX, CROWDED_S = 3, 5.0  # when it answers, but takes no further live clients, they ask less often
-SHARE = 0.05  # of the time at most is spent on one question
-SELECTED_REST_S = 0.2  # for questions about the selected unit
+OTHERS_S = 2.0  # polling interval for other nodes, which do not push changes
+HEALTH_S = 2.2  # shows a fault within five seconds, even if it takes two to measure
+AGAIN_S = 0.5  # retry interval while the system process is unavailable
+REFUSED_MAX, CROWDED_S = 3, 5.0  # poll less often if it responds but refuses more live clients
+SHARE = 0.05  # the largest fraction of time spent on one query
+SELECTED_REST_S = 0.2  # minimum interval between queries about the selected unit
 STARTS_MAX = 1000
 ENDS, ENDS_MAX = ("RunEnded", "RunFailed", "RunStopped"), 100
 WAIT_S = 20.0
-DONE_S = 10.0  # a good result is shown for so long; a failure until the user takes it away
+DONE_S = 10.0  # how long a success is shown; a failure stays until dismissed
 
 
 @dataclass(slots=True)
 class PeriodicQuery:
-    """Something that is asked again and again. `ask` returns fields of `PlatformState`."""
+    """A throttled, periodic query. `ask` returns fields of `PlatformState`."""
 
     ask: Callable[[], dict[str, Any]]
     every_s: float
-    depends_on_units: bool = False  # then also soon after each change
-    rest_s: float = 1.0  # at least, between two times
+    depends_on_units: bool = False  # also run soon after each unit change
+    rest_s: float = 1.0  # minimum pause between runs
     due_at: float = 0.0
     _rests_until: float = 0.0
-    _is_outdated: bool = False  # something has changed since it was asked
+    _is_outdated: bool = False  # something changed since the last run began
 
     def answer(self) -> dict[str, Any]:
-        """Ask, and rest for a while."""
+        """Run the query and schedule its next run."""
         self._is_outdated = False
         began = time.monotonic()
         try:
@@ -65,18 +65,18 @@ class PeriodicQuery:
             self.due_at = self._rests_until if self._is_outdated else max(ended + self.every_s, self._rests_until)
 
     def hurry(self) -> None:
-        """Ask as soon as it has rested."""
+        """Run the query as soon as the throttle allows."""
         self._is_outdated = True
         self.due_at = min(self.due_at, self._rests_until)
 
 
 class Feed:
-    """All that is asked of the platform, until `close`."""
+    """Runs all queries to the platform, until `close`."""
 
     def __init__(self, client: Client, inbox: Inbox[News]) -> None:
         self._client, self._inbox = client, inbox
         self._selected, self._is_explained = "", False
-        self._refused = 0  # connections in a row
+        self._refused = 0  # consecutive refused connections
         self._changed = threading.Event()
         self._is_closed = False
         self._ends = PeriodicQuery(self._ask_ends, 30.0, True, SELECTED_REST_S)
@@ -90,24 +90,24 @@ class Feed:
             PeriodicQuery(lambda: {"health": client.health()}, HEALTH_S),
             self._schedules,
         ]
-        self._pushed: set[str] = set()  # instances that have changed since usage was asked for
+        self._pushed: set[str] = set()  # instances that changed since the usage query began
         self._elsewhere: dict[str, Answer] = {}  # units of other nodes
-        self._order = threading.Lock()  # of news about units
+        self._order = threading.Lock()  # orders unit updates
         self._following: tuple[asyncio.AbstractEventLoop, asyncio.Task[None]] | None = None
         for work in (self._ask, self._follow):
             start_thread(inbox, work)
 
     def close(self) -> None:
-        """Ask nothing more. An answer that is still on its way is not waited for."""
+        """Stop querying, without waiting for responses in flight."""
         self._is_closed = True
         self._changed.set()
         if self._following is not None:
             loop, task = self._following
-            with suppress(RuntimeError):  # it has ended
+            with suppress(RuntimeError):  # the loop has already closed
                 loop.call_soon_threadsafe(task.cancel)
 
     def select(self, instance: str, *, is_explained: bool) -> None:
-        """Ask how the runs of this instance ended, and why it is as it is; empty: of none."""
+        """Poll the exits of this instance and, if `is_explained`, its `hw why`. An empty name selects none."""
         if (instance, is_explained) != (self._selected, self._is_explained):
             self._selected, self._is_explained = instance, is_explained
             self._why.hurry()
@@ -135,14 +135,15 @@ class Feed:
                     await asyncio.sleep(self._ask_without_connection())
 
     def _ask_without_connection(self) -> float:
-        """What is known while nothing can be followed: from boot, or from a system process with too many live clients.
-        The result is the time until the next attempt.
+        """Poll once without the WebSocket, and return the delay before reconnecting.
+
+        The response comes from boot, or from a system process that has too many live clients.
         """
-        answer = self._client.units_or_none()  # the event loop has nothing else to do
-        if answer is None or "stale" in answer:
-            self._inbox.put(SystemUnavailable(answer))
+        response = self._client.units_or_none()  # the event loop has nothing else to do
+        if response is None or "stale" in response:
+            self._inbox.put(SystemUnavailable(response))
             return AGAIN_S
-        self._inbox.put(UnitsChanged(answer["units"], is_all=True))
+        self._inbox.put(UnitsChanged(response["units"], is_all=True))
         self._refused += 1
         return AGAIN_S if self._refused < REFUSED_MAX else CROWDED_S
 
@@ -161,22 +162,22 @@ class Feed:
                 self._hurry()
 
     def _hurry(self) -> None:
-        for question in self._questions:
-            if question.depends_on_units:
-                question.hurry()
+        for query in self._questions:
+            if query.depends_on_units:
+                query.hurry()
         self._changed.set()
 
     # --- everything else
 
     def _ask(self) -> None:
         while not self._is_closed:
-            question = min(self._questions, key=lambda one: one.due_at)
-            if self._changed.wait(max(0.0, question.due_at - time.monotonic())):
+            query = min(self._questions, key=lambda candidate: candidate.due_at)
+            if self._changed.wait(max(0.0, query.due_at - time.monotonic())):
                 self._changed.clear()
-                if question.due_at > time.monotonic():
+                if query.due_at > time.monotonic():
                     continue
-            with suppress(Error):  # the other thread finds out that the system process is away
-                if fields := question.answer():
+            with suppress(Error):  # the other thread reports an unavailable system process
+                if fields := query.answer():
                     self._inbox.put(StateUpdate(fields))
 
     def _ask_why(self) -> dict[str, Any]:
@@ -194,15 +195,15 @@ class Feed:
         return {"ends": {event["data"]["run"]: event for event in events if "run" in event["data"]}}
 
     def _measure_usage(self) -> dict[str, Any]:
-        """Processor time, memory and what else changes without a change of the state."""
+        """Poll CPU, memory and other values that vary without a state change."""
         self._pushed.clear()
-        answer = self._client.call("GET", "/v1/units")
+        response = self._client.call("GET", "/v1/units")
         with self._order:
-            units = [unit for unit in answer["units"] if name_of(unit) not in self._pushed]
-            units += missing_units(self._elsewhere, answer)
+            units = [unit for unit in response["units"] if name_of(unit) not in self._pushed]
+            units += missing_units(self._elsewhere, response)
             before, self._elsewhere = self._elsewhere, {name: unit for unit in units if "@" in (name := name_of(unit))}
             self._inbox.put(UnitsChanged(units, [*(before.keys() - self._elsewhere.keys())]))
-        return {"trouble": trouble_of(answer)}
+        return {"trouble": trouble_of(response)}
 
     def _ask_next(self) -> dict[str, Any]:
         firings = self._client.next(count=STARTS_MAX, each=1)["firings"]
@@ -214,11 +215,11 @@ class Feed:
     # --- requests
 
     def request(self, action: UnitAction) -> None:
-        """Have something done, and tell what becomes of it."""
+        """Submit an action in the background, and report its result as a notice."""
         start_thread(self._inbox, partial(self._carry_out, action))
 
     def _carry_out(self, action: UnitAction) -> None:
-        id, title = uuid.uuid4().hex[:12], actions.title(action)  # sent again with the same id, it is the same request
+        id, title = uuid.uuid4().hex[:12], actions.title(action)  # the ID makes retries idempotent
         self._inbox.put(Notice(id, f"{title} …"))
         try:
             asked = partial(self._client.ask, action.verb, action.targets, id=id)
@@ -235,7 +236,7 @@ class Feed:
         self._hurry()
 
     def _results(self, request: Answer) -> list[Answer]:
-        """The result of each of several instances."""
+        """The result for each instance, if the request has several."""
         if len(request["targets"]) > 1:
             with suppress(Error):
                 return list(self._client.call("GET", f"/v1/requests/{request['id']}/targets")["targets"])
@@ -243,25 +244,25 @@ class Feed:
 
 
 def with_missing_nodes(problems: Answer) -> Answer:
-    """A node that has not answered is a problem, too: none of its units may be known."""
-    lost = [{"text": one["reason"], "fix": "", "try": "hw node ls"} for one in problems.get("unreachable") or ()]
+    """Add a problem for each unreachable node, since none of its units may be listed."""
+    lost = [{"text": node["reason"], "fix": "", "try": "hw node ls"} for node in problems.get("unreachable") or ()]
     return {**problems, "platform": [*lost, *problems["platform"]]}
 
 
 def missing_units(known: dict[str, Answer], answer: Answer) -> list[Answer]:
-    """The units of nodes that have not answered: nothing is known of them now."""
-    reasons = {one["node"]: one["reason"] for one in answer.get("unreachable") or ()}
+    """The units of unreachable nodes, with their state set to `unknown`."""
+    reasons = {node["node"]: node["reason"] for node in answer.get("unreachable") or ()}
     lost = {"found": "unknown", "pid": None, "ok": False}
     return [{**unit, **lost, "reason": reasons[unit["node"]]} for unit in known.values() if unit["node"] in reasons]
 
 
 def result_of(request: Answer, title: str, results: list[Answer]) -> Notice:
-    """What became of a request: with several instances how many, and the failed ones by name."""
+    """The notice for a completed request. For several instances, it gives counts and names those that failed."""
     if results:
-        failed = [one for one in results if one["status"] == "failed"]
+        failed = [result for result in results if result["status"] == "failed"]
         text = f"{title}: all done"
         if failed:
-            reasons = "; ".join(short_names(one["text"]) for one in failed)
+            reasons = "; ".join(short_names(result["text"]) for result in failed)
             text = f"{title}: {len(results) - len(failed)} done, {len(failed)} failed: {reasons}"
     else:
         from headworks.cli.commands.units import sentences

@@ -1,4 +1,4 @@
-"""An inbox: news from several threads for one, which waits for them together with its files."""
+"""A queue from several threads to one reader, which can poll it along with its file descriptors."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ T = TypeVar("T")
 
 
 class Waker:
-    """Wakes a thread that waits in `select`. Closed when no thread has it any more."""
+    """Wakes a thread that waits in `select`. The pipe is closed on garbage collection."""
 
     def __init__(self) -> None:
         self._read_fd, self._write_fd = os.pipe()
@@ -26,12 +26,12 @@ class Waker:
         return self._read_fd
 
     def wake(self) -> None:
-        """Have it readable."""
-        with suppress(BlockingIOError):  # it is full, and so readable
+        """Make the descriptor readable."""
+        with suppress(BlockingIOError):  # a full pipe is already readable
             os.write(self._write_fd, b".")
 
     def clear(self) -> None:
-        """Have it unreadable until the next call of `wake`."""
+        """Drain the pipe, so that it is not readable until the next `wake`."""
         with suppress(BlockingIOError):
             os.read(self._read_fd, 65536)
 
@@ -48,6 +48,6 @@ class Inbox(Waker, Generic[T]):
         self.wake()
 
     def take(self) -> list[T]:
-        """Everything that has come."""
+        """Remove and return all queued items."""
         self.clear()
         return [self._items.popleft() for _ in range(len(self._items))]

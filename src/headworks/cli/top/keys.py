@@ -1,7 +1,7 @@
-"""Keys: the bytes that a terminal sends, as names such as `a`, `up`, `page-down`, `ctrl-r`, `f1`, `esc`. Pure.
+"""Decodes terminal input into key names such as `a`, `up`, `page-down`, `ctrl-r`, `f1` and `esc`. Pure.
 
-Terminals differ in what they send for one key: xterm, the Linux console, rxvt, screen and tmux are all read. Anything
-else that begins like a key, such as an answer of the terminal, is one key without a name.
+The sequences of xterm, the Linux console, rxvt, screen and tmux are all recognized. Any other escape sequence, such as
+a terminal's reply to a query, decodes to one key with an empty name.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ NUMBERS = {
     "23": "f11",
     "24": "f12",
 }
-CONSOLE = {"A": "f1", "B": "f2", "C": "f3", "D": "f4", "E": "f5"}  # of Linux without a window
+CONSOLE = {"A": "f1", "B": "f2", "C": "f3", "D": "f4", "E": "f5"}  # the Linux virtual console
 CONTROLS = {0x09: "tab", 0x0A: "enter", 0x0D: "enter", 0x08: "backspace", 0x7F: "backspace", 0x1B: "esc"}
 SEQUENCE_BYTES_MAX = 64
 _SEQUENCE = re.compile(rb"\x1b(?:\[\[(?P<console>[A-E])|\[(?P<numbers>[0-?]*)[ -/]*(?P<end>[@-~])|O(?P<letter>[@-~]))")
@@ -52,12 +52,13 @@ _BEGINNING = re.compile(rb"\x1b(?:\[\[?|\[[0-?]*[ -/]*|O)?")
 
 
 def next_key(typed: bytes, *, is_all: bool = False) -> tuple[str, int]:
-    """The first key of what was typed, and how many bytes it has; 0 when some of them are still on their way. `is_all`:
-    no more come, so that a single escape is the key Esc.
+    """Return the first key in the input and its length in bytes, or 0 if it is incomplete.
+
+    `is_all` means that no more bytes will follow, so a lone escape byte is the Esc key.
     """
     first = typed[0]
-    if first == 0x1B and (found := _SEQUENCE.match(typed)):
-        return _named(found), found.end()
+    if first == 0x1B and (match := _SEQUENCE.match(typed)):
+        return _named(match), match.end()
     if first == 0x1B:
         is_begun = not is_all and len(typed) < SEQUENCE_BYTES_MAX and _BEGINNING.fullmatch(typed)
         return ("", 0) if is_begun else ("esc", 1)
@@ -70,8 +71,8 @@ def next_key(typed: bytes, *, is_all: bool = False) -> tuple[str, int]:
     return (text, size) if text.isprintable() and len(text) == 1 else ("", 1)
 
 
-def _named(found: re.Match[bytes]) -> str:
-    parts = {name: (value or b"").decode() for name, value in found.groupdict().items()}
+def _named(match: re.Match[bytes]) -> str:
+    parts = {name: (value or b"").decode() for name, value in match.groupdict().items()}
     if parts["console"]:
         return CONSOLE[parts["console"]]
     if parts["letter"]:

@@ -1,8 +1,7 @@
-"""How the screen is divided: title and warnings, the list, the lower part, then a question or what became of actions,
-and the line with keys. Pure.
+"""The screen layout: title, warnings, unit list, lower pane, a confirmation or notices, and key hints. Pure.
 
-On a small screen the lower part goes first, then headlines and warnings: the list, questions and keys always have a
-place.
+On a small screen the lower pane is dropped first, then headers and warnings. The list, confirmations and key hints
+always remain.
 """
 
 from __future__ import annotations
@@ -14,8 +13,8 @@ from headworks.cli.text import clock, wrapped
 from headworks.cli.top import actions
 from headworks.cli.top.model import FULL, LIST, Scene
 
-SMALL_LINES = 9  # with so few lines between title and keys there is no lower part
-LOWER_SHARE = 3  # it has at least a third of them
+SMALL_LINES = 9  # with fewer lines between title and key hints, there is no lower pane
+LOWER_SHARE = 3  # the pane gets at least a third of those lines
 NOTICES_MAX = 3
 
 
@@ -36,7 +35,7 @@ class Division(NamedTuple):
 
 
 def divide(scene: Scene) -> Division:
-    """How many lines each part gets; title and keys have one each."""
+    """Allocate lines to each part. The title and the key hints get one each."""
     room = max(0, scene.lines - 2)
     below = _below(scene)[: max(1, room - 1)] if room else []
     warnings = _warnings(scene)[: max(0, (room - len(below)) // 4)]
@@ -51,40 +50,41 @@ def divide(scene: Scene) -> Division:
 
 
 def list_height(scene: Scene) -> int:
-    """The rows of the list that the screen has room for, without the headline."""
+    """The number of list rows that fit, excluding the header."""
     height = divide(scene).rows
     return height - (height > 1)
 
 
 def _warnings(scene: Scene) -> list[Text]:
-    """What concerns everything that is shown."""
-    platform, found = scene.platform, list[Text]()
+    """The warnings that apply to the whole platform."""
+    platform, warnings = scene.platform, list[Text]()
     if platform.away:
-        found.append(Text("the system process is restarting; units keep running", "yellow"))
+        warnings.append(Text("the system process is restarting; units keep running", "yellow"))
     if platform.trouble:
-        found.append(Text(cannot_write(platform.trouble), "red"))
-    if pause := next((one for one in platform.pauses if one["everything"]), None):
+        warnings.append(Text(cannot_write(platform.trouble), "red"))
+    if pause := next((entry for entry in platform.pauses if entry["everything"]), None):
         by = f" by {pause['by']}" if pause["by"] else ""
         since = f" since {clock(pause['at'])}" if pause["at"] else ""
-        found.append(
+        warnings.append(
             Text(f"all schedules are paused{by}{since}{': ' if pause['reason'] else ''}{pause['reason']}", "yellow")
         )
-    return found
+    return warnings
 
 
 def _below(scene: Scene) -> list[Text]:
-    """A question, the actions to choose from, or what became of the last ones."""
+    """The confirmation prompt, the action menu, or the latest notices."""
     choice, width = scene.choice, max(1, scene.columns - 1)
     if choice.question is not None:
         action = choice.question
         where = " on ".join(filter(None, [scene.platform.name, scene.platform.host]))
         lines = [f"{actions.title(action)}? {actions.EFFECTS[action.verb]}"]
         lines += [actions.named(action)] if len(action.targets) > 1 else []
-        found = [Text(part, "bold") for line in lines for part in wrapped(line, width, hang=0)]
-        return [*found, Text(f"{actions.command(action)}   ({where})", "dim")]
+        prompt = [Text(part, "bold") for line in lines for part in wrapped(line, width, hang=0)]
+        return [*prompt, Text(f"{actions.command(action)}   ({where})", "dim")]
     if choice.menu:
         return [
-            Text(f"{actions.key_of(one.verb)}  {one.verb:<8} {actions.EFFECTS[one.verb]}", "") for one in choice.menu
+            Text(f"{actions.key_of(item.verb)}  {item.verb:<8} {actions.EFFECTS[item.verb]}", "")
+            for item in choice.menu
         ]
     return [
         Text(part, notice.colour)

@@ -1,7 +1,9 @@
-"""The list of the live view: problems first, each cause once, as `GET /v1/problems` tells them; then all other units,
-by app. With another order it is one list. Pure.
+"""The unit list of the live view. Pure.
 
-Read next: `picture.py` (how a row looks).
+Problems come first, each cause once, as `GET /v1/problems` reports them; the other units follow, grouped by app. Any
+other sort order gives a flat list.
+
+Read next: `picture.py` (renders the rows).
 """
 
 from __future__ import annotations
@@ -19,9 +21,9 @@ from headworks.durations import span
 from headworks.names import app_of, number_of, short, short_names, unit_of
 
 TROUBLED = ("failed", "retrying", "backoff", "unknown", "degraded", "skipped")  # the worst first
-WAITING_MAX = 3  # names of units that wait for another one
+WAITING_MAX = 3  # waiting units that are listed by name
 
-# The orders of the list, by what each is called in the headline.
+# The sort keys, by their name in the header.
 ORDERS: dict[str, Callable[[Answer], Any]] = {
     "problems": lambda unit: 0,
     "cpu": lambda unit: -(unit.get("cpu_percent") or 0.0),
@@ -45,7 +47,7 @@ def listing(platform: PlatformState, choice: Choice, now: float) -> list[Row]:
 
 
 def fits(platform: PlatformState, name: str, words: str, now: float) -> bool:
-    """Whether each of these words is in the name, the state, the reason or the description of an instance."""
+    """Whether each word occurs in the name, state, reason or description of an instance."""
     if not words.strip():
         return True
     unit = platform.units[name]
@@ -55,36 +57,36 @@ def fits(platform: PlatformState, name: str, words: str, now: float) -> bool:
 
 
 def _problems(platform: PlatformState, shown: set[str]) -> Iterator[Row]:
-    """Each cause with its reason, what follows by itself, and the command that helps."""
-    for one in platform.problems.get("platform", ()):
-        helps = one["fix"] or f"try {one['try']}"
-        yield Row("", f"{short_names(one['text'])}; {helps}", "red")
-    for one in platform.problems.get("problems", ()):
-        unit = platform.units.get(one["instance"])
-        if one["instance"] not in shown or unit is None:
+    """The rows of each problem: its cause, what happens next, and a suggested command."""
+    for problem in platform.problems.get("platform", ()):
+        advice = problem["fix"] or f"try {problem['try']}"
+        yield Row("", f"{short_names(problem['text'])}; {advice}", "red")
+    for problem in platform.problems.get("problems", ()):
+        unit = platform.units.get(problem["instance"])
+        if problem["instance"] not in shown or unit is None:
             continue
-        if unit.get("ok", True) and not one["waiting_count"] and not keeps_failing(platform, one):
-            continue  # it is well again
-        yield Row(one["instance"], reason(one))
-        yield Row("", f"    {_what_helps(one)}", "cyan")
+        if unit.get("ok", True) and not problem["waiting_count"] and not keeps_failing(platform, problem):
+            continue  # it has recovered
+        yield Row(problem["instance"], reason(problem))
+        yield Row("", f"    {_advice(problem)}", "cyan")
 
 
 def reason(problem: Answer) -> str:
-    """Why an instance is in trouble: the nearest cause, as `hw why` says it, and what the program said last."""
-    said = f"{problem['instance']} is {problem['found']}: "
-    text = short_names(problem["because"][0].removeprefix(said)) if problem["because"] else ""
+    """The immediate cause of a problem, as in `hw why`, followed by the program's last line of output."""
+    prefix = f"{problem['instance']} is {problem['found']}: "
+    text = short_names(problem["because"][0].removeprefix(prefix)) if problem["because"] else ""
     last = next((line.strip() for line in reversed(problem.get("output", ())) if line.strip()), "")
     if last and last not in text and problem["found"] in ("failed", "backoff", "retrying"):
         text += f": {last}"
-    is_told = problem["failures"] < 2 or "in a row" in text
-    return text if is_told else f"failed {problem['failures']} times in a row: {text}"
+    omit_count = problem["failures"] < 2 or "in a row" in text
+    return text if omit_count else f"failed {problem['failures']} times in a row: {text}"
 
 
-def _what_helps(problem: Answer) -> str:
-    """What happens next, the command that helps, and which units wait."""
+def _advice(problem: Answer) -> str:
+    """The suggested command, the units that are waiting, and what happens next."""
     parts = [f"try: {short_names(problem['try'])}"] if problem["try"] else []
     if problem["waiting_count"]:
-        names = [short(one["instance"]) for one in problem["waiting"][:WAITING_MAX]]
+        names = [short(waiter["instance"]) for waiter in problem["waiting"][:WAITING_MAX]]
         more = problem["waiting_count"] - len(names)
         wait = "waits" if problem["waiting_count"] == 1 else "wait"
         parts.append(f"{', '.join(names)}{f' and {more} more' if more else ''} {wait} for it")
@@ -99,23 +101,25 @@ def _by_app(units: Mapping[str, Answer], names: Iterable[str], *, has_headings: 
     apps: dict[str, list[str]] = {}
     for name in names:
         apps.setdefault(app_of(name), []).append(name)
-    for app, found in apps.items():
+    for app, members in apps.items():
         if has_headings or len(apps) > 1:
-            wrong = sum(not units[name].get("ok", True) for name in found)
-            yield Row("", f"{app}: {many(len(found), 'unit')}{f', {wrong} unhealthy' if wrong else ''}", "bold")
-        yield from (Row(name) for name in sorted(found, key=lambda name: _severity(units[name])))
+            unhealthy = sum(not units[name].get("ok", True) for name in members)
+            yield Row(
+                "", f"{app}: {many(len(members), 'unit')}{f', {unhealthy} unhealthy' if unhealthy else ''}", "bold"
+            )
+        yield from (Row(name) for name in sorted(members, key=lambda name: _severity(units[name])))
 
 
 def _severity(unit: Answer) -> int:
     """Units that need attention come first."""
-    found = "degraded" if unit.get("hangs") else unit["found"]
-    if found in TROUBLED:
-        return TROUBLED.index(found)
+    state = "degraded" if unit.get("hangs") else unit["found"]
+    if state in TROUBLED:
+        return TROUBLED.index(state)
     return len(TROUBLED) + bool(unit.get("ok", True))
 
 
 def about(platform: PlatformState, name: str, display: Display) -> str:
-    """What there is to say beside a state, as `hw ps` does, and when the unit starts next."""
+    """The details beside a state, as in `hw ps`, and the unit's next scheduled start."""
     unit = platform.units[name]
     parts = [info(unit, display)]
     if any(unit_of(name) in pause["units"] for pause in platform.pauses):

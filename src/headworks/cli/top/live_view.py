@@ -1,4 +1,4 @@
-"""The live view: the loop that connects the terminal with the platform. `watch` is all that others call.
+"""The event loop of the live view, which connects the terminal to the platform. `watch` is its entry point.
 
     terminal ─► key ─► control ─► choice ─┐
     platform ─► news ─► changes ─► state ─┴─► picture ─► terminal
@@ -39,21 +39,19 @@ from headworks.cli.top.picture import picture
 from headworks.cli.top.screen import Screen, is_ascii
 from headworks.client import Answer, Client
 
-DRAW_EVERY_S = 0.1  # at most, however much changes; keys are answered at once
+DRAW_EVERY_S = 0.1  # minimum interval between frames; key presses redraw immediately
 
 
 @dataclass(slots=True)
 class Signals:
-    """What has come since the view began: signals that end it, and whether this process was stopped for a while."""
+    """The terminating signals received so far, and whether this process was resumed after a stop."""
 
     ending: list[int] = field(default_factory=list)
     has_continued: bool = False
 
 
 def watch(cli: CliContext, client: Client, units: Answer, footer: str) -> None:
-    """Show the platform, of which `units` is known, until it ends. Raises KeyboardInterrupt when the user leaves, by
-    `q` as by Ctrl-C.
-    """
+    """Show the platform until it stops, starting from `units`. Raises KeyboardInterrupt on `q` or Ctrl-C."""
     inbox = Inbox[News]()
     inbox.put(UnitsChanged(units["units"], is_all=True))
     platform = PlatformState(name=cli.platform if units["platform"] else "", host=socket.gethostname())
@@ -73,9 +71,7 @@ def watch(cli: CliContext, client: Client, units: Answer, footer: str) -> None:
 
 @contextmanager
 def _remembered(inbox: Inbox[News]) -> Iterator[Signals]:
-    """Signals that would end this process are remembered, so that the terminal is given back first. Others only wake
-    the loop: the terminal has another size, or this process continues.
-    """
+    """Defer terminating signals until the terminal is restored. SIGWINCH and SIGCONT only wake the loop."""
     signals = Signals()
 
     def remember(number: int, _: object) -> None:
@@ -89,7 +85,7 @@ def _remembered(inbox: Inbox[News]) -> Iterator[Signals]:
     before = {
         number: signal.signal(number, remember)
         for number in numbers
-        if signal.getsignal(number) not in (signal.SIG_IGN, None)  # as for `nohup`
+        if signal.getsignal(number) not in (signal.SIG_IGN, None)  # ignored, as under `nohup`
     }
     try:
         yield signals
@@ -99,29 +95,29 @@ def _remembered(inbox: Inbox[News]) -> Iterator[Signals]:
 
 
 class LiveView:
-    """All that is known and chosen, on a screen."""
+    """Holds the scene, and keeps the screen in sync with it."""
 
     def __init__(self, client: Client, inbox: Inbox[News], screen: Screen, scene: Scene) -> None:
         self._inbox, self._screen, self._scene = inbox, screen, scene
         self._wanted = WantedOutput()
         self._has_colour = wants_colour(sys.stdout)
-        self._listed: tuple[object, ...] = ()  # what the rows of the list were made from
+        self._listed: tuple[object, ...] = ()  # the inputs from which the rows were last built
         self._has_ended = self._is_left = False
         for news in inbox.take():
             self._take(news)
-        self._draw()  # before other threads need the processor
+        self._draw()  # before other threads compete for the CPU
         self._feed, self._reader = Feed(client, inbox), OutputReader(client, inbox)
 
     def close(self) -> None:
-        """Ask and read nothing more."""
+        """Stop the background threads."""
         self._feed.close()
         self._reader.close()
 
     def run(self, signals: Signals) -> bool:
-        """Until the platform has ended, the user leaves, or a signal ends it; whether the user has left."""
+        """Run until the platform stops, the user quits or a signal arrives. Returns whether the user quit."""
         drawn_at = 0.0
         while not (self._has_ended or self._is_left or signals.ending):
-            if signals.has_continued:  # the shell had the terminal meanwhile
+            if signals.has_continued:  # the shell owned the terminal in the meantime
                 signals.has_continued = False
                 self._screen.take()
             for news in self._inbox.take():
@@ -136,7 +132,7 @@ class LiveView:
         return self._is_left
 
     def _take(self, news: News) -> None:
-        """News of the platform."""
+        """Apply an update to the scene."""
         scene = self._scene
         if isinstance(news, ThreadFailed):
             raise news.error
@@ -145,7 +141,7 @@ class LiveView:
                 output = output_after(scene.output, news, is_read=scene.choice.place is not None)
                 self._scene = replace(scene, output=output)
         elif isinstance(news, Notice):
-            others = [one for one in scene.choice.notices if one.id != news.id]
+            others = [notice for notice in scene.choice.notices if notice.id != news.id]
             self._scene = replace(scene, choice=replace(scene.choice, notices=(*others, news)))
         elif isinstance(news, SystemUnavailable) and news.answer is None:
             self._has_ended = True
@@ -155,7 +151,7 @@ class LiveView:
     # --- keys
 
     def _take_keys(self) -> bool:
-        """Everything that was typed, up to the key that leaves; whether there was any."""
+        """Handle all pending keys, up to one that quits. Returns whether there were any."""
         is_pressed = False
         while not self._is_left:
             try:
@@ -174,7 +170,7 @@ class LiveView:
         return is_pressed
 
     def _show_output(self) -> None:
-        """Have the output read that is chosen now, and the reasons."""
+        """Point the feed and the output reader at the current selection."""
         choice = self._scene.choice
         self._feed.select(choice.selected, is_explained=choice.pane == WHY)
         if (choice.selected, choice.find) != self._wanted[1:]:
@@ -196,7 +192,7 @@ class LiveView:
             self._screen.redraw()
         elif effect.kind == "suspend":
             self._screen.give_back()
-            os.killpg(0, signal.SIGTSTP)  # as Ctrl-Z does elsewhere; SIGCONT takes the terminal again
+            os.killpg(0, signal.SIGTSTP)  # emulate Ctrl-Z; returns after SIGCONT
             self._screen.take()
         elif effect.kind == "newest" or output.lines[-1].offset < 0:
             self._read_again()
@@ -208,10 +204,10 @@ class LiveView:
     # --- drawing
 
     def _list(self) -> None:
-        """Make the rows of the list again when something has changed that they depend on."""
+        """Rebuild the rows of the list if their inputs have changed."""
         platform, choice = self._scene.platform, self._scene.choice
         basis = (platform.units, platform.problems, platform.starts, platform.pauses, choice.filter, choice.order)
-        if len(self._listed) != len(basis) or any(one is not two for one, two in zip(basis, self._listed, strict=True)):
+        if len(self._listed) != len(basis) or any(new is not old for new, old in zip(basis, self._listed, strict=True)):
             self._listed = basis
             self._scene = replace(self._scene, rows=listing(platform, choice, time.time()))
 
@@ -219,7 +215,7 @@ class LiveView:
         now, (columns, lines) = time.time(), self._screen.size
         if (columns, lines) != (self._scene.columns, self._scene.lines):
             self._screen.redraw()
-        notices = tuple(one for one in self._scene.choice.notices if not one.until or one.until > now)
+        notices = tuple(notice for notice in self._scene.choice.notices if not notice.until or notice.until > now)
         choice = replace(self._scene.choice, notices=notices)
         self._scene = replace(self._scene, choice=choice, columns=columns, lines=lines)
         self._list()

@@ -1,6 +1,6 @@
-"""Model of the live view: what is known of the platform, and what the user has chosen. Values only.
+"""The data model of the live view: platform state and UI state.
 
-Read next: `control.py` (what keys change), `picture.py` (how it is shown).
+Read next: `control.py` (key handling), `picture.py` (rendering).
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from typing import NamedTuple
 
 from headworks.client import Answer
 
-# What the lower part of the screen shows, and where arrow keys go.
+# The views of the lower pane, and the targets of the keyboard focus.
 OUTPUT, WHY, HEALTH = "output", "why", "health"
 LIST, PANE, FULL = "list", "pane", "full"
 
 
 @dataclass(frozen=True, slots=True)
 class PlatformState:
-    """What is known of the platform: answers of its API."""
+    """The latest responses of the platform's API."""
 
     name: str = ""
     host: str = ""  # the machine that it runs on
@@ -26,11 +26,11 @@ class PlatformState:
     problems: Answer = field(default_factory=dict)  # hw.problems/1
     health: Answer = field(default_factory=dict)  # hw.health/1
     why: Answer = field(default_factory=dict)  # hw.why/1 of the selected instance, or `error`
-    ends: Mapping[str, Answer] = field(default_factory=dict)  # run of the selected instance: the event of its end
-    starts: Mapping[str, float] = field(default_factory=dict)  # unit: when its schedule starts it next
+    ends: Mapping[str, Answer] = field(default_factory=dict)  # the exit event of each run of the selected instance
+    starts: Mapping[str, float] = field(default_factory=dict)  # the next scheduled start of each unit
     pauses: Sequence[Answer] = ()  # of hw.pauses/1
-    trouble: str = ""  # why nothing can be written down
-    away: str = ""  # why the system process does not answer
+    trouble: str = ""  # why the platform cannot persist its state
+    away: str = ""  # why the system process is unavailable
 
 
 class OutputLine(NamedTuple):
@@ -39,31 +39,33 @@ class OutputLine(NamedTuple):
     run: str
     text: str
     at: float = 0.0
-    is_bad: bool = False  # on standard error, or a marker for lost lines
-    offset: int = -1  # in the log of its instance; -1: it is among lines of others
+    is_bad: bool = False  # from stderr, or a marker for dropped lines
+    offset: int = -1  # in the instance's log; -1 in merged output
 
 
 @dataclass(frozen=True, slots=True)
 class OutputText:
-    """Output that has been read: of one instance, or the newest of all. `first`: the number of the first line; older
-    lines that come later get lower numbers, so a number means the same line for as long as the output is shown.
+    """The buffered output of one instance, or the latest output of all.
+
+    `first` is the number of the first line. Older lines that are loaded later get lower numbers, so line numbers stay
+    stable for as long as the output is shown.
     """
 
     lines: Sequence[OutputLine] = ()
     first: int = 0
     has_older: bool = False
-    newer: int = 0  # lines that were left out, since the user reads older ones
+    newer: int = 0  # lines skipped while the user is scrolled back
     is_loading: bool = False
 
     @property
     def end(self) -> int:
-        """The number behind the last line."""
+        """The number after that of the last line."""
         return self.first + len(self.lines)
 
 
 @dataclass(frozen=True, slots=True)
 class UnitAction:
-    """Something that can be done with these instances."""
+    """A verb and the instances that it applies to."""
 
     verb: str
     targets: tuple[str, ...]
@@ -71,28 +73,28 @@ class UnitAction:
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """What became of an action. `id`: a later notice with the same one replaces it."""
+    """The result of an action. A later notice with the same `id` replaces it."""
 
     id: str
     text: str
     colour: str = ""
-    until: float = 0.0  # it is taken away then; 0: not by itself
+    until: float = 0.0  # expiry time; 0 if it stays until dismissed
 
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """What the user has chosen to see, and is doing."""
+    """The UI state: selection, view, and any input in progress."""
 
-    selected: str = ""  # full name of an instance; empty: none, and the output of all is shown
+    selected: str = ""  # full name of an instance; if empty, the output of all is shown
     marked: frozenset[str] = frozenset()
     filter: str = ""
     order: str = "problems"
-    top: int = 0  # the first row of the list that is on the screen
+    top: int = 0  # the first visible row of the list
     pane: str = OUTPUT
     focus: str = LIST
-    place: int | None = None  # in the pane: the last output line that is shown, or the first line of a text
-    find: str = ""  # in the output
-    typing: str = ""  # what the keys write to: `filter` or `find`
+    place: int | None = None  # scroll position of the pane: the last visible line of output, or the first of other text
+    find: str = ""  # search string for the output
+    typing: str = ""  # the field being edited: `filter` or `find`
     question: UnitAction | None = None
     menu: tuple[UnitAction, ...] = ()
     has_help: bool = False
@@ -100,10 +102,10 @@ class Choice:
 
 
 class Row(NamedTuple):
-    """A row of the list: an instance, or a text between them."""
+    """A row of the list: an instance, or a line of text."""
 
-    name: str = ""  # full name of an instance; empty: a text, which cannot be selected
-    text: str = ""  # beside an instance: the reason of its problem
+    name: str = ""  # full name of an instance; empty for text, which cannot be selected
+    text: str = ""  # for an instance, the reason for its problem
     colour: str = ""
 
 
@@ -118,4 +120,4 @@ class Scene:
     columns: int = 80
     lines: int = 24
     footer: str = "q quit"
-    is_ascii: bool = False  # the terminal may lack other signs
+    is_ascii: bool = False  # the terminal may not support other characters

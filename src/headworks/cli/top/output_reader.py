@@ -1,7 +1,7 @@
-"""Reads the output that the live view shows: its end, new lines as they come, and other parts when the user scrolls.
+"""Reads output for the live view: the tail, new lines as they arrive, and other pages when the user scrolls.
 
-It is read from the files, as `hw logs` does, so a log of gigabytes opens at once and costs the platform nothing. A
-thread does that, since a search may take a while; what the user does not want any more is dropped.
+Like `hw logs`, it reads the files directly, so a log of gigabytes opens instantly and puts no load on the platform. It
+runs in a thread, because a search can be slow. Reads for an earlier selection are abandoned.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ if TYPE_CHECKING:
     from headworks.host.output.follower import Follower
     from headworks.host.output.lines import Line
 
-PART = 300  # lines that are read at once
-TEXT_MAX = 4000  # characters of one line
-REST_S = 0.2  # between two looks at new lines, and longer when they take …
-SHARE = 0.2  # … more than this part of the time: a thousand units may print without end
-FAILED_S = 30.0  # after an error, unless the user chooses something else
-LOOK_S = 1.0  # for units that begin to print
+PART = 300  # lines per page
+TEXT_MAX = 4000  # characters per line
+REST_S = 0.2  # minimum pause between reads of new lines
+SHARE = 0.2  # limits the fraction of time spent reading: a thousand units may print nonstop
+FAILED_S = 30.0  # retry delay after an error, unless the selection changes
+LOOK_S = 1.0  # interval for discovering units that start to print
 
 
 class WantedOutput(NamedTuple):
-    """What is shown. `turn` counts the choices of the user; `name` is empty for all units together."""
+    """The selected output. `turn` increases with each selection; an empty `name` selects all units."""
 
     turn: int = 0
     name: str = ""
@@ -48,28 +48,28 @@ class OutputReader:
     def __init__(self, client: Client, inbox: Inbox[News]) -> None:
         self._client, self._inbox = client, inbox
         self._wanted = WantedOutput()
-        self._parts: list[tuple[str, int]] = []  # that the user scrolls to: which, and an offset
+        self._parts: list[tuple[str, int]] = []  # pages requested by scrolling: direction and offset
         self._is_closed = False
         self._waker = Waker()
         start_thread(inbox, self._run)
 
     def show(self, wanted: WantedOutput) -> None:
-        """Read this from now on."""
+        """Switch to this selection."""
         self._wanted = wanted
         self._waker.wake()
 
     def read_part(self, place: str, offset: int) -> None:
-        """Read also lines before (`older`) or behind (`newer`) this offset, or the `oldest`."""
+        """Also read the page before (`older`) or after (`newer`) this offset, or the `oldest` page."""
         self._parts.append((place, offset))
         self._waker.wake()
 
     def close(self) -> None:
-        """Read nothing more."""
+        """Stop reading."""
         self._is_closed = True
         self._waker.wake()
 
     def _run(self) -> None:
-        from headworks.host.output.pages import PART_BYTES_MAX  # slow to import, as all of these
+        from headworks.host.output.pages import PART_BYTES_MAX  # these are slow to import
         from headworks.host.output.reader import LogQuery, ReadBudget
 
         while not self._is_closed:
@@ -84,12 +84,12 @@ class OutputReader:
                     self._begin(wanted, follower)
                     self._follow(wanted, follower)
             except (Error, OSError) as error:
-                told = OutputLine("", f"cannot read the output: {error}", is_bad=True)
-                self._inbox.put(OutputRead(wanted.turn, [told]))
+                error_line = OutputLine("", f"cannot read the output: {error}", is_bad=True)
+                self._inbox.put(OutputRead(wanted.turn, [error_line]))
                 self._rest(FAILED_S)
 
     def _begin(self, wanted: WantedOutput, follower: Follower | AllFollower) -> None:
-        """The end of the output. New lines may be in it already; `changes.py` leaves them out the second time."""
+        """Read the tail. It may overlap with the followed lines, which `changes.py` deduplicates."""
         if wanted.name:
             self._read_back(wanted, None, NEW)
         else:
@@ -101,8 +101,8 @@ class OutputReader:
         while self._wanted is wanted and not self._is_closed:
             lines: list[Line] = []
             began = time.monotonic()
-            while time.monotonic() < began + REST_S and (found := follower.lines()):
-                lines = [*lines, *found][-4 * PART :]
+            while time.monotonic() < began + REST_S and (batch := follower.lines()):
+                lines = [*lines, *batch][-4 * PART :]
             took_s = time.monotonic() - began
             if lines:
                 self._inbox.put(OutputRead(wanted.turn, shown(join_parts(lines), is_of_one=bool(wanted.name))))
@@ -113,25 +113,25 @@ class OutputReader:
                 polling.ready([self._waker, follower], timeout_s=LOOK_S)
 
     def _rest(self, wait_s: float) -> None:
-        """Wait, unless the user wants something."""
+        """Sleep until the timeout or the next request."""
         if polling.is_readable(self._waker, wait_s):
             self._waker.clear()
 
-    def _read_part(self, wanted: WantedOutput, place: str, offset: int) -> None:
-        if place == OLDER:
+    def _read_part(self, wanted: WantedOutput, direction: str, offset: int) -> None:
+        if direction == OLDER:
             self._read_back(wanted, offset, OLDER)
             return
-        after = 0 if place == OLDEST else offset + 1
+        after = 0 if direction == OLDEST else offset + 1
         part = self._client.log_part(wanted.name, find=wanted.find, after=after, limit=PART)
-        self._inbox.put(OutputRead(wanted.turn, lines_of(part), place, left=part["last"] - part["end"]))
+        self._inbox.put(OutputRead(wanted.turn, lines_of(part), direction, left=part["last"] - part["end"]))
 
-    def _read_back(self, wanted: WantedOutput, before: int | None, place: str) -> None:
-        """Lines before an offset. A search goes on until it has found some, or the beginning."""
+    def _read_back(self, wanted: WantedOutput, before: int | None, direction: str) -> None:
+        """Read the page before an offset. A search continues until it finds a match or reaches the start."""
         while self._wanted is wanted and not self._is_closed:
             part = self._client.log_part(wanted.name, find=wanted.find, before=before, limit=PART)
             before, left = part["begin"], part["begin"] - part["first"]
             if part["lines"] or left <= 0:
-                self._inbox.put(OutputRead(wanted.turn, lines_of(part), place, left))
+                self._inbox.put(OutputRead(wanted.turn, lines_of(part), direction, left))
                 return
 
 
@@ -150,7 +150,7 @@ def lines_of(part: Answer) -> list[OutputLine]:
 
 
 def shown(lines: Iterable[Line], *, is_of_one: bool) -> list[OutputLine]:
-    """Lines as the journals have them. Among lines of others an offset says nothing."""
+    """Convert journal lines for display. Offsets are meaningless in merged output, and are dropped."""
     return [
         OutputLine(
             line.run,
@@ -164,5 +164,5 @@ def shown(lines: Iterable[Line], *, is_of_one: bool) -> list[OutputLine]:
 
 
 def for_terminal(text: str) -> str:
-    """Output of a program in one line that does nothing to the terminal; colours stay."""
+    """Reduce program output to one line that is safe for a terminal, keeping its colours."""
     return one_line(without_controls("\n".join(map(last_state, text.split("\n")))[:TEXT_MAX]).expandtabs())

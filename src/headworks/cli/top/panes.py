@@ -1,6 +1,6 @@
-"""The lower part of the live view: output, `hw why` and `hw health`, and the list of keys. Pure.
+"""The lower pane of the live view: output, `hw why`, `hw health` and the key help. Pure.
 
-Output stays where the user reads it: the place is the number of a line, not a distance from the end.
+The scroll position is a line number rather than a distance from the end, so new output does not move the view.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from headworks.control_characters import plain
 from headworks.names import instance_of, short, short_names
 
 NAME_MAX = 14
-TIMES_FROM = 60  # columns: with fewer there is no room for the time of each line
-NEAR = 2  # screens from the oldest line that is known: then older ones are read
+TIMES_FROM = 60  # minimum width for showing timestamps
+NEAR = 2  # load older lines when within this many screens of the oldest buffered one
 _SGR = re.compile(r"(\x1b\[[0-9;:]*m)")
 
 HELP = """\
@@ -48,7 +48,7 @@ class Visible(NamedTuple):
 
 
 def pane(scene: Scene, height: int, display: Display) -> list[str]:
-    """The lower part with its headline."""
+    """Render the lower pane with its header."""
     if height < 1:
         return []
     if scene.choice.has_help or scene.choice.pane != OUTPUT:
@@ -81,7 +81,7 @@ def _headline(scene: Scene, display: Display) -> str:
 
 
 def text_lines(scene: Scene, display: Display) -> list[str]:
-    """What the lower part shows if it is not output."""
+    """The contents of the lower pane when it does not show output."""
     platform, choice = scene.platform, scene.choice
     from headworks.cli.commands import health, why  # slow to import
 
@@ -100,64 +100,69 @@ def text_lines(scene: Scene, display: Display) -> list[str]:
 
 
 def output_on(scene: Scene, height: int, display: Display) -> Visible:
-    """The lines of output that the screen shows: up to the chosen place, or to the end. On the whole screen long lines
-    are continued below, else they are cut.
+    """The visible output, ending at the scroll position or the last line.
+
+    Long lines are wrapped in full-screen mode and truncated otherwise.
     """
-    output, place = scene.output, scene.choice.place
-    last = output.end - 1 if place is None else min(max(place, output.first), output.end - 1)
+    output, position = scene.output, scene.choice.place
+    last = output.end - 1 if position is None else min(max(position, output.first), output.end - 1)
     drawn: list[str] = []
     first = last + 1
     while first > output.first and len(drawn) < height:
         first -= 1
         drawn = [*_drawn(scene, first, display), *drawn]
-    while last < output.end - 1:  # the place is so near to the beginning that there is room below
+    while last < output.end - 1:  # near the beginning, fill the remaining space below
         more = _drawn(scene, last + 1, display)
         if len(drawn) + len(more) > height:
             break
         drawn, last = [*drawn, *more], last + 1
-    over = max(0, len(drawn) - height)
+    excess = max(0, len(drawn) - height)
     if not output.lines and not output.is_loading:
         drawn = [" no matching lines" if scene.choice.find else " no output yet"][:height]
-    return Visible(drawn[over:], first, last)
+    return Visible(drawn[excess:], first, last)
 
 
 def _drawn(scene: Scene, number: int, display: Display) -> list[str]:
-    """One line of output, with how its run ended when it is the last one of that."""
+    """Render one line of output, followed by the run's result if it is the run's last line."""
     output, is_of_one = scene.output, bool(scene.choice.selected)
-    one = output.lines[number - output.first]
+    line = output.lines[number - output.first]
     width = max(1, scene.columns)
-    prefix = _prefix(one, display, is_of_one=is_of_one, has_time=width >= TIMES_FROM)
-    text = one.text if display.colour else plain(one.text)
-    text = display.paint(text, "red") if one.is_bad and "\x1b" not in text else text
+    prefix = _prefix(line, display, is_of_one=is_of_one, has_time=width >= TIMES_FROM)
+    text = line.text if display.colour else plain(line.text)
+    text = display.paint(text, "red") if line.is_bad and "\x1b" not in text else text
     room = max(1, width - cells(prefix))
     pieces = list(folded(text, room)) if scene.choice.focus == FULL else [cut(text, room)]
     lines = [prefix + pieces[0], *(" " * (width - room) + piece for piece in pieces[1:])]
     is_newest = number + 1 == output.end
     following = "" if is_newest else output.lines[number + 1 - output.first].run
-    if is_of_one and one.run != following and (not is_newest or (one.run in scene.platform.ends and not output.newer)):
+    if (
+        is_of_one
+        and line.run != following
+        and (not is_newest or (line.run in scene.platform.ends and not output.newer))
+    ):
         lines.append(
-            display.paint(cut(f" ── {_end(scene.platform.ends.get(one.run), one.run, display)} ──", width), "dim")
+            display.paint(cut(f" ── {_end(scene.platform.ends.get(line.run), line.run, display)} ──", width), "dim")
         )
     return lines
 
 
 def _end(event: Answer | None, run: str, display: Display) -> str:
-    """How a run ended, if that is still known."""
+    """Describe how a run ended, if its event is still available."""
     return f"{short_names(event['text'])}, {clock(event['at'], now=display.now)}" if event else f"{short(run)} ended"
 
 
-def _prefix(one: OutputLine, display: Display, *, is_of_one: bool, has_time: bool) -> str:
-    """When a line came and from which unit. Without colours a sign marks standard error."""
-    parts = [display.paint(clock(one.at, now=display.now)[-8:], "dim")] if has_time and one.at else []
+def _prefix(line: OutputLine, display: Display, *, is_of_one: bool, has_time: bool) -> str:
+    """The timestamp and unit of a line. Without colours, `!` marks stderr."""
+    parts = [display.paint(clock(line.at, now=display.now)[-8:], "dim")] if has_time and line.at else []
     if not is_of_one:
-        name = cut(short(instance_of(one.run)), NAME_MAX)
+        name = cut(short(instance_of(line.run)), NAME_MAX)
         parts.append(display.paint(name + " " * (NAME_MAX - cells(name)), "cyan"))
-    mark = "!" if one.is_bad and not display.colour else " "
+    mark = "!" if line.is_bad and not display.colour else " "
     return f" {' '.join(parts)}{mark}" if parts else mark
 
 
 def folded(text: str, width: int) -> Iterator[str]:
-    """A long line in pieces that fit, each in its colours."""
+    """Split a long line into pieces that fit, carrying its colour across them."""
     if len(text) <= width or cells(text) <= width:
         yield text
         return
@@ -167,12 +172,12 @@ def folded(text: str, width: int) -> Iterator[str]:
             piece += part
             colour = part
             continue
-        for sign in part:
-            size = cells(sign)
+        for char in part:
+            size = cells(char)
             if used + size > width:
                 yield piece + ("\x1b[0m" if colour else "")
                 piece, used = colour, 0
-            piece, used = piece + sign, used + size
+            piece, used = piece + char, used + size
     yield piece + ("\x1b[0m" if colour else "")
 
 
@@ -180,7 +185,7 @@ def folded(text: str, width: int) -> Iterator[str]:
 
 
 def scroll_position(scene: Scene, key: str) -> tuple[int | None, str]:
-    """The place in the lower part after a key, and which output has to be read for that."""
+    """The scroll position of the lower pane after a key, and which page of output to load, if any."""
     display, height = Display(0.0, scene.columns), max(1, divide(scene).pane - 1)
     if scene.choice.has_help or scene.choice.pane != OUTPUT:
         last = max(0, len(text_lines(scene, display)) - height)
@@ -190,21 +195,23 @@ def scroll_position(scene: Scene, key: str) -> tuple[int | None, str]:
     if key == "end" or not output.lines:
         return None, "newest" if output.newer else ""
     if key in ("down", "page-down"):
-        place = seen.last + 1 if key == "down" else _page_from(scene, seen.last, height, display)
-        if place < output.end - 1 or output.newer:
-            return min(place, output.end - 1), "newer" if place >= output.end - 1 and not output.is_loading else ""
+        position = seen.last + 1 if key == "down" else _page_from(scene, seen.last, height, display)
+        if position < output.end - 1 or output.newer:
+            return min(
+                position, output.end - 1
+            ), "newer" if position >= output.end - 1 and not output.is_loading else ""
         return None, ""
-    place = {"up": max(seen.last - 1, output.first), "page-up": seen.first, "home": output.first}[key]
-    now = output_on(replace(scene, choice=replace(scene.choice, place=place)), height, display)
-    if now.first == output.first and now.last == output.end - 1 and not output.has_older and not output.newer:
-        return None, ""  # all of it is on the screen
+    position = {"up": max(seen.last - 1, output.first), "page-up": seen.first, "home": output.first}[key]
+    visible = output_on(replace(scene, choice=replace(scene.choice, place=position)), height, display)
+    if visible.first == output.first and visible.last == output.end - 1 and not output.has_older and not output.newer:
+        return None, ""  # everything fits on the screen
     if not output.has_older or output.is_loading:
-        return now.last, ""
-    return now.last, "oldest" if key == "home" else "older" if now.first - output.first < NEAR * height else ""
+        return visible.last, ""
+    return visible.last, "oldest" if key == "home" else "older" if visible.first - output.first < NEAR * height else ""
 
 
 def _page_from(scene: Scene, first: int, height: int, display: Display) -> int:
-    """The last line of a page that begins with this one, but at least the next one."""
+    """The last line of the page that starts at `first`; at least `first + 1`."""
     last, used = first, len(_drawn(scene, first, display))
     while last < scene.output.end - 1:
         used += len(_drawn(scene, last + 1, display))

@@ -1,6 +1,6 @@
-"""The picture: everything that is known and chosen → the lines of the screen. Pure.
+"""Renders a scene as lines of the screen. Pure.
 
-Only rows that are visible are drawn, so a thousand units cost as much as twenty. Above: `layout.py`; below: `panes.py`.
+Only visible rows are rendered, so a thousand units cost no more than twenty. See also `layout.py` and `panes.py`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from headworks.durations import span
 from headworks.names import short
 from headworks.sizes import size
 
-WIDE, NARROW, TINY = 100, 56, 34  # columns from which on there is room for usage, for times, for reasons
+WIDE, NARROW, TINY = 100, 56, 34  # minimum widths for showing usage, times and reasons
 NAME_MIN, NAME_SHARE = 12, 3
 STATE_WIDTH = 11
 SIGNS = {
@@ -28,44 +28,44 @@ SIGNS = {
     "inactive": "○",
 }
 TROUBLE = "▲"
-ASCII = str.maketrans("●◆○▲─…·“”↑↓✗‹›", '*=-!-~-""^vx<>')  # for terminals that lack these signs
+ASCII = str.maketrans("●◆○▲─…·“”↑↓✗‹›", '*=-!-~-""^vx<>')  # for terminals without these characters
 
-# column: its width; what is behind the state is aligned to the right
+# The widths of the right-aligned columns that follow the state.
 MEASURES = {"for": 7, "restarts": 9, "cpu": 8, "memory": 8}
 
 
 class Frame(NamedTuple):
-    """The lines of the screen, and the first row of the list that is on it."""
+    """The lines of the screen, and the index of the first visible list row."""
 
     lines: list[str]
     top: int
 
 
 def picture(scene: Scene, display: Display) -> Frame:
-    """The whole screen: exactly as many lines as it has, none longer than it is wide."""
+    """Render the whole screen, filling its height and never exceeding its width."""
     parts = divide(scene)
     rows, top = _list(scene, parts.rows, display)
     lines = [
         _title(scene, display),
-        *(_text(one, scene, display) for one in parts.warnings),
+        *(_text(text, scene, display) for text in parts.warnings),
         *rows,
         *pane(scene, parts.pane, display),
-        *(_text(one, scene, display) for one in parts.below),
+        *(_text(text, scene, display) for text in parts.below),
         _keys(scene, display),
     ]
     lines = lines[: scene.lines] if scene.lines > 1 else lines[:1]
     return Frame([line.translate(ASCII) for line in lines] if scene.is_ascii else lines, top)
 
 
-def _text(one: Text, scene: Scene, display: Display) -> str:
-    return display.paint(cut(f" {one_line(one.text)}", scene.columns), one.colour)
+def _text(line: Text, scene: Scene, display: Display) -> str:
+    return display.paint(cut(f" {one_line(line.text)}", scene.columns), line.colour)
 
 
 # --- the title
 
 
 def _title(scene: Scene, display: Display) -> str:
-    """The platform, what is wrong in numbers, and the time: as much of it as fits."""
+    """The platform's name, a summary of its problems, and the time, as far as they fit."""
     platform, room = scene.platform, scene.columns
     name = f" {platform.name or 'headworks'} "
     title = f"\x1b[1;7m{cut(name, room)}\x1b[0m"
@@ -80,16 +80,16 @@ def _title(scene: Scene, display: Display) -> str:
 
 def _summary(platform: PlatformState) -> list[tuple[str, str]]:
     count = platform.problems.get("count", 0) + len(platform.problems.get("platform", ()))
-    well = sum(unit.get("ok", True) for unit in platform.units.values())
+    healthy = sum(unit.get("ok", True) for unit in platform.units.values())
     total = many(len(platform.units), "unit")
     parts = [(many(count, "problem"), "red")] if count else []
-    parts.append((f"{well} of {total} healthy" if well < len(platform.units) else f"{total} healthy", ""))
+    parts.append((f"{healthy} of {total} healthy" if healthy < len(platform.units) else f"{total} healthy", ""))
     if platform.health.get("enabled"):
         state = platform.health["state"]
-        wrong = [one["name"] for one in platform.health["parts"] if one["state"] in ("degraded", "failed")]
-        busy = [one["name"] for one in platform.health["parts"] if one.get("transient")]
-        wrong = [name for name in wrong if name not in busy] or busy
-        parts.append((f"health {state}{': ' if wrong else ''}{', '.join(wrong)}", STATE_COLOURS.get(state, "")))
+        unhealthy = [part["name"] for part in platform.health["parts"] if part["state"] in ("degraded", "failed")]
+        busy = [part["name"] for part in platform.health["parts"] if part.get("transient")]
+        unhealthy = [name for name in unhealthy if name not in busy] or busy
+        parts.append((f"health {state}{': ' if unhealthy else ''}{', '.join(unhealthy)}", STATE_COLOURS.get(state, "")))
     if platform.host:
         parts.append((f"on {platform.host}", "dim"))
     return parts
@@ -99,7 +99,7 @@ def _summary(platform: PlatformState) -> list[tuple[str, str]]:
 
 
 def _list(scene: Scene, height: int, display: Display) -> tuple[list[str], int]:
-    """The visible part of the list, so that the selected instance is in it."""
+    """The visible rows of the list, scrolled to include the selected instance."""
     choice, rows = scene.choice, scene.rows
     if height < 1:
         return [], choice.top
@@ -109,8 +109,8 @@ def _list(scene: Scene, height: int, display: Display) -> tuple[list[str], int]:
     top = min(choice.top, max(0, len(rows) - height))
     at = next((number for number, row in enumerate(rows) if row.name and row.name == choice.selected), None)
     if at is not None:
-        above = 1 if at and not rows[at - 1].name and height > 1 else 0  # its headline
-        below = 1 if at + 1 < len(rows) and not rows[at + 1].name and height > 2 else 0  # what helps
+        above = 1 if at and not rows[at - 1].name and height > 1 else 0  # its heading
+        below = 1 if at + 1 < len(rows) and not rows[at + 1].name and height > 2 else 0  # its advice
         top = min(max(top, at + below - height + 1), at - above)
     lines = [_row(scene, row, columns, display) for row in rows[top : top + height]]
     if not rows:
@@ -120,36 +120,36 @@ def _list(scene: Scene, height: int, display: Display) -> tuple[list[str], int]:
 
 
 def _columns(scene: Scene) -> dict[str, int]:
-    """The columns that fit, with their widths; 0 for the rest of the line."""
+    """The columns that fit, with their widths; 0 means the rest of the line."""
     width, order = scene.columns, scene.choice.order
     longest = max((len(short(row.name)) for row in scene.rows if row.name), default=0)
-    found = {"name": min(max(longest, NAME_MIN), max(NAME_MIN, width // NAME_SHARE)), "state": STATE_WIDTH}
-    for name, size_of_it in MEASURES.items():
+    widths = {"name": min(max(longest, NAME_MIN), max(NAME_MIN, width // NAME_SHARE)), "state": STATE_WIDTH}
+    for name, column_width in MEASURES.items():
         if width >= WIDE or name == order or (name == "for" and width >= NARROW):
-            found[name] = size_of_it
-    return {**found, "info": 0} if width >= TINY else found
+            widths[name] = column_width
+    return {**widths, "info": 0} if width >= TINY else widths
 
 
 def _head(scene: Scene, columns: Mapping[str, int], display: Display) -> str:
     choice = scene.choice
     titles = {"name": "UNIT", "info": "INFORMATION"}
-    cells_of_it = {name: titles.get(name, name.upper()) + ("↓" if name == choice.order else "") for name in columns}
+    headers = {name: titles.get(name, name.upper()) + ("↓" if name == choice.order else "") for name in columns}
     if choice.filter or choice.typing == "filter":
         count = sum(bool(row.name) for row in scene.rows)
-        cells_of_it["info"] = f"/{choice.filter}  {count} of {many(len(scene.platform.units), 'unit')}"
-    return display.paint("  " + _aligned(cells_of_it, columns), "dim")
+        headers["info"] = f"/{choice.filter}  {count} of {many(len(scene.platform.units), 'unit')}"
+    return display.paint("  " + _aligned(headers, columns), "dim")
 
 
 def _row(scene: Scene, row: Row, columns: Mapping[str, int], display: Display) -> str:
-    """An instance, or a text between them."""
+    """Render an instance or a line of text."""
     choice, platform = scene.choice, scene.platform
     if not row.name:
         return display.paint(f" {one_line(row.text)}", row.colour)
     unit = platform.units[row.name]
-    found = unit["found"]
+    state = unit["found"]
     content = {
         "name": shortened(short(row.name), columns["name"]),
-        "state": display.paint(f"{SIGNS.get(found, TROUBLE)} {found}", STATE_COLOURS.get(found, "")),
+        "state": display.paint(f"{SIGNS.get(state, TROUBLE)} {state}", STATE_COLOURS.get(state, "")),
         **_measured(unit, display),
         "info": one_line(row.text) or about(platform, row.name, display),
     }
@@ -173,7 +173,7 @@ def _measured(unit: Answer, display: Display) -> dict[str, str]:
 
 
 def age_in_one_unit(seconds: float) -> str:
-    """`12 s`, `3 min`: short, and it rarely changes, so that a line is rarely drawn again."""
+    """Format an age as `12 s` or `3 min`. It is short and changes rarely, so that rows are rarely redrawn."""
     return " ".join(span(seconds).split()[:2]) if seconds >= 1 else "0 s"
 
 
@@ -190,7 +190,7 @@ def _aligned(content: Mapping[str, str], columns: Mapping[str, int]) -> str:
 
 
 def _keys(scene: Scene, display: Display) -> str:
-    """What keys do now, the most important first."""
+    """The hints for the currently available keys, most important first."""
     text = _hints(scene.choice, scene.footer)
     return display.paint(cut(f" {text}", scene.columns), "bold" if scene.choice.typing else "dim")
 

@@ -1,8 +1,7 @@
-"""The screen: takes the terminal, draws lines on it, reads keys, and gives the terminal back as it was, however the
-view ends.
+"""Terminal I/O: enters raw mode, draws lines, reads keys, and restores the terminal however the view ends.
 
-Only lines that have changed are sent. Keys come one at a time, so that what is typed behind a `q` is left for the
-question that follows. Ctrl-C and Ctrl-Z are keys here; what other signals do: `live_view.py`.
+Only changed lines are sent. Input is read one key at a time, so anything typed after `q` is left for the next prompt.
+Ctrl-C and Ctrl-Z arrive as keys; for other signals, see `live_view.py`.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from headworks import polling
 from headworks.cli.top.inbox import Waker
 from headworks.cli.top.keys import next_key
 
-# The other screen, on which nothing scrolls and no line is continued; the cursor is hidden.
+# Switch to the alternate screen, disable line wrapping and hide the cursor.
 TAKE = "\x1b[?1049h\x1b[?7l\x1b[?25l\x1b[2J"
 GIVE_BACK = "\x1b[0m\x1b[?25h\x1b[?7h\x1b[?1049l"
 ESCAPE_S = 0.05  # a terminal sends the rest of a key's sequence within this time
@@ -29,7 +28,7 @@ _UTF8 = re.compile(r"utf-?8", re.IGNORECASE)
 
 
 class Screen:
-    """The terminal of this process, in a `with` block."""
+    """The terminal of this process, as a context manager."""
 
     def __init__(self) -> None:
         self._in, self._out = sys.stdin.fileno(), sys.stdout.fileno()
@@ -46,7 +45,7 @@ class Screen:
         self.give_back()
 
     def take(self) -> None:
-        """Have the terminal, and draw everything the next time."""
+        """Enter raw mode and the alternate screen, and force a full redraw."""
         settings = termios.tcgetattr(self._in)
         settings[0] &= ~(termios.IXON | termios.ICRNL | termios.INLCR | termios.ISTRIP)
         settings[3] &= ~(termios.ECHO | termios.ICANON | termios.ISIG | termios.IEXTEN)
@@ -56,18 +55,18 @@ class Screen:
         self._shown = []
 
     def give_back(self) -> None:
-        """Leave the terminal as it was."""
+        """Restore the terminal."""
         with suppress(OSError, termios.error):  # it may be gone
             self._write(GIVE_BACK)
             termios.tcsetattr(self._in, termios.TCSADRAIN, self._before)
 
     def redraw(self) -> None:
-        """Draw everything the next time: something else may have written here."""
+        """Force a full redraw, in case another program has written to the terminal."""
         self._shown = []
 
     @property
     def size(self) -> tuple[int, int]:
-        """Columns and lines. A terminal without a size, such as a serial line, has 80 × 24."""
+        """Columns and lines. A terminal without a size, such as a serial line, counts as 80 × 24."""
         lines, columns, _, _ = struct.unpack("HHHH", fcntl.ioctl(self._out, termios.TIOCGWINSZ, b"\0" * 8))
         return min(columns or 80, COLUMNS_MAX), min(lines or 24, LINES_MAX)
 
@@ -83,13 +82,11 @@ class Screen:
         while data:
             try:
                 data = data[os.write(self._out, data) :]
-            except BlockingIOError:  # a program before this one has left it so
+            except BlockingIOError:  # an earlier program left the terminal non-blocking
                 polling.ready(write=[self._out], timeout_s=None)
 
     def next_key(self) -> str | None:
-        """The next key that was typed, perhaps without a name; None when there is none. Raises EOFError when the
-        terminal is gone.
-        """
+        """The next pending key, whose name may be empty, or None. Raises EOFError if the terminal is gone."""
         while True:
             if self._typed:
                 key, size = next_key(self._typed)
@@ -109,12 +106,12 @@ class Screen:
             self._typed += data
 
     def wait(self, other: Waker, timeout_s: float) -> None:
-        """Return when a key was typed or `other` can be read, at the latest after this time."""
+        """Wait until a key is pressed, `other` is readable, or the timeout expires."""
         polling.ready([self._in, other], timeout_s=timeout_s)
 
 
 def differences(before: Sequence[str], after: Sequence[str]) -> str:
-    """What turns the lines that are shown into others. Without any before, the screen is cleared."""
+    """The escape sequences that update the screen from `before` to `after`. An empty `before` clears it first."""
     text = [] if before else ["\x1b[0m\x1b[2J"]
     for number, line in enumerate(after):
         if number >= len(before) or before[number] != line:
@@ -129,8 +126,9 @@ def can_draw(environment: Mapping[str, str]) -> bool:
 
 
 def is_ascii(environment: Mapping[str, str]) -> bool:
-    """Whether the terminal may lack signs for lines and states: its locale has no UTF-8, or it is a console without a
-    window. Without any locale, as in a container, it is taken for one that has them.
+    """Whether to draw only ASCII: the locale is not UTF-8, or this is the Linux console.
+
+    Without any locale, as in a container, Unicode support is assumed.
     """
     locale = next((environment[name] for name in ("LC_ALL", "LC_CTYPE", "LANG") if environment.get(name)), "")
     return environment.get("TERM") == "linux" or bool(locale and not _UTF8.search(locale))
