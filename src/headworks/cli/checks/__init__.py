@@ -25,22 +25,23 @@ if TYPE_CHECKING:
 
 
 class Problem(NamedTuple):
-    """Something that is wrong, and what to do about it."""
+    """A fault and its fix."""
 
     text: str
     fix: str
 
 
 class Remark(NamedTuple):
-    """Something to know about how a check was made."""
+    """A note on the coverage of a check."""
 
     text: str
 
 
-@dataclass(frozen=True, eq=False)  # caches compare places by identity
+@dataclass(frozen=True, eq=False)  # hashed by identity, for `lru_cache`
 class CheckedPlatform:
-    """A home, with what its processes say; everything is asked once and only when a check needs it. `thorough`: the
-    checks were named, and then the command waits until they have looked everywhere.
+    """A home and the reports of its processes, each fetched once and on demand.
+
+    `thorough` is set if the user named the checks, which lifts their time limits.
     """
 
     home: Path
@@ -49,52 +50,52 @@ class CheckedPlatform:
 
     @cached_property
     def client(self) -> Client:
-        """The platform; a doctor does not wait long."""
+        """An API client with a short timeout."""
         return Client(self.home, read_s=5.0)
 
     @cached_property
     def boot_pid(self) -> int | None:
-        """The pid of the living boot."""
+        """The PID of the boot process, if it is running."""
         return pid_of(self.home)
 
     @cached_property
     def hello(self) -> dict[str, Any] | None:
-        """What boot says about itself and the system process; None when it does not answer."""
+        """Boot's report on itself and the system process; None if it does not respond."""
         return self._ask_boot("hello")
 
     @cached_property
     def runs(self) -> dict[str, Any] | None:
-        """What boot has started, and what it has found."""
+        """The runs that boot has started or adopted."""
         return self._ask_boot("list")
 
     @cached_property
     def units(self) -> list[dict[str, Any]]:
-        """All instances, when the system process answers."""
+        """All instances, if the system process responds."""
         return list(self._ask_system("/v1/units").get("units") or [])
 
     @cached_property
     def spec(self) -> PlatformSpec | None:
-        """The applied configuration, when the system process answers."""
+        """The applied configuration, if the system process responds."""
         import msgspec
 
         from headworks.model.specs import PlatformSpec
 
-        found = self._ask_system("/v1/config?all=1").get("spec")
-        return msgspec.convert(found, PlatformSpec) if found else None
+        raw = self._ask_system("/v1/config?all=1").get("spec")
+        return msgspec.convert(raw, PlatformSpec) if raw else None
 
     @cached_property
     def topics(self) -> dict[str, Any]:
-        """Where topics live and how that goes, when the system process answers."""
+        """The location and status of the topics, if the system process responds."""
         return self._ask_system("/v1/topics")
 
     @cached_property
     def nodes(self) -> dict[str, Any]:
-        """The nodes of the platform, if it has several and the system process answers."""
+        """The nodes of the cluster, if there is one and the system process responds."""
         return self._ask_system("/v1/nodes") if (self.home / Layout.NODE_IDENTITY).exists() else {}
 
     @cached_property
     def conditions(self) -> list[dict[str, Any]]:
-        """This node's conditions, when the system process answers."""
+        """This node's conditions, if the system process responds."""
         return list(self._ask_system("/v1/platform").get("conditions") or [])
 
     def _ask_boot(self, op: str) -> dict[str, Any] | None:

@@ -6,8 +6,15 @@ from headworks.cli.checks import Check, conditions, homes, installation, machine
 
 
 def all_checks() -> dict[str, Check]:
-    """Every check by its id, in the order in which they are worth reading."""
-    found = [*homes.CHECKS, *installation.CHECKS, *machine.CHECKS, *processes.CHECKS, *units.CHECKS, *conditions.CHECKS]
-    named: dict[str, Check] = {check.__name__.replace("_", "-"): check for check in found}
-    assert len(named) == len(found), "two checks have the same name"
-    return named
+    """All checks by ID, in reporting order."""
+    checks = [
+        *homes.CHECKS,
+        *installation.CHECKS,
+        *machine.CHECKS,
+        *processes.CHECKS,
+        *units.CHECKS,
+        *conditions.CHECKS,
+    ]
+    by_id: dict[str, Check] = {check.__name__.replace("_", "-"): check for check in checks}
+    assert len(by_id) == len(checks), "two checks have the same name"
+    return by_id

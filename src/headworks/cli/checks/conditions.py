@@ -27,8 +27,8 @@ def topics(place: CheckedPlatform) -> Iterator[Problem]:
     yield from _problems(item for item in _of_topics(place) if item["id"] not in OF_BROKER)
 
 
-def _of_topics(place: CheckedPlatform) -> list[dict[str, Any]]:
-    return [condition for condition in place.conditions if condition["kind"] == "topics"]
+def _of_topics(platform: CheckedPlatform) -> list[dict[str, Any]]:
+    return [condition for condition in platform.conditions if condition["kind"] == "topics"]
 
 
 def dead_letters(place: CheckedPlatform) -> Iterator[Problem]:
@@ -49,16 +49,16 @@ def conditions(place: CheckedPlatform) -> Iterator[Problem]:
     yield from _problems(condition for condition in place.conditions if not _is_covered(place, condition))
 
 
-def _is_covered(place: CheckedPlatform, condition: dict[str, Any]) -> bool:
-    """Whether a condition is expected to pass, or an earlier check has described it."""
+def _is_covered(platform: CheckedPlatform, condition: dict[str, Any]) -> bool:
+    """Whether a condition is expected to clear, or an earlier check has reported it."""
     if condition["pending"]:
         return True
-    if condition["kind"] == "certificate" and not condition["node"]:  # its text changes with the time
-        return any(text.startswith("the certificate of ") for text in place.reported)
+    if condition["kind"] == "certificate" and not condition["node"]:  # its text changes over time
+        return any(text.startswith("the certificate of ") for text in platform.reported)
     if condition["kind"] == "unit" and not condition["node"]:
         subjects = (f"{short(condition['id'])} ", f"{short(condition['id'])}.")
-        return any(text.startswith(subjects) for text in place.reported)
-    return any(text in short_names(condition["text"]) or text in condition["text"] for text in place.reported)
+        return any(text.startswith(subjects) for text in platform.reported)
+    return any(text in short_names(condition["text"]) or text in condition["text"] for text in platform.reported)
 
 
 def _problems(conditions: Iterable[dict[str, Any]]) -> Iterator[Problem]:

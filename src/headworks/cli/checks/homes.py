@@ -1,4 +1,4 @@
-"""Checks of the files in a home: who may read them, whether they are whole, whether there is room."""
+"""Checks of the files in a home: permissions, integrity and free space."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from headworks.sockets import PATH_BYTES_MAX
 
 FREE_BYTES_MIN = 256 * 1024 * 1024
 FREE_FILES_MIN = 1_000
-TOPICS_S = 10.0  # for reading topics, unless that check is named
+TOPICS_S = 10.0  # time limit for reading topics, unless the check is requested by name
 CODE_AND_STATE = (Layout.RUNTIME, Layout.BOOT_FOLDER, Layout.SYSTEM_FOLDER, Layout.STORE_FOLDER, Layout.UNITS)
-AHEAD_S = 60.0  # clocks of network file systems differ a little
+AHEAD_S = 60.0  # tolerates clock skew on network file systems
 
 
 def home_owner(place: CheckedPlatform) -> Iterator[Problem]:
@@ -55,8 +55,8 @@ def socket_modes(place: CheckedPlatform) -> Iterator[Problem]:
 
 def secret_modes(place: CheckedPlatform) -> Iterator[Problem]:
     """Other users cannot read the secrets"""
-    folder = place.home / Layout.SECRETS
-    for path in sorted(folder.iterdir()) if folder.is_dir() else ():
+    directory = place.home / Layout.SECRETS
+    for path in sorted(directory.iterdir()) if directory.is_dir() else ():
         if _mode(path) & 0o077:
             yield Problem(
                 f"other users can read the secret {path.name}; units that use it do not start", f"chmod 600 {path}"
@@ -77,13 +77,13 @@ def home_writable(place: CheckedPlatform) -> Iterator[Problem]:
         try:
             probe.unlink(missing_ok=True)
         except OSError:
-            pass  # told above
+            pass  # reported above
 
 
 def disk_space(place: CheckedPlatform) -> Iterator[Problem]:
     """Enough disk space is free"""
-    found = os.statvfs(place.home)
-    free = found.f_bavail * found.f_frsize
+    stats = os.statvfs(place.home)
+    free = stats.f_bavail * stats.f_frsize
     if free < FREE_BYTES_MIN:
         yield Problem(
             f"only {size(free)} of disk space is free for {place.home}",
@@ -93,10 +93,10 @@ def disk_space(place: CheckedPlatform) -> Iterator[Problem]:
 
 def disk_files(place: CheckedPlatform) -> Iterator[Problem]:
     """Enough inodes are free"""
-    found = os.statvfs(place.home)
-    if found.f_files and found.f_favail < FREE_FILES_MIN:  # some file systems do not count them
+    stats = os.statvfs(place.home)
+    if stats.f_files and stats.f_favail < FREE_FILES_MIN:  # some file systems do not count them
         yield Problem(
-            f"only {found.f_favail} inodes are free on the file system of {place.home}", "delete unneeded small files"
+            f"only {stats.f_favail} inodes are free on the file system of {place.home}", "delete unneeded small files"
         )
 
 
@@ -104,7 +104,7 @@ def disk_holes(place: CheckedPlatform) -> Iterator[Problem]:
     """The file system supports hole punching"""
     from headworks.host.output.sparse_files import BLOCK_BYTES, punch
 
-    with suppress(OSError), TemporaryFile(dir=place.home) as probe:  # other checks tell why none can be written
+    with suppress(OSError), TemporaryFile(dir=place.home) as probe:  # other checks report an unwritable home
         probe.write(bytes(2 * BLOCK_BYTES))
         probe.flush()
         if not punch(probe.fileno(), 0, BLOCK_BYTES):
@@ -126,10 +126,10 @@ def path_length(place: CheckedPlatform) -> Iterator[Problem]:
 
 def interpreter(place: CheckedPlatform) -> Iterator[Problem]:
     """The boot process's Python interpreter exists"""
-    found = str(_settings(place).get("interpreter") or "")
-    if found and not os.access(found, os.X_OK):
+    path = str(_settings(place).get("interpreter") or "")
+    if path and not os.access(path, os.X_OK):
         yield Problem(
-            f"the boot process cannot restart because its interpreter {found} is missing",
+            f"the boot process cannot restart because its interpreter {path} is missing",
             "hw up (updates the interpreter path)",
         )
 
@@ -152,7 +152,7 @@ def settings(place: CheckedPlatform) -> Iterator[Problem]:
 
 
 def _imported(text: str) -> Iterator[str]:
-    """The modules of boot that one of them imports, or starts as a program."""
+    """The boot modules that this source code imports or runs as a program."""
     yield from re.findall(r'"/(\w+)\.py"', text)
     for module, names in re.findall(r"^from hwboot(\.\w+)? import ([\w, ]+)", text, re.MULTILINE):
         yield from [module[1:]] if module else [name.strip() for name in names.split(",")]
@@ -161,10 +161,10 @@ def _imported(text: str) -> Iterator[str]:
 def boot_copy(place: CheckedPlatform) -> Iterator[Problem]:
     """The boot process's code is complete"""
     copy = place.home / Layout.BOOT_CODE
-    there = {path.name: path.read_text("utf-8") for path in copy.glob("*.py")} if copy.is_dir() else {}
-    imported = {f"{name}.py" for text in there.values() for name in _imported(text)}
-    missing = (imported | {"__init__.py", "__main__.py"}) - there.keys()  # another version may have other modules
-    if empty := sorted(name for name, text in there.items() if not text):
+    sources = {path.name: path.read_text("utf-8") for path in copy.glob("*.py")} if copy.is_dir() else {}
+    imported = {f"{name}.py" for text in sources.values() for name in _imported(text)}
+    missing = (imported | {"__init__.py", "__main__.py"}) - sources.keys()  # another version may have other modules
+    if empty := sorted(name for name, text in sources.items() if not text):
         yield Problem(f"the boot process cannot start because {copy / empty[0]} is empty", "hw up (restores the files)")
     if (place.home / Layout.BOOT_FOLDER).exists() and missing:
         yield Problem(
@@ -204,8 +204,8 @@ def broker_address(place: CheckedPlatform) -> Iterator[Problem]:
     except Corrupt as error:
         yield Problem(error.message, error.hint)
     if aside.exists():
-        what = f"{address.path_of(place.home)} was corrupt and has been repaired from its copy without data loss"
-        yield Problem(what, f"check for disk errors (dmesg), then run: rm {aside}")
+        message = f"{address.path_of(place.home)} was corrupt and has been repaired from its copy without data loss"
+        yield Problem(message, f"check for disk errors (dmesg), then run: rm {aside}")
 
 
 def journals(place: CheckedPlatform) -> Iterator[Problem]:
@@ -213,12 +213,14 @@ def journals(place: CheckedPlatform) -> Iterator[Problem]:
     from headworks.host import damage_list
     from headworks.streams.log.reader import Reader
 
-    for folder in filter(Path.is_dir, damage_list.journals(place.home)):
-        name = damage_list.describe_journal(place.home, folder)
-        with Reader(folder) as reader:
+    for directory in filter(Path.is_dir, damage_list.journals(place.home)):
+        name = damage_list.describe_journal(place.home, directory)
+        with Reader(directory) as reader:
             for error in reader.verify():
-                what = f"{name} is partly corrupt (the remaining records are intact): {error.message}"
-                yield Problem(what, "restore the file from a backup, or let the platform move the corrupt data aside")
+                message = f"{name} is partly corrupt (the remaining records are intact): {error.message}"
+                yield Problem(
+                    message, "restore the file from a backup, or let the platform move the corrupt data aside"
+                )
     yield from (Problem(*damage) for damage in damage_list.records(place.home))
 
 
@@ -227,21 +229,21 @@ def records(place: CheckedPlatform) -> Iterator[Problem | Remark]:
     from headworks.streams.log.recovery.damage_search import check_topics
 
     until = time.monotonic() + TOPICS_S
-    found = check_topics(place.home, lambda: not place.thorough and time.monotonic() > until)
-    for error in found.damaged:
+    result = check_topics(place.home, lambda: not place.thorough and time.monotonic() > until)
+    for error in result.damaged:
         topic = Path(error.detail["file"]).parent.name.rpartition("-")[0]
         fix = (
             f"hw down; restore the file from a backup; hw up. Without a backup: hw topic mend {topic} (discards "
             "the affected records)"
         )
         yield Problem(error.message, error.hint if error.code == "damaged_topic" else fix)
-    if found.read_bytes < found.whole_bytes:
-        read, whole = size(found.read_bytes), size(found.whole_bytes)
+    if result.read_bytes < result.whole_bytes:
+        read, whole = size(result.read_bytes), size(result.whole_bytes)
         yield Remark(
             f"checked only the newest {read} of {whole} of topic data; run `hw doctor records` for a full check"
         )
-    elif found.whole_bytes:
-        yield Remark(f"checked all {size(found.whole_bytes)} of topic data")
+    elif result.whole_bytes:
+        yield Remark(f"checked all {size(result.whole_bytes)} of topic data")
 
 
 def clock(place: CheckedPlatform) -> Iterator[Problem]:
@@ -259,19 +261,19 @@ def clock(place: CheckedPlatform) -> Iterator[Problem]:
 
 
 def _mode(path: Path) -> int:
-    """Who may do what with a file; no rights when it is gone, or goes just now."""
+    """The permission bits of a file, or 0 if it does not exist."""
     try:
         return stat.S_IMODE(path.stat().st_mode)
     except FileNotFoundError:
         return 0
 
 
-def _settings(place: CheckedPlatform) -> dict[str, Any]:
+def _settings(platform: CheckedPlatform) -> dict[str, Any]:
     try:
-        found = json.loads((place.home / Layout.BOOT_SETTINGS).read_text())
+        data = json.loads((platform.home / Layout.BOOT_SETTINGS).read_text())
     except (OSError, ValueError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return data if isinstance(data, dict) else {}
 
 
 CHECKS = (

@@ -1,4 +1,4 @@
-"""Checks of what surrounds the platform: limits, time zones, the environment that `hw up` hands on."""
+"""Checks of the platform's surroundings: resource limits, time zones, and the environment inherited from `hw up`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from headworks.sizes import size
 
 FILES_MIN = 4096
 PROCESSES_MIN = 1024
-FILE_BYTES_MIN = 4 << 30  # the store is the only file that may grow so far
+FILE_BYTES_MIN = 4 << 30  # only the store may grow this large
 PACKAGES = (
     "click",
     "msgspec",
@@ -50,7 +50,7 @@ def processes_allowed(place: CheckedPlatform) -> Iterator[Problem]:
 
 def file_size(place: CheckedPlatform) -> Iterator[Problem]:
     """The file size limit is sufficient"""
-    pid = place.boot_pid  # every process of the platform has its limits
+    pid = place.boot_pid  # all platform processes inherit its limits
     soft, _ = resource.prlimit(pid, resource.RLIMIT_FSIZE) if pid else resource.getrlimit(resource.RLIMIT_FSIZE)
     if soft != resource.RLIM_INFINITY and soft < FILE_BYTES_MIN:
         yield Problem(
@@ -59,9 +59,9 @@ def file_size(place: CheckedPlatform) -> Iterator[Problem]:
         )
 
 
-def _limit(place: CheckedPlatform, which: int) -> float:
-    """The hard limit of the running boot, or what one would get from this shell."""
-    _, hard = resource.prlimit(place.boot_pid, which) if place.boot_pid else resource.getrlimit(which)
+def _limit(platform: CheckedPlatform, which: int) -> float:
+    """The hard limit of the running boot process, or the one that it would inherit from this shell."""
+    _, hard = resource.prlimit(platform.boot_pid, which) if platform.boot_pid else resource.getrlimit(which)
     return float("inf") if hard == resource.RLIM_INFINITY else hard
 
 
@@ -105,17 +105,17 @@ def packages(place: CheckedPlatform) -> Iterator[Problem]:
     for name in PACKAGES:
         try:
             importlib.import_module(name)
-        except Exception as error:  # whatever a broken package does when it is imported
+        except Exception as error:  # a broken package can raise anything on import
             yield Problem(f"cannot import {name}: {error}", "pip install --force-reinstall headworks")
 
 
 def checksums(place: CheckedPlatform) -> Iterator[Problem]:
     """The CRC32C extension is installed"""
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # it says the same, without telling what that means for a platform
+        warnings.simplefilter("ignore")  # the library's own warning does not explain the impact
         try:
             import google_crc32c
-        except Exception:  # `packages` tells of it
+        except Exception:  # reported by `packages`
             return
     if google_crc32c.implementation == "python":
         yield Problem(

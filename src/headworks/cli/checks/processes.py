@@ -1,4 +1,4 @@
-"""Checks of boot, the system process and everything that they started."""
+"""Checks of the boot process, the system process and their descendants."""
 
 from __future__ import annotations
 
@@ -41,10 +41,10 @@ def boot_left(place: CheckedPlatform) -> Iterator[Problem]:
 def boot_version(place: CheckedPlatform) -> Iterator[Problem]:
     """The boot process is up to date"""
     text = (installed_boot() / "__init__.py").read_text("utf-8")
-    found = place.hello and place.hello["version"]
-    if found and f'VERSION = "{found}"' not in text:
+    version = place.hello and place.hello["version"]
+    if version and f'VERSION = "{version}"' not in text:
         yield Problem(
-            f"the boot process runs version {found}, which differs from the installed version",
+            f"the boot process runs version {version}, which differs from the installed version",
             "no action is required; to update the boot process: hw down; hw up",
         )
 
@@ -58,50 +58,50 @@ def under_service(place: CheckedPlatform) -> Iterator[Problem]:
 
 def system(place: CheckedPlatform) -> Iterator[Problem]:
     """The system process is running"""
-    found = place.hello and place.hello["system"]
-    if found and found["state"] == "starting" and found["why"]:  # it has ended before: wait whether it starts this time
-        found = _settled(place) or found
-    if found and found["state"] not in ("up", "starting"):
-        words = str(found["why"]).strip().splitlines()
+    status = place.hello and place.hello["system"]
+    if status and status["state"] == "starting" and status["why"]:  # it exited before; see whether this start succeeds
+        status = _settled(place) or status
+    if status and status["state"] not in ("up", "starting"):
+        lines = str(status["why"]).strip().splitlines()
         fix = (
             "hw debug system release"
-            if found["state"] == "held"
+            if status["state"] == "held"
             else f"see {place.home}/{Layout.SYSTEM_LOG}; the boot process retries automatically"
         )
-        yield Problem(f"the system process is {found['state']}" + (f": {words[-1]}" if words else ""), fix)
+        yield Problem(f"the system process is {status['state']}" + (f": {lines[-1]}" if lines else ""), fix)
 
 
-def _settled(place: CheckedPlatform) -> dict[str, Any] | None:
-    """Boot's report on the system process once that runs, or has ended again."""
+def _settled(platform: CheckedPlatform) -> dict[str, Any] | None:
+    """Boot's report on the system process, once that is running or has exited again."""
     until = time.monotonic() + SETTLED_S
     while time.monotonic() < until:
-        with suppress(Error), connect_to_boot(place.home, timeout_s=5.0) as boot:
-            found: dict[str, Any] = boot.call("hello")["system"]
-            if found["state"] != "starting":
-                return found
+        with suppress(Error), connect_to_boot(platform.home, timeout_s=5.0) as boot:
+            status: dict[str, Any] = boot.call("hello")["system"]
+            if status["state"] != "starting":
+                return status
         time.sleep(0.1)
     return None
 
 
 def older_code(place: CheckedPlatform) -> Iterator[Problem]:
     """The system process and the sessions run the installed code"""
-    found = place.hello and place.hello["system"]
-    if found and found["state"] == "up" and (told := older_system(place.home, found["pid"])):
-        yield Problem(told.partition(":")[0], "hw self-update --installed (units keep running)")
+    status = place.hello and place.hello["system"]
+    if status and status["state"] == "up" and (warning := older_system(place.home, status["pid"])):
+        yield Problem(warning.partition(":")[0], "hw self-update --installed (units keep running)")
     for id in older_sessions(place.home):
         yield Problem(f"the session {id} runs older code than this `hw`", "exit the session and open a new one")
 
 
 def system_answers(place: CheckedPlatform) -> Iterator[Problem]:
     """The system process responds"""
-    found = place.hello and place.hello["system"]
-    if found and found["state"] == "up":
+    status = place.hello and place.hello["system"]
+    if status and status["state"] == "up":
         try:
             place.client.call("GET", "/v1/platform")
         except Error as error:
             yield Problem(
-                f"the system process (pid {found['pid']}) is running, but a request failed: {error.message}",
-                f"wait up to 30 seconds for an automatic restart, or run: kill -9 {found['pid']}",
+                f"the system process (pid {status['pid']}) is running, but a request failed: {error.message}",
+                f"wait up to 30 seconds for an automatic restart, or run: kill -9 {status['pid']}",
             )
 
 
@@ -120,12 +120,12 @@ def store_version(place: CheckedPlatform) -> Iterator[Problem]:
 
 def strangers(place: CheckedPlatform) -> Iterator[Problem]:
     """The boot process tracks all processes"""
-    there = left_behind(place.home)  # before boot is asked: what it starts later is not in question
+    processes = left_behind(place.home)  # scan before querying boot, so that later starts are not suspected
     known = {run["run"] for run in (place.runs or {}).get("runs", ()) if not run.get("ended")}
-    unknown = {pid: run for pid, run in there.items() if run not in known and not run.startswith("system#")}
-    still_there = left_behind(place.home) if unknown else {}  # others have ended before boot was asked
+    unknown = {pid: run for pid, run in processes.items() if run not in known and not run.startswith("system#")}
+    survivors = left_behind(place.home) if unknown else {}  # ignore those that exited in between
     for pid, run in sorted(unknown.items()):
-        if pid in still_there:
+        if pid in survivors:
             fix = "hw down (stops it)" if place.boot_pid else "hw up (adopts it), or hw down (stops it)"
             yield Problem(
                 f"process {pid} ({run or 'unknown run'}) is not tracked by the boot process", f"{fix}, or kill {pid}"
@@ -133,15 +133,15 @@ def strangers(place: CheckedPlatform) -> Iterator[Problem]:
 
 
 def left_behind(home: Path) -> dict[int, str]:
-    """pid → run, for every living process that was started for this home."""
+    """Map the PID of each live process that was started for this home to its run."""
     mark = os.fsencode(home.absolute())
-    found = {}
+    runs = {}
     for pid in all_pids():
         variables = environment(pid)
         run = variables.get(b"HEADWORKS_RUN")
         if run is not None and variables.get(b"HEADWORKS_HOME") == mark and pid not in (os.getpid(), os.getppid()):
-            found[pid] = os.fsdecode(run)
-    return found
+            runs[pid] = os.fsdecode(run)
+    return runs
 
 
 CHECKS = (

@@ -1,4 +1,4 @@
-"""Checks of the units: what keeps them from starting, and what stops them from working."""
+"""Checks for problems that keep units from starting or working."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from headworks.model.specs import Probe, UnitSpec
 
 RESTARTS_MANY = 5
-FILES_S_MAX = 3.0  # the folder, the program and each `${file:…}` of one unit
-CALM_S = 3600.0  # restarts are counted since the platform's start: who has run this long since the last has calmed down
+FILES_S_MAX = 3.0  # for one unit's directory, program and `${file:…}` references
+CALM_S = 3600.0  # restarts count from the platform's start; a unit that has been up this long is stable
 
 
 def as_wanted(place: CheckedPlatform) -> Iterator[Problem]:
@@ -141,7 +141,7 @@ def addresses(place: CheckedPlatform) -> Iterator[Problem]:
 
 
 def address_of(probe: Probe) -> tuple[str, int] | None:
-    """Host and port that a probe asks; None for one without a fixed port."""
+    """The host and port that a probe connects to; None if it has no fixed port."""
     if probe.kind == "exec" or not isinstance(probe.target, str) or PORT_VARIABLE in probe.target:
         return None
     if probe.kind == "http":
@@ -168,7 +168,7 @@ def _unreachable(host: str, port: int) -> str:
 
 @lru_cache(maxsize=1)
 def _launches(place: CheckedPlatform) -> list[tuple[str, Launch | Error]]:
-    """What the next run of each unit would be given, or why it cannot be."""
+    """The launch parameters of each unit's next run, or the error that prevents it."""
     from headworks.config import RunFacts, expand_unit
     from headworks.config.run_environment import ProgramFinder
 
@@ -186,8 +186,8 @@ def _launches(place: CheckedPlatform) -> list[tuple[str, Launch | Error]]:
 
     units = [unit for unit in spec.units.values() if unit.instance_names()]  # the others run on other nodes
     return [
-        (short(unit.full_name), found)
-        for unit, found in zip(units, each_in_time(launch_of, units, FILES_S_MAX), strict=True)
+        (short(unit.full_name), launch)
+        for unit, launch in zip(units, each_in_time(launch_of, units, FILES_S_MAX), strict=True)
     ]
 
 
@@ -195,12 +195,12 @@ def _interpreter_dir() -> str:
     return os.path.dirname(sys.executable)
 
 
-def _path(place: CheckedPlatform) -> str:
+def _path(platform: CheckedPlatform) -> str:
     """The PATH of the user who started the platform."""
     from headworks.config.run_environment import user_path
 
     with suppress(OSError, ValueError, KeyError):
-        settings = json.loads((place.home / Layout.BOOT_SETTINGS).read_text())
+        settings = json.loads((platform.home / Layout.BOOT_SETTINGS).read_text())
         return user_path(settings["system"]["env"]["PATH"])
     return user_path("")
 
