@@ -1,6 +1,6 @@
-"""Records as readers of a topic get them: in the version that its schema has now.
+"""Converts records to the current version of their topic's schema, as consumers receive them.
 
-For `hw topic tail` and `hw stage try`. Read next: `streams/client/conversion.py`.
+Used by `hw topic tail` and `hw stage try`. Read next: `streams/client/conversion.py`.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from headworks.model.specs import TopicSpec
 from headworks.streams.client.conversion import ReadRecords
 from headworks.streams.log.record_batch import Record
 
-LOOK_S = 30.0  # `tail -f` asks so often how the topic is declared now
+LOOK_S = 30.0  # how often `tail -f` refreshes the topic's declaration
 
 
 class TopicReader:
-    """`about`: what the platform has said about its topics."""
+    """Converts the records of one topic. `about` is the response of `GET /v1/topics`."""
 
     def __init__(self, cli: CliContext, name: str, about: Answer) -> None:
         self._client, self._name = cli.client().at_once(), name
@@ -34,17 +34,17 @@ class TopicReader:
         self._looked_at = time.monotonic()
 
     def convert(self, record: Record) -> Record:
-        """A record in the version of now. Refused when that fails."""
+        """Convert a record to the current schema version, or raise Refused."""
         if time.monotonic() - self._looked_at > LOOK_S:
             self._refresh()
         try:
             return self._records.converted(record, self.spec)
-        except Refused:  # the declaration may have been changed for this very record
+        except Refused:  # the declaration may have just changed for this record
             self._refresh()
             return self._records.converted(record, self.spec)
 
     def _refresh(self) -> None:
-        """While the platform is away, what it said last holds."""
+        """Reload the declaration. While the platform is unavailable, the last one is kept."""
         try:
             self._note(self._client.call("GET", "/v1/topics"))
         except Error:
@@ -53,7 +53,7 @@ class TopicReader:
     def convert_all(
         self, records: Iterable[tuple[int, Record]], tell: Callable[[str], object]
     ) -> Iterator[tuple[int, Record]]:
-        """Records with their partitions, without those that cannot be converted. `tell` gets the reasons."""
+        """Convert (partition, record) pairs. Those that fail are skipped and reported to `tell`."""
         for partition, record in records:
             try:
                 yield partition, self.convert(record)

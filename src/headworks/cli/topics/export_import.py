@@ -1,19 +1,18 @@
-"""How `hw topic export` and `import` copy topics. Called by `commands/topic.py`.
+"""`hw topic export` and `hw topic import`. Called by `commands/topic.py`.
 
-An export:
+An export consists of:
 
-    DIRECTORY/topic.json            its name, partitions and settings
-    DIRECTORY/<partition>/*.log     its record batches: a segment as Kafka's own tools read it
+* `DIRECTORY/topic.json`: the topic's name, partitions and settings
+* `DIRECTORY/<partition>/*.log`: its record batches, as segments that Kafka's own tools can read
 
-It leaves out batches of aborted transactions and transaction markers. It removes the producer id from the batches of an
-idempotent or transactional producer, since that id means nothing to another broker. Everything else stays as it is, and
-is the same after an import. An external cluster does not show its batches: there an export makes new ones of the same
-records.
+Aborted transactions and transaction markers are omitted. The producer ID is stripped from idempotent and transactional
+batches, because it means nothing to another broker. Everything else is preserved through an import. An external cluster
+does not expose its batches, so its records are packed into new ones.
 
-An import can be interrupted at any moment; the same command continues it. It keeps no notes for that: it compares the
-topic with the files and writes what follows. It refuses a topic that holds anything else. It never sends a record
-twice, since the topic could then hold it twice. If the topic was compacted meanwhile, for each missing record the topic
-must hold a newer one with the same key.
+An import can be interrupted at any time and resumed with the same command. It keeps no checkpoint: it compares the
+topic with the files and writes the remainder, and refuses a topic that contains anything else. It never resends a
+record, which could create a duplicate. If the topic was compacted in the meantime, each missing record must have been
+superseded by a newer one with the same key.
 """
 
 from __future__ import annotations
@@ -45,8 +44,8 @@ from headworks.streams.log.record_batch import CRC_FROM, BatchHeader, Record, fa
 ABOUT, SCHEMA = "topic.json", "hw.topic.export/1"
 _CRC, _ATTRIBUTES, _PRODUCER = struct.Struct(">I"), struct.Struct(">h"), struct.Struct(">qhi")
 _PRODUCER_AT = 43
-_CRC_AT = CRC_FROM - 4  # from here on a batch is the same wherever it lies
-_FROM_0 = bytes(8)  # the first offset, which the broker gives: Apache Kafka refuses batches that come with another one
+_CRC_AT = CRC_FROM - 4  # from this byte on, a batch does not depend on its position
+_FROM_0 = bytes(8)  # the base offset, which the broker assigns; Apache Kafka rejects any other value
 _AGAIN = "rerun the command to resume"
 
 
@@ -59,61 +58,68 @@ class _Manifest(msgspec.Struct):
 
 
 def write_files(cli: CliContext, cluster: KafkaClient, name: str, folder: Path) -> None:
-    """Copy what is there now: all of it, or nothing."""
-    own = partitions_of(cluster, name)
+    """Export the topic's current records. A failed export is removed again."""
+    partitions = partitions_of(cluster, name)
     if (folder / ABOUT).exists():
         raise Conflict(f"cannot export to {folder}: it already contains an export", hint="choose an empty directory")
-    made = [path for path in (folder, *(folder / str(number) for _, number in own)) if not path.exists()]
+    created = [path for path in (folder, *(folder / str(number) for _, number in partitions)) if not path.exists()]
     try:
-        count = _copy(cluster, own, folder, made)
-        about = {"schema": SCHEMA, "name": name, "partitions": len(own), "settings": cluster.topic_configs(name)}
+        count = _copy(cluster, partitions, folder, created)
+        manifest = {
+            "schema": SCHEMA,
+            "name": name,
+            "partitions": len(partitions),
+            "settings": cluster.topic_configs(name),
+        }
         # Written last, because it marks the export as complete.
-        replace(folder / ABOUT, f"{json.dumps(about, indent=1)}\n".encode(), durable=True, mode=0o666)
+        replace(folder / ABOUT, f"{json.dumps(manifest, indent=1)}\n".encode(), durable=True, mode=0o666)
     except BaseException:
-        _take_back(made)
+        _remove_created(created)
         raise
     cli.message(f"exported {many(count, 'record')} from {name} to {folder}")
 
 
-def _take_back(made: list[Path]) -> None:
-    """Remove what was made, the last first; folders only if they are empty."""
-    for path in reversed(made):
+def _remove_created(created: list[Path]) -> None:
+    """Remove the created paths in reverse order; directories only if they are empty."""
+    for path in reversed(created):
         with suppress(OSError):
             path.rmdir() if path.is_dir() else path.unlink()
 
 
-def _copy(cluster: KafkaClient, own: list[TopicPartition], folder: Path, made: list[Path]) -> int:
-    """The records of all partitions; how many. Files are added to `made` before they are."""
-    places, ends = cluster.offsets(own, START), cluster.offsets(own, END)
+def _copy(cluster: KafkaClient, partitions: list[TopicPartition], directory: Path, created: list[Path]) -> int:
+    """Copy all partitions and return the record count. Each file is added to `created` before it is opened."""
+    starts, ends = cluster.offsets(partitions, START), cluster.offsets(partitions, END)
     count = 0
-    for place in own:
-        files = folder / str(place[1])
-        files.mkdir(parents=True, exist_ok=True)
-        made.append(files / f"{places[place]:020}.log")
-        if others := sorted({*files.glob("*.log")} - {made[-1]}):  # an import would take them as well
-            made.pop()
-            raise Conflict(f"cannot export to {folder}: {others[0]} already exists", hint="choose an empty directory")
-        with made[-1].open("wb") as file:
-            for batch in read_batches(cluster, place, places[place], ends[place]):
+    for partition in partitions:
+        partition_dir = directory / str(partition[1])
+        partition_dir.mkdir(parents=True, exist_ok=True)
+        created.append(partition_dir / f"{starts[partition]:020}.log")
+        if others := sorted({*partition_dir.glob("*.log")} - {created[-1]}):  # an import would read them too
+            created.pop()
+            raise Conflict(
+                f"cannot export to {directory}: {others[0]} already exists", hint="choose an empty directory"
+            )
+        with created[-1].open("wb") as file:
+            for batch in read_batches(cluster, partition, starts[partition], ends[partition]):
                 if batch.counts:
                     file.write(without_producer(batch.header, batch.data))
                     count += batch.header.records
-        sync_tree(made[-1])
+        sync_tree(created[-1])
     return count
 
 
 def read_batches(cluster: KafkaClient, place: TopicPartition, at: int, end: int) -> Iterator[StoredBatch]:
     """The batches of a partition from `at` on that begin before `end`."""
     while at < end:
-        found, following = cluster.persist(partial(cluster.stored, place, at))
-        yield from (batch for batch in found if batch.header.base_offset < end)
+        batches, following = cluster.persist(partial(cluster.stored, place, at))
+        yield from (batch for batch in batches if batch.header.base_offset < end)
         if following == at:
             return
         at = following
 
 
 def without_producer(header: BatchHeader, batch: bytes) -> bytes:
-    """The batch without its producer's number; as it is when it has none. Pure."""
+    """Strip the producer ID from a batch, if it has one. Pure."""
     if header.producer_id < 0:
         return batch
     data = bytearray(batch)
@@ -128,18 +134,21 @@ def read_files(
 ) -> None:
     """Import an export. `topic` overrides its topic name; `embedded` is true for the embedded broker."""
     with _alone(folder):
-        name, own = _prepared(cluster, folder, topic=topic, embedded=embedded)
-        starts, ends = (cluster.persist(partial(cluster.offsets, own, where)) for where in (START, END))
-        there = {place: _compared(cluster, folder, place, (starts[place], ends[place])) for place in own}
+        name, partitions = _prepared(cluster, folder, topic=topic, embedded=embedded)
+        starts, ends = (cluster.persist(partial(cluster.offsets, partitions, where)) for where in (START, END))
+        imported = {
+            partition: _compared(cluster, folder, partition, (starts[partition], ends[partition]))
+            for partition in partitions
+        }
         count = foreign = 0
         try:
-            for place in own:
-                batches = _without(_batches(folder / str(place[1])), there[place])
-                written, between = _send(cluster, place, batches, ends[place])
+            for partition in partitions:
+                batches = _without(_batches(folder / str(partition[1])), imported[partition])
+                written, between = _send(cluster, partition, batches, ends[partition])
                 count, foreign = count + written, foreign + between
         except Unavailable as error:
-            told = f"cannot import all of {folder} to {name} ({error.message})"
-            raise Unavailable(told, hint=_AGAIN, code=error.code) from error
+            message = f"cannot import all of {folder} to {name} ({error.message})"
+            raise Unavailable(message, hint=_AGAIN, code=error.code) from error
         except (KeyboardInterrupt, SystemExit):
             cli.message(f"{folder} was only partly imported into {name}; {_AGAIN}")
             raise
@@ -151,10 +160,10 @@ def read_files(
 
 @contextmanager
 def _alone(folder: Path) -> Iterator[None]:
-    """Two imports at the same time would each write everything."""
+    """Lock the directory, because two concurrent imports would each write every record."""
     lock = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        with suppress(OSError):  # not every file system has locks
+        with suppress(OSError):  # not every file system supports locks
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
@@ -167,7 +176,7 @@ def _alone(folder: Path) -> Iterator[None]:
 def _prepared(
     cluster: KafkaClient, folder: Path, *, topic: str | None = None, embedded: bool = False
 ) -> tuple[str, list[TopicPartition]]:
-    """The name and the partitions of the topic, which is made when it is missing."""
+    """Return the topic's name and partitions, creating the topic if it is missing."""
     try:
         manifest = msgspec.json.decode((folder / ABOUT).read_bytes(), type=_Manifest, strict=False)
     except (OSError, ValueError, RecursionError, msgspec.DecodeError) as error:
@@ -180,56 +189,56 @@ def _prepared(
         problem = f"cannot import {folder}: {ABOUT} omits partition {min(omitted, key=int)}"
         raise Refused(problem, hint="correct `partitions` in that file, or remove the partition's directory")
     if name not in cluster.topics():
-        known_there = {key: value for key, value in settings.items() if embedded or key not in topics.EMBEDDED_ONLY}
-        with suppress(Conflict):  # the platform has made it meanwhile, because it is declared
-            topics.create(cluster, name, partitions, known_there)
+        supported = {key: value for key, value in settings.items() if embedded or key not in topics.EMBEDDED_ONLY}
+        with suppress(Conflict):  # the platform has just created it from its declaration
+            topics.create(cluster, name, partitions, supported)
         cluster.persist(lambda: topics.look_for(cluster, [name]))
-    own = partitions_of(cluster, name)
-    if len(own) < partitions:
+    existing = partitions_of(cluster, name)
+    if len(existing) < partitions:
         raise Conflict(
-            f"cannot import {folder}: {name} has {many(len(own), 'partition')}, but the export needs {partitions}"
+            f"cannot import {folder}: {name} has {many(len(existing), 'partition')}, but the export needs {partitions}"
         )
-    return name, own
+    return name, existing
 
 
-def _compared(cluster: KafkaClient, folder: Path, place: TopicPartition, span: tuple[int, int]) -> int:
-    """How many records of its files were written to a partition; Conflict when it holds anything else."""
+def _compared(cluster: KafkaClient, directory: Path, partition: TopicPartition, span: tuple[int, int]) -> int:
+    """The number of records already imported into a partition. Raises Conflict if it contains others."""
     start, end = span
     if start == end:
         return 0
-    # An import began at the first record that is there, or at 0 when the topic's retention has removed some since.
-    found = [end - began for began in {start, 0} if _match(cluster, folder, place, (began, start, end))]
-    if len(found) != 1:
+    # The import began at the first existing record, or at 0 if retention has since deleted some.
+    counts = [end - began for began in {start, 0} if _match(cluster, directory, partition, (began, start, end))]
+    if len(counts) != 1:
         from headworks.config.building.topics import is_reserved
 
-        or_empty = f", or delete this topic's records: hw topic empty {place[0]} --yes"
+        or_empty = f", or delete this topic's records: hw topic empty {partition[0]} --yes"
         raise Conflict(
-            f"cannot import {folder}: {place[0]} already contains other records",
-            hint=f"specify another topic{'' if is_reserved(place[0]) else or_empty}",
+            f"cannot import {directory}: {partition[0]} already contains other records",
+            hint=f"specify another topic{'' if is_reserved(partition[0]) else or_empty}",
         )
-    return found[0]
+    return counts[0]
 
 
-def _match(cluster: KafkaClient, folder: Path, place: TopicPartition, span: tuple[int, int, int]) -> bool:
-    """Whether an import that began at the first of these offsets has written those from the second to the third."""
+def _match(cluster: KafkaClient, directory: Path, partition: TopicPartition, span: tuple[int, int, int]) -> bool:
+    """Whether an import that began at `span[0]` accounts for the records from `span[1]` to `span[2]`."""
     at, start, end = span
-    there = _ExistingRecords(read_batches(cluster, place, start, end))
-    compacted = Compacted() if "compact" in cluster.topic_configs(place[0]).get("cleanup.policy", "") else None
-    for batch in _batches(folder / str(place[1])):
+    existing = _ExistingRecords(read_batches(cluster, partition, start, end))
+    compacted = Compacted() if "compact" in cluster.topic_configs(partition[0]).get("cleanup.policy", "") else None
+    for batch in _batches(directory / str(partition[1])):
         first, at = at, at + _records(batch)
         if at <= start:
             continue
         if first < start:
             return False
-        if there.has(batch, first):
+        if existing.has(batch, first):
             if compacted:
-                compacted.leaves(batch, first, there.take(at))
+                compacted.leaves(batch, first, existing.take(at))
             else:
-                there.skip()
+                existing.skip()
         else:
-            wanted = batch if at <= end else _first(batch, end - first)  # the cluster had not taken all of it
-            found = there.take(min(at, end))
-            if not (compacted.leaves(wanted, first, found) if compacted else _same(wanted, first, found)):
+            expected = batch if at <= end else _first(batch, end - first)  # the cluster stored only a part
+            actual = existing.take(min(at, end))
+            if not (compacted.leaves(expected, first, actual) if compacted else _same(expected, first, actual)):
                 return False
         if at >= end:
             return not (compacted and compacted.missing)
@@ -237,36 +246,36 @@ def _match(cluster: KafkaClient, folder: Path, place: TopicPartition, span: tupl
 
 
 class _ExistingRecords:
-    """The records of a partition, in the order of their offsets."""
+    """The records of a partition, in offset order."""
 
     def __init__(self, batches: Iterator[StoredBatch]) -> None:
         self._batches = batches
         self._next: StoredBatch | None = next(batches, None)
-        self._begun: list[Record] = []  # of a batch that was taken in part
+        self._begun: list[Record] = []  # the rest of a partly consumed batch
 
     def has(self, batch: bytes, offset: int) -> bool:
-        """Whether this very batch comes next, at this offset."""
-        found = self._next
-        if self._begun or found is None or not found.counts or found.header.base_offset != offset:
+        """Whether exactly this batch comes next, at this offset."""
+        stored = self._next
+        if self._begun or stored is None or not stored.counts or stored.header.base_offset != offset:
             return False
-        return without_producer(found.header, found.data)[_CRC_AT:] == batch[_CRC_AT:]
+        return without_producer(stored.header, stored.data)[_CRC_AT:] == batch[_CRC_AT:]
 
     def skip(self) -> None:
-        """Leave the next batch out."""
+        """Skip the next batch."""
         self._next = next(self._batches, None)
 
     def take(self, end: int) -> list[Record]:
-        """What comes next before the offset `end`."""
+        """Consume the records before the offset `end`."""
         while self._next is not None and self._next.header.base_offset < end:
             self._begun += self._next.records
             self.skip()
-        found = [record for record in self._begun if record.offset < end]
-        self._begun = self._begun[len(found) :]
-        return found
+        records = [record for record in self._begun if record.offset < end]
+        self._begun = self._begun[len(records) :]
+        return records
 
 
-def _same(batch: bytes, at: int, there: Sequence[Record]) -> bool:
-    return [record._replace(offset=offset) for offset, record in enumerate(unpack(batch), at)] == list(there)
+def _same(batch: bytes, at: int, existing: Sequence[Record]) -> bool:
+    return [record._replace(offset=offset) for offset, record in enumerate(unpack(batch), at)] == list(existing)
 
 
 def _first(batch: bytes, count: int) -> bytes:
@@ -275,7 +284,7 @@ def _first(batch: bytes, count: int) -> bytes:
 
 
 def _without(batches: Iterable[bytes], count: int) -> Iterator[bytes]:
-    """Batches without their first records, which are written already."""
+    """Drop the first `count` records, which are already written."""
     for batch in batches:
         size = _records(batch)
         if count == 0:
@@ -286,32 +295,30 @@ def _without(batches: Iterable[bytes], count: int) -> Iterator[bytes]:
 
 
 class Compacted:
-    """Follows the records of a topic that keeps the newest of each key. `missing`: keys whose record is gone, and of
-    which no newer one has come yet.
-    """
+    """Tracks the records of a compacted topic. `missing` holds keys whose record is gone but not yet superseded."""
 
     def __init__(self) -> None:
         self.missing: set[bytes | None] = set()
 
     def leaves(self, batch: bytes, at: int, there: Sequence[Record]) -> bool:
-        """Whether `there` is what compaction may have left of a batch that was written at this offset."""
+        """Whether compaction could have reduced a batch written at this offset to the records in `there`."""
         left = {record.offset: record for record in there}
         for offset, record in enumerate(unpack(batch), at):
             if left.get(offset) == record._replace(offset=offset):
                 del left[offset]
                 self.missing.discard(record.key)
-            elif record.value is None:  # a deletion is forgotten after a while
+            elif record.value is None:  # tombstones expire
                 self.missing.discard(record.key)
             else:
                 self.missing.add(record.key)
         return not left
 
 
-def _send(cluster: KafkaClient, place: TopicPartition, batches: Iterable[bytes], at: int) -> tuple[int, int]:
-    """Write them from offset `at` on; how many records that were, and how many of others came between."""
+def _send(cluster: KafkaClient, partition: TopicPartition, batches: Iterable[bytes], at: int) -> tuple[int, int]:
+    """Write batches from offset `at`. Returns the number of records written, and of foreign ones in between."""
     count = foreign = 0
     for batch in batches:
-        offset, records = cluster.append_batch(place, _FROM_0 + batch[len(_FROM_0) :]), _records(batch)
+        offset, records = cluster.append_batch(partition, _FROM_0 + batch[len(_FROM_0) :]), _records(batch)
         count, foreign, at = count + records, foreign + offset - at, offset + records
     return count, foreign
 
@@ -322,9 +329,9 @@ def _records(batch: bytes) -> int:
     return header.records
 
 
-def _batches(folder: Path) -> Iterator[bytes]:
-    """What is to be sent for the files of a partition."""
-    for path in sorted(folder.glob("*.log")):
+def _batches(directory: Path) -> Iterator[bytes]:
+    """The batches to send for the files of a partition."""
+    for path in sorted(directory.glob("*.log")):
         if not path.stat().st_size:
             continue
         with path.open("rb") as file, mmap(file.fileno(), 0, access=ACCESS_READ) as pages, memoryview(pages) as data:
@@ -343,5 +350,5 @@ def _batches(folder: Path) -> Iterator[bytes]:
 
 
 def without_gaps(header: BatchHeader, batch: bytes) -> bytes:
-    """The batch as brokers take it from a producer: compaction removes records from the middle. Pure."""
+    """Repack a batch if compaction left offset gaps, which brokers reject from a producer. Pure."""
     return batch if header.records == header.last_offset_delta + 1 else seal(pack(unpack(batch)), 0)

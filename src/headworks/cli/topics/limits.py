@@ -1,4 +1,4 @@
-"""What `hw topic limits` shows: the embedded broker's limits and its users' quotas, and how much of each is used."""
+"""`hw topic limits`: the embedded broker's limits and user quotas, with their current usage."""
 
 from __future__ import annotations
 
@@ -14,34 +14,34 @@ from headworks.errors import Refused
 from headworks.sizes import size
 from headworks.streams.broker.usage import read_usage
 
-FIRST_S = 2.0  # a broker that has just been started needs a moment
+FIRST_S = 2.0  # a newly started broker needs a moment to report its usage
 
 
 def used(home: Path, about: Answer) -> Answer:
-    """`hw.limits/1`. `about`: `hw.topics/1`."""
+    """Return `hw.limits/1`. `about` is the `hw.topics/1` response."""
     if about.get("broker") == "external":
         hint = "use Kafka's tools: kafka-configs.sh --describe --entity-type users"
         raise Refused("cannot show the limits of an external Kafka cluster", hint=hint)
     until = time.monotonic() + FIRST_S
     while not (usage := read_usage(home)).limits and time.monotonic() < until:
         time.sleep(0.05)
-    answer: Answer = msgspec.to_builtins(usage)
-    return answer
+    response: Answer = msgspec.to_builtins(usage)
+    return response
 
 
 def limits_view(answer: Answer, display: Display) -> list[str]:
     """A table of limits, and one of quotas if there are users."""
-    limits = [[one["name"], f"{one['used']:,}", f"{one['limit']:,}"] for one in answer["limits"]]
+    limits = [[entry["name"], f"{entry['used']:,}", f"{entry['limit']:,}"] for entry in answer["limits"]]
     quotas = [
         [
-            one["user"],
-            one["direction"],
-            "none" if one["quota"] is None else f"{size(one['quota'])}/s",
-            f"{size(one['rate'])}/s",
-            size(one["bytes"]),
-            span(one["delayed_s"]) if one["delayed_s"] else "",
+            entry["user"],
+            entry["direction"],
+            "none" if entry["quota"] is None else f"{size(entry['quota'])}/s",
+            f"{size(entry['rate'])}/s",
+            size(entry["bytes"]),
+            span(entry["delayed_s"]) if entry["delayed_s"] else "",
         ]
-        for one in answer["quotas"]
+        for entry in answer["quotas"]
     ]
     lines = columns(["LIMIT", "USED", "MAX"], limits, display)
     heads = ["USER", "DIRECTION", "QUOTA", "RATE", "TOTAL", "DELAYED"]

@@ -1,4 +1,4 @@
-"""How `hw topic` changes topics: `reset`, `forget`, `rm`, `empty`, `mend`. Called by `commands/topic.py`."""
+"""The `hw topic` commands `reset`, `forget`, `rm`, `empty` and `mend`. Called by `commands/topic.py`."""
 
 from __future__ import annotations
 
@@ -18,27 +18,27 @@ from headworks.streams.client.interface import KafkaClient, TopicPartition
 from headworks.streams.log.recovery.damage_search import damage_of
 from headworks.streams.log.recovery.repair import REQUEST_NAME
 
-MEND_S_MAX = 600.0  # it reads the whole partition
+MEND_S_MAX = 600.0  # a repair reads the whole partition
 MOVE_S_MAX = 60.0
 POLL_S = 0.2
 
 
 def reset_group(cluster: KafkaClient, target: str, client: Client | None, *, group: str, name: str) -> Answer:
-    """`hw.reset/1`: where the group is, and where it would continue; or does, with the `client` of the platform."""
+    """Return `hw.reset/1`, a group's old and new offsets. They are committed only if `client` is given."""
     partitions_of(cluster, name)
     group_offsets.check_movable(group)
     time_ms, offset = parse_position(target)
-    there, then = cluster.offsets_and_lost(group)[0], group_offsets.offsets_at(cluster, name, time_ms, offset)
+    old, new = cluster.offsets_and_lost(group)[0], group_offsets.offsets_at(cluster, name, time_ms, offset)
     if client is not None:
-        try:  # the system process records who has moved it
-            body = {"topic": name, "offsets": {str(number): offset for (_, number), offset in then.items()}}
+        try:  # the system process records who moved the offsets
+            body = {"topic": name, "offsets": {str(number): offset for (_, number), offset in new.items()}}
             client.at_once().call(
                 "POST", f"/v1/groups/{quote(group, safe='', errors=ANY_BYTES)}/offsets", body, timeout_s=MOVE_S_MAX
             )
-        except (Unavailable, NotFound):  # it is away; or the group has a name that no path can have
+        except (Unavailable, NotFound):  # it is unavailable, or the group's name is not valid in a URL path
             group_offsets.check_no_members(cluster, group)
-            cluster.commit_offsets(group, then)
-    rows = [{"partition": one[1], "from": there.get(one), "to": to} for one, to in sorted(then.items())]
+            cluster.commit_offsets(group, new)
+    rows = [{"partition": partition[1], "from": old.get(partition), "to": to} for partition, to in sorted(new.items())]
     return {"schema": "hw.reset/1", "group": group, "topic": name, "done": client is not None, "partitions": rows}
 
 
@@ -47,8 +47,8 @@ def forget_group(cluster: KafkaClient, group: str, name: str, *, do: bool) -> st
     if not isinstance(cluster, EmbeddedClient):
         hint = "use `kafka-consumer-groups.sh --delete-offsets`"
         raise Refused("cannot delete offsets in an external Kafka cluster", hint=hint)
-    found, corrupt = cluster.offsets_and_lost(group)
-    if not (numbers := sorted(number for topic, number in {*found, *corrupt} if topic == name)):
+    committed, corrupt = cluster.offsets_and_lost(group)
+    if not (numbers := sorted(number for topic, number in {*committed, *corrupt} if topic == name)):
         raise NotFound(f"cannot find offsets of {group} in {name}", hint="list the groups with `hw topic lag`")
     if not do:
         return f"nothing was changed; add --yes to delete the offsets of {group} in {name}"
@@ -57,60 +57,67 @@ def forget_group(cluster: KafkaClient, group: str, name: str, *, do: bool) -> st
 
 
 def reset_view(answer: Answer, display: Display) -> list[str]:
-    """What a reset does."""
+    """Render `hw.reset/1`."""
     rows = []
-    for one in answer["partitions"]:
-        again = None if one["from"] is None else one["from"] - one["to"]
-        told = "" if not again else f"{again} replayed" if again > 0 else f"{-again} skipped"
-        rows.append([str(one["partition"]), "-" if one["from"] is None else str(one["from"]), str(one["to"]), told])
+    for partition in answer["partitions"]:
+        replayed = None if partition["from"] is None else partition["from"] - partition["to"]
+        effect = "" if not replayed else f"{replayed} replayed" if replayed > 0 else f"{-replayed} skipped"
+        rows.append(
+            [
+                str(partition["partition"]),
+                "-" if partition["from"] is None else str(partition["from"]),
+                str(partition["to"]),
+                effect,
+            ]
+        )
     return columns(["PARTITION", "OLD OFFSET", "NEW OFFSET", "RECORDS"], rows, display)
 
 
 def remove(cluster: KafkaClient, about: Answer, name: str, *, do: bool) -> str:
-    """Remove a topic, or say what that would remove."""
-    own = partitions_of(cluster, name)
+    """Remove a topic, or without `do` describe the removal. Returns the message."""
+    partitions = partitions_of(cluster, name)
     if name in about["topics"]:
         hint = (
             "remove it from `topics:` and apply the change first, or delete only its records with `hw topic "
             f"empty {name}`"
         )
         raise Conflict(f"cannot remove {name}: it is declared in the configuration", hint=hint)
-    told = f"{name} with {_content(cluster, own)}"
+    description = f"{name} with {_content(cluster, partitions)}"
     if not do:
-        return f"nothing was changed; add --yes to remove {told}"
+        return f"nothing was changed; add --yes to remove {description}"
     cluster.delete_topic(name)
-    return f"removed {told}"
+    return f"removed {description}"
 
 
 def empty_topic(cluster: KafkaClient, name: str, *, do: bool) -> str:
-    """Remove all records of a topic, or say how many that would be."""
+    """Remove all records of a topic, or without `do` count them. Returns the message."""
     counts, damaged = count_records(cluster, partitions_of(cluster, name))
     for error in damaged.values():
-        if isinstance(error, Unavailable):  # of a cluster: its records may come back
+        if isinstance(error, Unavailable):  # in an external cluster, the partition may recover
             raise error
-    told = _counts_text(counts, damaged)
+    description = _counts_text(counts, damaged)
     if not do:
-        return f"nothing was changed; add --yes to remove {told} from {name}"
+        return f"nothing was changed; add --yes to remove {description} from {name}"
     if cluster.topics([name])[name].internal:
         raise Refused(f"cannot remove the records of {name}: the broker needs them")
     if damaged:
         topics.renew(cluster, name)
     else:
         topics.empty(cluster, name)
-    return f"removed {told} from {name}"
+    return f"removed {description} from {name}"
 
 
-def _content(cluster: KafkaClient, own: Sequence[TopicPartition]) -> str:
-    return _counts_text(*count_records(cluster, own))
+def _content(cluster: KafkaClient, partitions: Sequence[TopicPartition]) -> str:
+    return _counts_text(*count_records(cluster, partitions))
 
 
 def _counts_text(counts: Mapping[TopicPartition, int], damaged: Mapping[TopicPartition, Error]) -> str:
-    told = many(sum(counts.values()), "record")
-    return told + (f" and {many(len(damaged), 'corrupt partition')}" if damaged else "")
+    text = many(sum(counts.values()), "record")
+    return text + (f" and {many(len(damaged), 'corrupt partition')}" if damaged else "")
 
 
 def repair_topic(cli: CliContext, cluster: KafkaClient, name: str, *, do: bool) -> None:
-    """Show what is damaged, and with `do` have it given up."""
+    """Report corrupt records and, with `do`, have the broker discard them."""
     partitions_of(cluster, name)
     if cluster.home is None:
         raise Refused(

@@ -1,4 +1,4 @@
-"""How `hw topic` reads and writes records: `tail` and `produce`. Called by `cli/commands/topic.py`."""
+"""`hw topic tail` and `hw topic produce`. Called by `cli/commands/topic.py`."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ Test = Callable[[int, Record], bool]
 
 @dataclass(frozen=True)
 class RecordFilter:
-    """Which records `tail` shows, as its options say."""
+    """The options of `tail` that select records."""
 
     follow: bool
     limit: int | None
@@ -56,7 +56,7 @@ class RecordFilter:
 
     @property
     def test(self) -> Test | None:
-        """None when all records are wanted."""
+        """The predicate for records, or None if there is no filter."""
         if self.key is None and not self.headers and not self.where:
             return None
         try:
@@ -77,109 +77,114 @@ class RecordFilter:
 
 
 def parse_headers(texts: Iterable[str]) -> tuple[tuple[str, bytes], ...]:
-    found = []
+    headers = []
     for text in texts:
         name, equals, value = text.partition("=")
         if not equals or not name:
             raise Refused(f"cannot parse the header {text!r}", hint="use NAME=VALUE")
-        found.append((name, value.encode("utf-8", "surrogateescape")))
-    return tuple(found)
+        headers.append((name, value.encode("utf-8", "surrogateescape")))
+    return tuple(headers)
 
 
 def follow_records(
     cluster: KafkaClient, places: dict[TopicPartition, int], ends: Mapping[TopicPartition, int] | None
 ) -> Iterator[tuple[int, Record]]:
-    """Records from `places` on, which move along; up to `ends`, or without end."""
-    while ends is None or any(places[one] < ends[one] for one in places):
-        wanted = places if ends is None else {one: at for one, at in places.items() if at < ends[one]}
-        found = cluster.persist(lambda wanted=wanted: list(cluster.fetch(wanted, WAIT_MS)))  # type: ignore[misc]
-        for batch in found:
-            one = (batch.topic, batch.partition)
+    """Yield records from `places`, which is advanced in place, up to `ends` or indefinitely."""
+    while ends is None or any(places[partition] < ends[partition] for partition in places):
+        wanted = places if ends is None else {partition: at for partition, at in places.items() if at < ends[partition]}
+        batches = cluster.persist(lambda wanted=wanted: list(cluster.fetch(wanted, WAIT_MS)))  # type: ignore[misc]
+        for batch in batches:
+            partition = (batch.topic, batch.partition)
             for record in batch.records:
-                if record.offset >= places[one] and (ends is None or record.offset < ends[one]):
+                if record.offset >= places[partition] and (ends is None or record.offset < ends[partition]):
                     yield batch.partition, record
-            places[one] = batch.following
-        if ends is not None and not found:
+            places[partition] = batch.following
+        if ends is not None and not batches:
             return
 
 
 def show_records(cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, about: Answer) -> None:
-    """Print what was chosen, then what comes if that is wanted."""
+    """Print the selected records, and then new ones if `follow` is set."""
     if choice.until is not None and (choice.follow or choice.group):
         other = "--follow" if choice.follow else "--group"
         raise Refused(f"cannot use --until with {other}", hint="use --until only to read a range of existing records")
     if choice.group:
         _read_as_member(cli, cluster, name, choice, about=about)
         return
-    own = [one for one in partitions_of(cluster, name) if choice.partition in (None, one[1])]
-    if not own:
+    partitions = [item for item in partitions_of(cluster, name) if choice.partition in (None, item[1])]
+    if not partitions:
         raise NotFound(f"cannot find partition {choice.partition} of {name}")
-    test, ends = choice.test, cluster.offsets(own, END)
+    test, ends = choice.test, cluster.offsets(partitions, END)
     if choice.until is not None:
         before = group_offsets.offsets_at(cluster, name, *parse_position(choice.until))
-        ends = {one: min(end, before[one]) for one, end in ends.items()}
+        ends = {item: min(end, before[item]) for item, end in ends.items()}
     if choice.start is not None:
         time_ms, offset = parse_position(choice.start)
-        places = {one: at for one, at in group_offsets.offsets_at(cluster, name, time_ms, offset).items() if one in own}
+        starts = {
+            item: at
+            for item, at in group_offsets.offsets_at(cluster, name, time_ms, offset).items()
+            if item in partitions
+        }
     else:
-        places = cluster.offsets(own, START)
+        starts = cluster.offsets(partitions, START)
 
     reader = TopicReader(cli, name, about) if choice.converted else None
 
-    def chosen(found: Iterable[tuple[int, Record]]) -> Iterator[tuple[int, Record]]:
+    def chosen(selected: Iterable[tuple[int, Record]]) -> Iterator[tuple[int, Record]]:
         if reader is not None:
-            found = reader.convert_all(found, lambda told: cli.message(told, "yellow"))
-        return (one for one in found if test is None or test(*one))
+            selected = reader.convert_all(selected, lambda reason: cli.message(reason, "yellow"))
+        return (item for item in selected if test is None or test(*item))
 
     if choice.start is None:
         count = choice.limit or NEWEST
-        read = follow_records(cluster, places, ends) if test else _last_records(cluster, ends, count)
-        found: Iterable[tuple[int, Record]] = _newest(chosen(read), count)
+        read = follow_records(cluster, starts, ends) if test else _last_records(cluster, ends, count)
+        selected: Iterable[tuple[int, Record]] = _newest(chosen(read), count)
     else:
-        found = islice(chosen(follow_records(cluster, places, None if choice.follow else ends)), choice.limit)
+        selected = islice(chosen(follow_records(cluster, starts, None if choice.follow else ends)), choice.limit)
     if cli.form == "json" and not choice.follow:
-        records = [json.loads(RecordFields(*one).line(name)) for one in found]
+        records = [json.loads(RecordFields(*item).line(name)) for item in selected]
         cli.show({"schema": "hw.records/1", "records": records}, lambda *_: [])
         return
     with until_output_closes():
-        print_records(cli, name, found, choice.raw)
+        print_records(cli, name, selected, choice.raw)
         if choice.follow and choice.start is None:
             print_records(cli, name, chosen(follow_records(cluster, dict(ends), None)), choice.raw)
 
 
 def _last_records(cluster: KafkaClient, ends: Mapping[TopicPartition, int], count: int) -> list[tuple[int, Record]]:
-    """At least so many records of each partition, as far as it has them. Not every offset has one: transactions and
-    compaction leave gaps. So this reads further and further back.
+    """Read at least the last `count` records of each partition, if it has that many.
+
+    Transactions and compaction leave gaps in the offsets, so this reads progressively further back.
     """
     starts, until, span = cluster.offsets(list(ends), START), dict(ends), count
-    found, counts = list[tuple[int, Record]](), Counter[int]()
-    while until := {one: at for one, at in until.items() if at > starts[one] and counts[one[1]] < count}:
-        places = {one: max(starts[one], at - span) for one, at in until.items()}
-        earlier = list(follow_records(cluster, dict(places), until))
+    records, counts = list[tuple[int, Record]](), Counter[int]()
+    while until := {key: at for key, at in until.items() if at > starts[key] and counts[key[1]] < count}:
+        positions = {key: max(starts[key], at - span) for key, at in until.items()}
+        earlier = list(follow_records(cluster, dict(positions), until))
         counts.update(partition for partition, _ in earlier)
-        found, until, span = earlier + found, places, 2 * span
-    return found
+        records, until, span = earlier + records, positions, 2 * span
+    return records
 
 
-def _newest(found: Iterable[tuple[int, Record]], count: int) -> list[tuple[int, Record]]:
-    """The newest among the last records of each partition, in the order of their times."""
+def _newest(records: Iterable[tuple[int, Record]], count: int) -> list[tuple[int, Record]]:
+    """The newest `count` among the last records of each partition, in timestamp order."""
     last = defaultdict[int, deque[tuple[int, Record]]](lambda: deque(maxlen=count))
-    for one in found:
-        last[one[0]].append(one)
-    return sorted(chain(*last.values()), key=_in_time)[-count:]
+    for item in records:
+        last[item[0]].append(item)
+    return sorted(chain(*last.values()), key=_time_order)[-count:]
 
 
 def newest_records(cluster: KafkaClient, name: str, count: int) -> list[tuple[int, Record]]:
-    """The newest records of a topic in the order of their times, with their partitions."""
+    """The newest records of a topic with their partitions, in timestamp order."""
     return _newest(_last_records(cluster, cluster.offsets(partitions_of(cluster, name), END), count), count)
 
 
-def _in_time(one: tuple[int, Record]) -> tuple[int, int]:
-    return one[1].timestamp_ms, one[1].offset
+def _time_order(item: tuple[int, Record]) -> tuple[int, int]:
+    return item[1].timestamp_ms, item[1].offset
 
 
 def _read_as_member(cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, about: Answer) -> None:
-    """Print what the group has not read yet. A record counts as read once it is printed, or among the dead letters."""
+    """Print the group's unread records. Offsets are committed only for records that have been handled."""
     group = str(choice.group)
     if choice.start is not None or choice.partition is not None:
         raise Refused(
@@ -190,10 +195,10 @@ def _read_as_member(cli: CliContext, cluster: KafkaClient, name: str, choice: Re
     reader, dead = TopicReader(cli, name, about), DeadLetters(cluster, group)
     with cluster.consumer(group, [name], START, instance_of_run(group)) as member:
         while left:
-            came = False
-            for _, partition, found in member.read(WAIT_MS):
-                came = True
-                if (written := dead_letters.for_group(found, name, group)) is None:
+            received = False
+            for _, partition, fetched in member.read(WAIT_MS):
+                received = True
+                if (written := dead_letters.for_group(fetched, name, group)) is None:
                     continue
                 try:
                     record = reader.convert(written)
@@ -208,13 +213,13 @@ def _read_as_member(cli: CliContext, cluster: KafkaClient, name: str, choice: Re
                     member.places[name, partition] = record.offset + 1
                     break
             member.commit()
-            check_output()  # here only: what was printed must be on record as read
-            if not came and not choice.follow:
+            check_output()  # only here, so that everything printed is committed
+            if not received and not choice.follow:
                 return
 
 
 def print_records(cli: CliContext, name: str, found: Iterable[tuple[int, Record]], raw: bool) -> None:
-    """Print records as the user wants them, with their partitions."""
+    """Print (partition, record) pairs in the requested format."""
     display = cli.display()
     for partition, record in found:
         if raw:
@@ -227,7 +232,7 @@ def print_records(cli: CliContext, name: str, found: Iterable[tuple[int, Record]
 
 
 def line_of(partition: int, record: Record, display: Display) -> str:
-    """A record for people, on one line."""
+    """Format a record as one human-readable line."""
     value = "(deleted)" if record.value is None else _data_text(record.value, display)
     key = "" if record.key is None else display.paint(_data_text(record.key, display), "cyan") + "  "
     at = f"{partition}@{record.offset}".ljust(8)
@@ -236,7 +241,7 @@ def line_of(partition: int, record: Record, display: Display) -> str:
 
 
 def _data_text(data: bytes, display: Display) -> str:
-    """As it is in a pipe; on a terminal it is data, and not for the terminal."""
+    """Decode data for printing: verbatim in a pipe, with control characters escaped on a terminal."""
     text = data.decode("utf-8", "surrogateescape")
     return text if display.width is None else spelled(text)
 
@@ -249,7 +254,7 @@ def writable_topic(cluster: KafkaClient, name: str, about: Answer) -> TopicSpec 
     declared = about["topics"].get(name)
 
     def check_exists() -> None:
-        """A topic that is declared may be about to be made."""
+        """A declared topic may not have been created yet."""
         if declared is not None and name not in cluster.topics():
             raise Unavailable(
                 f"cannot write to {name}: the topic is declared but has not been created yet",
@@ -264,7 +269,7 @@ def writable_topic(cluster: KafkaClient, name: str, about: Answer) -> TopicSpec 
 def write_records(
     cli: CliContext, cluster: KafkaClient, name: str, values: Iterable[str], choice: Mapping[str, Any], *, about: Answer
 ) -> None:
-    """Write values, or the lines of standard input as they come."""
+    """Write the given values, or the lines of stdin as they arrive."""
     separator = (choice["key_separator"] or "").replace("\\t", "\t").encode("utf-8", "surrogateescape")
     if choice["key_separator"] is not None and (choice["key"] is not None or not separator):
         raise Refused("cannot use this --key-separator", hint="use a non-empty separator and omit --key")
@@ -274,52 +279,50 @@ def write_records(
     headers, writer, count = parse_headers(choice["headers"]), cluster.producer(), 0
     readers = ReadRecords()
     given = [value.encode("utf-8", "surrogateescape") for value in values]
-    holds_json = not given and spec is not None and spec.schema is not None  # then an empty line is no record
+    holds_json = not given and spec is not None and spec.schema is not None  # if so, skip blank lines
     line = 0
-    for some in [given] if given else lines_of(cast(BufferedReader, sys.stdin.buffer)):
-        numbered = [one for one in enumerate(some, line + 1) if not holds_json or one[1].strip()]
+    for batch in [given] if given else lines_of(cast(BufferedReader, sys.stdin.buffer)):
+        numbered = [item for item in enumerate(batch, line + 1) if not holds_json or item[1].strip()]
         pairs = [(key, value) for _, value in numbered]
         if separator:
-            told = f"; {many(count, 'earlier record')} written" if count else ""
-            pairs = [_with_key(value, separator, "" if given else f" (line {at})", told) for at, value in numbered]
+            progress = f"; {many(count, 'earlier record')} written" if count else ""
+            pairs = [_with_key(value, separator, "" if given else f" (line {at})", progress) for at, value in numbered]
         records = [dead_letters.signed(Record(key, value, headers), "hw", spec) for key, value in pairs]
         for (at, _), record in zip(numbered, records, strict=True):
             if fault := readers.usable(record, spec)[1]:
-                told = f"; {many(count, 'earlier record')} written" if count else ""
+                progress = f"; {many(count, 'earlier record')} written" if count else ""
                 shown = spelled((record.value or b"").decode("utf-8", "replace"))[:200]
                 where_from = "" if given else f" (line {at})"
-                hint = ONE_A_LINE if _is_spread(record.value) else ""
-                raise Refused(f"cannot write `{shown}`{where_from} to {name}: {fault}{told}", hint=hint)
-        if not given and not line and _is_spread(some[0]):
+                hint = ONE_A_LINE if _opens_json(record.value) else ""
+                raise Refused(f"cannot write `{shown}`{where_from} to {name}: {fault}{progress}", hint=hint)
+        if not given and not line and _opens_json(batch[0]):
             cli.message(f"the input looks like multi-line JSON, but {ONE_A_LINE}", "yellow")
         if records:
             writer.append(name, records, choice["partition"])
-        line += len(some)
+        line += len(batch)
         count += len(records)
     cli.message(f"{many(count, 'record')} written to {name}")
 
 
-def _with_key(value: bytes, separator: bytes, where: str, told: str) -> tuple[bytes, bytes]:
-    """The key and the value of a line. One without a key would go to another partition than the others."""
+def _with_key(value: bytes, separator: bytes, where: str, progress: str) -> tuple[bytes, bytes]:
+    """Split a line into key and value. A line without a key is rejected, since it would land in another partition."""
     key, has_key, rest = value.partition(separator)
     if not has_key:
-        shown, sign = (spelled(one.decode("utf-8", "replace"))[:200] for one in (value, separator))
+        shown, sign = (spelled(data.decode("utf-8", "replace"))[:200] for data in (value, separator))
         raise Refused(
-            f"cannot write `{shown}`{where}: the key separator `{sign}` is missing{told}",
+            f"cannot write `{shown}`{where}: the key separator `{sign}` is missing{progress}",
             hint="put the separator between the key and the value",
         )
     return key, rest
 
 
-def _is_spread(value: bytes | None) -> bool:
-    """Whether a line only opens a list or object of JSON."""
+def _opens_json(value: bytes | None) -> bool:
+    """Whether a line consists only of the opening bracket of a JSON array or object."""
     return (value or b"").strip() in (b"[", b"{")
 
 
 def lines_of(source: BufferedReader) -> Iterator[list[bytes]]:
-    """The lines that can be read without waiting, at once. Without what Windows adds: a mark at the start of the text
-    and a carriage return at the end of each line.
-    """
+    """Yield the available lines in batches, without a leading BOM or trailing carriage returns."""
     partial_line, count = bytearray(), 0
     while data := source.read1(READ_BYTES_MAX):
         continuation, *others = data.split(b"\n")

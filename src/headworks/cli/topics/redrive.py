@@ -1,7 +1,7 @@
-"""`hw topic redrive`: sends dead letters back to their topic; those of a stage only for the target that lacks them.
+"""`hw topic redrive`: returns dead letters to their topic; those of a stage only for the target that failed.
 
-A group of its own remembers how far this has come, and moves on in the transaction that writes the records: each is
-sent once, whatever is killed on the way. All letters are checked before the first is sent.
+A dedicated consumer group tracks the progress. Its offsets are committed in the transaction that writes the records, so
+each is sent exactly once, even across crashes. All dead letters are validated before the first is sent.
 
 Read next: `streams/client/dead_letters.py`.
 """
@@ -45,7 +45,7 @@ class RedriveOptions(NamedTuple):
 
 
 class Route(NamedTuple):
-    """Where a dead letter goes. `group`: empty for all readers."""
+    """The destination of a dead letter. An empty `group` means all consumers."""
 
     topic: str
     group: str
@@ -60,7 +60,7 @@ class Routes:
         self._committed, self._configs = cache(cluster.committed), cache(cluster.topic_configs)
 
     def of(self, letter: Record) -> Route | None:
-        """Refused if it would not arrive; None if it is skipped for that."""
+        """The route of a dead letter. If it is undeliverable, raises Refused, or returns None when skipping."""
         source, group, offset = (header_text(letter, DEAD_HEADER + name) for name in ("topic", "group", "offset"))
         source = source or self._topic.removesuffix(DEAD)
         if header_text(letter, dead_letters.WINDOW_RESULT):
@@ -81,49 +81,49 @@ class Routes:
             return Route(source, "" if self._is_compacted(source) else group)
         if self._options.skip_undeliverable:
             return None
-        told = f"cannot redrive record {letter.offset} of {self._topic}: {problem}; nothing was changed"
-        raise Refused(told, hint=f"{hint}; {SKIP}")
+        message = f"cannot redrive record {letter.offset} of {self._topic}: {problem}; nothing was changed"
+        raise Refused(message, hint=f"{hint}; {SKIP}")
 
     def _is_compacted(self, topic: str) -> bool:
-        """There the record replaces the original, so a reader that left it out might never see its key."""
+        """In a compacted topic the record replaces the original, so a consumer that skips it may never see its key."""
         return topic in self._known and "compact" in self._configs(topic).get("cleanup.policy", "")
 
     def _stage_reads(self, group: str, topic: str) -> bool:
         if topic not in self._known:
             return False
         id = short_id(self._known[topic].id)
-        noted = (notes.parse(one) for (name, _), one in self._committed(group).items() if name == topic)
-        return any(not one.kind or (one.kind in (notes.HERE, notes.JOINING) and one.id == id) for one in noted)
+        parsed = (notes.parse(note) for (name, _), note in self._committed(group).items() if name == topic)
+        return any(not note.kind or (note.kind in (notes.HERE, notes.JOINING) and note.id == id) for note in parsed)
 
 
 def redrive_records(cluster: KafkaClient, name: str, options: RedriveOptions) -> str:
-    """Send the dead letters of a topic back. The result tells what was done."""
+    """Redrive the dead letters of a topic, and return a summary."""
     if options.all_readers and options.failed_reader:
         raise Refused("cannot combine --all-readers and --failed-reader; nothing was changed", hint="choose one")
     name = name.removesuffix(DEAD)
     topic = dead_letters.topic_for(name)
     if topic not in cluster.topics():
         return f"{name} has no dead letters"
-    writer = cluster.transactions(f"{REDRIVE_GROUP}.{topic}")  # ends what another one may have left half done
-    places = first_pending(cluster, partitions_of(cluster, topic))
-    ends = cluster.offsets(list(places), END)
-    routes, planned, checked = Routes(cluster, topic, options), Counter[Route | None](), dict(places)
-    for partition, letter in islice(follow_records(cluster, dict(places), ends), options.limit):
+    writer = cluster.transactions(f"{REDRIVE_GROUP}.{topic}")  # aborts an earlier redrive's open transaction
+    starts = first_pending(cluster, partitions_of(cluster, topic))
+    ends = cluster.offsets(list(starts), END)
+    routes, planned, checked = Routes(cluster, topic, options), Counter[Route | None](), dict(starts)
+    for partition, letter in islice(follow_records(cluster, dict(starts), ends), options.limit):
         planned[routes.of(letter)] += 1
         checked[topic, partition] = letter.offset + 1
-    waiting: Iterator[tuple[int, Record]] = follow_records(cluster, places, checked)
-    count, together = 0, 1 if options.every_s else TRANSACTION_RECORDS_MAX
-    while some := list(islice(waiting, together)):
+    waiting: Iterator[tuple[int, Record]] = follow_records(cluster, starts, checked)
+    count, batch_size = 0, 1 if options.every_s else TRANSACTION_RECORDS_MAX
+    while batch := list(islice(waiting, batch_size)):
         if options.every_s and count:
             time.sleep(options.every_s)
         try:
-            count += _send(writer, topic, some, routes)
+            count += _send(writer, topic, batch, routes)
         except Refused as error:
-            if len(some) == 1:
-                told = f"{error.message}; {many(count, 'earlier record')} sent back"
-                raise Refused(told, hint=error.hint) from error
-            waiting = chain(some, waiting)  # one of them is not what its topic takes any more: find it
-            together = 1
+            if len(batch) == 1:
+                message = f"{error.message}; {many(count, 'earlier record')} sent back"
+                raise Refused(message, hint=error.hint) from error
+            waiting = chain(batch, waiting)  # the topic now rejects one of them; retry singly to find it
+            batch_size = 1
     parts = ", ".join(
         f"{number:,} for {route.group or 'all readers'}" if route else f"{number:,} skipped"
         for route, number in planned.items()
@@ -131,9 +131,9 @@ def redrive_records(cluster: KafkaClient, name: str, options: RedriveOptions) ->
     return f"{many(count, 'record')} sent back to {name}{parts and ': '}{parts}"
 
 
-def _send(writer: Transactions, topic: str, some: Sequence[tuple[int, Record]], routes: Routes) -> int:
-    """All of these or none. The result: how many were not skipped."""
-    routed = [(letter, route) for _, letter in some if (route := routes.of(letter))]
+def _send(writer: Transactions, topic: str, batch: Sequence[tuple[int, Record]], routes: Routes) -> int:
+    """Send the dead letters in one transaction, and return how many were not skipped."""
+    routed = [(letter, route) for _, letter in batch if (route := routes.of(letter))]
 
     def append() -> None:
         for letter, route in routed:
@@ -147,7 +147,7 @@ def _send(writer: Transactions, topic: str, some: Sequence[tuple[int, Record]], 
                 raise
             writer.abort()
             append()
-        writer.commit(REDRIVE_GROUP, {(topic, partition): letter.offset + 1 for partition, letter in some})
+        writer.commit(REDRIVE_GROUP, {(topic, partition): letter.offset + 1 for partition, letter in batch})
     except Refused:
         writer.abort()
         raise

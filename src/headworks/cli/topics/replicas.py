@@ -1,4 +1,4 @@
-"""How `hw topic replicas` says what gives a topic more or fewer copies. Called by `commands/topic.py`."""
+"""`hw topic replicas`: prints a plan that changes a topic's replication factor. Called by `commands/topic.py`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ COMMAND = "kafka-reassign-partitions.sh --bootstrap-server {}{} --reassignment-j
 
 
 def print_plan(cli: CliContext, cluster: KafkaClient, about: Answer, *, name: str, copies: int | None) -> None:
-    """Write the plan to standard output, and to standard error how to carry it out."""
+    """Print the reassignment plan on stdout, and the command that executes it on stderr."""
     partitions_of(cluster, name)
     if cluster.home is not None:
         raise Refused(

@@ -1,4 +1,4 @@
-"""What `hw stage try` shows: the newest records of a stage's source, as the stage would write them."""
+"""`hw stage try`: shows the newest records of a stage's source as the stage would write them."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from headworks.streams.window_sql import WindowQuery
 
 
 def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
-    """Print the results. `sql`: instead of the stage's own."""
+    """Print the results. `sql` overrides the stage's own query."""
     unit, launch = _launch(cli, name)
     stage = msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec)
     if sql is not None:
@@ -47,27 +47,29 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
         stage = msgspec.structs.replace(stage, sql=sql, program=(), plugin="")
     source = parse_address(stage.source)
     origin = source.name or source.shown
-    with chdir(launch.directory):  # addresses and programs name files from there
-        found = (
+    with chdir(launch.directory):  # addresses and programs use paths relative to it
+        inputs = (
             _newest(cli, source, limit, launch, moves=uses_shared(unit))
             if source.in_kafka
             else _sample(cli, unit.name, stage, limit)
         )
-        if not found:
+        if not inputs:
             raise NotFound(f"cannot preview {name}: {origin} has no records")
         transform = Program(stage.program, launch.env) if stage.program else transform_of(stage, str(cli.home))
-        made, failed, warning = _transformed(stage, transform, found, launch.env)
+        results, failed, warning = _transformed(stage, transform, inputs, launch.env)
     if cli.form == "json":
-        told = [json.loads(RecordFields(0, record).line(name)) for record in made]
-        cli.show({"schema": "hw.records/1", "records": told}, lambda *_: [])
+        entries = [json.loads(RecordFields(0, record).line(name)) for record in results]
+        cli.show({"schema": "hw.records/1", "records": entries}, lambda *_: [])
     elif cli.form == "jsonl":
-        numbered = [(0, record._replace(offset=number)) for number, record in enumerate(made)]
+        numbered = [(0, record._replace(offset=number)) for number, record in enumerate(results)]
         print_records(cli, name, numbered, raw=False)
     else:
         display = cli.display()
-        print_lines([_line(record, display) for record in made])
+        print_lines([_line(record, display) for record in results])
     sys.stdout.flush()
-    cli.message(f"{many(len(found), 'record')} from {origin} produced {many(len(made), 'result')}; nothing was written")
+    cli.message(
+        f"{many(len(inputs), 'record')} from {origin} produced {many(len(results), 'result')}; nothing was written"
+    )
     if unit.bypass and sql is None:
         cli.message("records pass unchanged, because of `bypass: true`", "yellow")
     for reason in failed[:3]:
@@ -77,7 +79,7 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
 
 
 def _line(record: Record, display: Display) -> str:
-    """As in `hw topic tail`, without partition and offset: a record gets them only when it is written."""
+    """Format a record as `hw topic tail` does, but without partition and offset, which it does not have yet."""
     return line_of(0, record._replace(offset=0), display).replace(f"  {'0@0':8}", "", 1)
 
 
@@ -120,12 +122,12 @@ def _sample(cli: CliContext, name: str, stage: StageSpec, limit: int) -> list[Re
 
 
 def _launch(cli: CliContext, name: str) -> tuple[UnitSpec, Launch]:
-    """The stage as it is applied, with its variables and secrets."""
+    """The applied spec of a stage, and its launch parameters with variables and secrets expanded."""
     platform = cli.client().config(everything=True)["spec"] or {"units": {}}
-    found = {full: one for full, one in platform["units"].items() if one.get("stage")}
+    stages = {full: entry for full, entry in platform["units"].items() if entry.get("stage")}
     full = name if "/" in name else f"main/{name}"
-    if full not in found:
-        known = ", ".join(short(one) for one in sorted(found)) or "none"
+    if full not in stages:
+        known = ", ".join(short(entry) for entry in sorted(stages)) or "none"
         raise NotFound(f"cannot find the stage {name}", hint=f"available stages: {known}")
     facts = RunFacts(
         str(cli.home),
@@ -136,19 +138,19 @@ def _launch(cli: CliContext, name: str) -> tuple[UnitSpec, Launch]:
         interpreter_dir=os.path.dirname(sys.executable),
         path=os.environ.get("PATH", ""),
     )
-    unit = msgspec.convert(found[full], UnitSpec)
+    unit = msgspec.convert(stages[full], UnitSpec)
     return unit, expand_unit(unit, facts)
 
 
 def _transformed(
-    stage: StageSpec, transform: Transform, found: list[Record], env: Mapping[str, str]
+    stage: StageSpec, transform: Transform, inputs: list[Record], env: Mapping[str, str]
 ) -> tuple[list[Record], list[str], str]:
     """The results, the reasons for dead letters, and any warning."""
     if not stage.window_s:
-        result = transform.apply(parse_address(stage.source).name, 0, found)
+        result = transform.apply(parse_address(stage.source).name, 0, inputs)
         return result.records, list(result.failed.values()), transform.doubt
     query, grid, windows = WindowQuery(stage.sql), grid_of(stage.window_s, env), dict[int, list[Record]]()
-    for record in found:
+    for record in inputs:
         windows.setdefault(grid.bounds(record.timestamp_ms)[0], []).append(record)
     results, errors = list[Record](), list[str]()
     for start_ms in sorted(windows):

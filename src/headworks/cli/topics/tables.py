@@ -1,4 +1,4 @@
-"""What `hw topic` shows of topics and groups: the answers, and how people see them."""
+"""The responses and tables of `hw topic` for topics and consumer groups."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ EARLIEST, LATEST = "earliest", "latest"
 
 
 def parse_position(text: str) -> tuple[int, int | None]:
-    """A time in milliseconds (`START` and `END` are some), or an offset: `earliest`, `latest`, `17`, `10m`, `14:05`."""
+    """Parse `earliest`, `latest`, `17`, `10m` or `14:05` into a time in ms (or `START` or `END`) and an offset."""
     from headworks.cli.times import instant
 
     if text in (EARLIEST, LATEST):
@@ -36,75 +36,82 @@ def parse_position(text: str) -> tuple[int, int | None]:
 
 
 def partitions_of(cluster: KafkaClient, name: str) -> list[TopicPartition]:
-    """The partitions of a topic; NotFound, with what there is, when there is no such topic."""
-    there = cluster.topics()
-    if name not in there and (told := _troubles(cluster).get(name)):
-        raise Corrupt(told, hint="run `hw doctor records` for repair instructions")
-    if name not in there:
+    """The partitions of a topic. Raises NotFound, listing the available topics, if it does not exist."""
+    existing = cluster.topics()
+    if name not in existing and (damage := _troubles(cluster).get(name)):
+        raise Corrupt(damage, hint="run `hw doctor records` for repair instructions")
+    if name not in existing:
         hint = (
-            f"available topics: {', '.join(sorted(own for own in there if not own.startswith('__')))}" if there else ""
+            f"available topics: {', '.join(sorted(topic for topic in existing if not topic.startswith('__')))}"
+            if existing
+            else ""
         )
         raise NotFound(f"cannot find the topic {name}", hint=hint or "declare it under `topics:`", code="no_such_topic")
-    return [(name, part.number) for part in there[name].partitions]
+    return [(name, part.number) for part in existing[name].partitions]
 
 
 def _troubles(cluster: KafkaClient) -> dict[str, str]:
-    """What our own broker says is damaged."""
+    """The corruption that the embedded broker has reported."""
     from headworks.streams.broker.problem_reports import damages
 
     return {} if cluster.home is None else damages(cluster.home)
 
 
 def _ranges(
-    cluster: KafkaClient, places: Sequence[TopicPartition]
+    cluster: KafkaClient, partitions: Sequence[TopicPartition]
 ) -> tuple[dict[TopicPartition, tuple[int, int]], dict[TopicPartition, Error]]:
-    """Where partitions begin and end, and what is wrong with those that are damaged."""
-    starts, damaged = cluster.offsets_and_damage(places, START)
+    """The start and end offsets of partitions, and the errors of the damaged ones."""
+    starts, damaged = cluster.offsets_and_damage(partitions, START)
     ends, more = cluster.offsets_and_damage(list(starts), END)
-    return {place: (starts[place], end) for place, end in ends.items()}, {**damaged, **more}
+    return {partition: (starts[partition], end) for partition, end in ends.items()}, {**damaged, **more}
 
 
 def count_records(
     cluster: KafkaClient, places: Sequence[TopicPartition]
 ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, Error]]:
-    """How many records partitions hold. Clusters of others only know offsets: marks of transactions and what compaction
-    has removed count there as well.
+    """Count the records of partitions.
+
+    An external cluster exposes only offsets, so its counts include transaction markers and compacted records.
     """
     if cluster.home is not None:
         return cluster.offsets_and_damage(places, COUNT)
     ranges, damaged = _ranges(cluster, places)
-    return {place: end - start for place, (start, end) in ranges.items()}, damaged
+    return {partition: end - start for partition, (start, end) in ranges.items()}, damaged
 
 
 def _faults(about: Answer, name: str, damaged: Mapping[TopicPartition, Error], troubles: Mapping[str, str]) -> str:
-    """What is wrong with a topic; empty when nothing is known to be."""
-    told = {
+    """Describe a topic's known faults; empty if there are none."""
+    corrupt = {
         f"{topic}-{number}": error.message
         for (topic, number), error in damaged.items()
         if topic == name and isinstance(error, Corrupt)
     }
-    told |= {place: text for place, text in troubles.items() if name in (place, place.rpartition("-")[0])}
-    away = [error.message for place, error in damaged.items() if place[0] == name and not isinstance(error, Corrupt)]
-    found = [about["faults"].get(name, "") if name not in told else "", *away]
-    found += [f"corrupt: {text}" for text in told.values()]
-    return "; ".join(filter(None, found))
+    corrupt |= {
+        partition: text for partition, text in troubles.items() if name in (partition, partition.rpartition("-")[0])
+    }
+    unavailable = [
+        error.message for partition, error in damaged.items() if partition[0] == name and not isinstance(error, Corrupt)
+    ]
+    faults = [about["faults"].get(name, "") if name not in corrupt else "", *unavailable]
+    faults += [f"corrupt: {text}" for text in corrupt.values()]
+    return "; ".join(filter(None, faults))
 
 
 def list_topics(cluster: KafkaClient, about: Answer, all_of_them: bool) -> Answer:
     """`hw.topic.list/1`"""
-    there = cluster.topics()
-    found = {name: one for name, one in there.items() if all_of_them or not name.startswith("__")}
-    places = [(name, part.number) for name, one in found.items() for part in one.partitions]
-    (counts, damaged), troubles = count_records(cluster, places), _troubles(cluster)
+    existing = cluster.topics()
+    listed = {name: topic for name, topic in existing.items() if all_of_them or not name.startswith("__")}
+    partitions = [(name, part.number) for name, topic in listed.items() for part in topic.partitions]
+    (counts, damaged), troubles = count_records(cluster, partitions), _troubles(cluster)
     shown = [
         {
             "name": name,
-            "partitions": len(one.partitions),
-            "records": sum(count for place, count in counts.items() if place[0] == name),
+            "partitions": len(topic.partitions),
+            "records": sum(count for partition, count in counts.items() if partition[0] == name),
             "declared": name in about["topics"],
             "fault": _faults(about, name, damaged, troubles),
         }
-        for name, one in found.items()
+        for name, topic in listed.items()
     ]
     missing = [
         {
@@ -114,27 +121,29 @@ def list_topics(cluster: KafkaClient, about: Answer, all_of_them: bool) -> Answe
             "declared": name in about["topics"],
             "fault": _faults(about, name, {}, troubles) or "not created yet",
         }
-        for name in sorted({*about["topics"], *(place for place in troubles if place.rpartition("-")[0] not in there)})
-        if name not in found
+        for name in sorted(
+            {*about["topics"], *(partition for partition in troubles if partition.rpartition("-")[0] not in existing)}
+        )
+        if name not in listed
     ]
     return {"schema": "hw.topic.list/1", "bootstrap": about["bootstrap"], "topics": [*shown, *missing]}
 
 
 def list_view(answer: Answer, display: Display, all_of_them: bool = True) -> list[str]:
-    """Topics as a table; with the journals of the platform only if all are asked for, or if something is wrong."""
+    """Render the topic table. The platform's journal topics appear only on request, or if they have a fault."""
     from headworks.streams.broker.journal_topics import is_reserved
 
     if not answer["topics"]:
         return [f"no topics yet; Kafka clients connect to {answer['bootstrap']}"]
     rows = [
         [
-            one["name"],
-            str(one["partitions"]),
-            str(one["records"]),
-            display.paint(one["fault"], "red") or ("declared" if one["declared"] else ""),
+            topic["name"],
+            str(topic["partitions"]),
+            str(topic["records"]),
+            display.paint(topic["fault"], "red") or ("declared" if topic["declared"] else ""),
         ]
-        for one in answer["topics"]
-        if all_of_them or one["fault"] or not is_reserved(one["name"])
+        for topic in answer["topics"]
+        if all_of_them or topic["fault"] or not is_reserved(topic["name"])
     ]
     hidden = len(answer["topics"]) - len(rows)
     more = [display.paint(f"{many(hidden, 'internal topic')} hidden; see hw topic ls -a", "dim")] if hidden else []
@@ -143,18 +152,18 @@ def list_view(answer: Answer, display: Display, all_of_them: bool = True) -> lis
 
 def describe_topic(cluster: KafkaClient, about: Answer, name: str) -> Answer:
     """`hw.topic/1`"""
-    places = partitions_of(cluster, name)
-    ranges, damaged = _ranges(cluster, places)
+    partitions = partitions_of(cluster, name)
+    ranges, damaged = _ranges(cluster, partitions)
     behind = group_offsets.lags(cluster, group_offsets.readers(cluster), name)
-    readers = {lag.group: sum(one.records for one in behind if one.group == lag.group) for lag in behind}
+    readers = {lag.group: sum(entry.records for entry in behind if entry.group == lag.group) for lag in behind}
     return {
         "schema": "hw.topic/1",
         "name": name,
         "records": sum(count_records(cluster, list(ranges))[0].values()),
         "partitions": [
-            {"partition": place[1], "start": start, "end": end}
-            for place in places
-            for start, end in [ranges.get(place, (None, None))]
+            {"partition": partition[1], "start": start, "end": end}
+            for partition in partitions
+            for start, end in [ranges.get(partition, (None, None))]
         ],
         "replicas": copies_of(cluster.topics([name])[name]),
         "settings": _settings(cluster, name, about["topics"].get(name)),
@@ -175,7 +184,7 @@ def _settings(cluster: KafkaClient, name: str, declared: Answer | None) -> dict[
 
 
 def topic_view(answer: Answer, display: Display) -> list[str]:
-    """One topic for people."""
+    """Render `hw.topic/1`."""
     size = f"{many(len(answer['partitions']), 'partition')}, {many(answer['records'], 'record')}"
     lines = [f"{display.paint(answer['name'], 'bold')}  {size}"]
     lines += [display.paint(f"  {answer['fault']}", "red")] if answer["fault"] else []
@@ -187,17 +196,17 @@ def topic_view(answer: Answer, display: Display) -> list[str]:
     ]
     lines += ["", *columns(["PARTITION", "FIRST", "NEXT"], rows, display)]
     if answer["groups"]:
-        rows = [[one["group"], str(one["members"]), str(one["lag"])] for one in answer["groups"]]
+        rows = [[group["group"], str(group["members"]), str(group["lag"])] for group in answer["groups"]]
         lines += ["", *columns(["GROUP", "MEMBERS", "LAG"], rows, display)]
     rows = [[name, value] for name, value in sorted(answer["settings"].items())]
     return [*lines, "", *columns(["SETTING", "VALUE"], rows, display)]
 
 
 def lag_of_groups(cluster: KafkaClient, wanted: Sequence[str], name: str | None, over_s: float) -> Answer:
-    """`hw.lag/1`: `clears_s` is None when a group does not get nearer, or nothing was measured (`measured_s` is 0)."""
-    there = cluster.list_groups()
-    if unknown := [group for group in wanted if group not in there]:
-        raise NotFound(f"cannot find the group {unknown[0]}", hint=f"available groups: {', '.join(there) or 'none'}")
+    """Return `hw.lag/1`. `clears_s` is None if a group is not catching up, or if `measured_s` is 0."""
+    existing = cluster.list_groups()
+    if unknown := [group for group in wanted if group not in existing]:
+        raise NotFound(f"cannot find the group {unknown[0]}", hint=f"available groups: {', '.join(existing) or 'none'}")
     chosen = list(wanted) or group_offsets.readers(cluster)
     first = group_offsets.lags(cluster, chosen, name)
     began, speeds = time.monotonic(), {}
@@ -212,7 +221,7 @@ def lag_of_groups(cluster: KafkaClient, wanted: Sequence[str], name: str | None,
         speed = speeds.get(lag[:3], 0.0)
         clears_s = 0.0 if not lag.records else round(lag.records / speed, 1) if speed > 0 else None
         rows.append({**lag._asdict(), "lag": lag.records, "clears_s": clears_s})
-    damaged = [(group, *place) for group in chosen for place in sorted(cluster.offsets_and_lost(group)[1])]
+    damaged = [(group, *partition) for group in chosen for partition in sorted(cluster.offsets_and_lost(group)[1])]
     faults = [
         f"the committed offset of {group} in {topic}-{number} is corrupt; run hw topic reset {group} {topic} --to …"
         for group, topic, number in damaged
@@ -222,23 +231,23 @@ def lag_of_groups(cluster: KafkaClient, wanted: Sequence[str], name: str | None,
 
 
 def lag_view(answer: Answer, display: Display) -> list[str]:
-    """Lags as a table."""
+    """Render `hw.lag/1`."""
     faults = [display.paint(fault, "red") for fault in answer.get("faults", ())]
     stages = _stages_view(answer.get("stages", ()), display)
     if not answer["partitions"]:
         return [*stages[1:], *faults] or ["no consumer group has committed offsets"]
     rows = [
         [
-            *(str(one[key]) for key in ("group", "topic", "partition", "offset", "end", "lag")),
+            *(str(partition[key]) for key in ("group", "topic", "partition", "offset", "end", "lag")),
             ""
-            if not one["lag"]
+            if not partition["lag"]
             else "not measured"
             if not answer["measured_s"]
             else "not catching up"
-            if one["clears_s"] is None
-            else f"in {span(one['clears_s'])}",
+            if partition["clears_s"] is None
+            else f"in {span(partition['clears_s'])}",
         ]
-        for one in answer["partitions"]
+        for partition in answer["partitions"]
     ]
     return [
         *columns(["GROUP", "TOPIC", "PARTITION", "OFFSET", "END", "LAG", "CAUGHT UP"], rows, display),
@@ -250,10 +259,10 @@ def lag_view(answer: Answer, display: Display) -> list[str]:
 def stage_targets(stages: Mapping[str, Sequence[Answer]], groups: Sequence[str], topic: str | None) -> list[Answer]:
     """The targets of `hw.stages/1` that have one of these groups, and read this topic."""
     return [
-        {"stage": instance, **one}
+        {"stage": instance, **target}
         for instance, targets in stages.items()
-        for one in targets
-        if (not groups or one["group"] in groups) and topic in (None, one["source"])
+        for target in targets
+        if (not groups or target["group"] in groups) and topic in (None, target["source"])
     ]
 
 
@@ -261,10 +270,10 @@ def _stages_view(targets: Sequence[Answer], display: Display) -> list[str]:
     """A second table, after an empty line."""
     rows = [
         [
-            *(short(one["stage"]), one["target"], str(one["waiting"])),
-            span(max(0.0, display.now - one["since"])) if one["since"] else "",
-            one_line(one["problem"]) or "connected",
+            *(short(target["stage"]), target["target"], str(target["waiting"])),
+            span(max(0.0, display.now - target["since"])) if target["since"] else "",
+            one_line(target["problem"]) or "connected",
         ]
-        for one in targets
+        for target in targets
     ]
     return ["", *columns(["STAGE", "TARGET", "WAITING", "OLDEST", "STATE"], rows, display)] if rows else []
