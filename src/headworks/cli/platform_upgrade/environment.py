@@ -1,10 +1,10 @@
-"""Makes a virtual environment with another version of Headworks, in the home of the platform.
+"""Builds a virtual environment with another version of Headworks in the platform's home.
 
-pip installs it, with the settings that this machine and its user have for pip; uv does where there is no pip. Wheels
-beside a wheel are found, so a folder with all of them needs no network.
+It is installed by pip, with the machine's and the user's pip settings, or by uv if there is no pip. Wheels next to a
+given wheel are used, so a directory with all of them needs no network.
 
-The folder gets its final name when the version is known. Until then it is locked, like that of a release
-(`host/releases/folders.py`). Who calls this: `upgrade.py`.
+The directory gets its final name once the version is known. Until then it is locked, like that of a release
+(`host/releases/folders.py`). Called by `upgrade.py`.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ FILES = (".whl", ".tar.gz", ".zip")
 
 @dataclass(frozen=True)
 class VersionSource:
-    """What is to be installed. `text` is what the user typed; `path`: a wheel, an archive or a folder."""
+    """The version to install. `text` is the user's argument; `path` is a wheel, an archive or a directory."""
 
     text: str
     version: str = ""
@@ -46,7 +46,7 @@ class VersionSource:
 
     @classmethod
     def read(cls, text: str) -> VersionSource:
-        """`0.2.0`, a path, or nothing for the newest version; each may end with `[extras]`."""
+        """Parse a version, a path, or an empty string for the latest version; each may end with `[extras]`."""
         name, _, more = text.partition("[")
         extras = frozenset(filter(None, more.rstrip("]").replace(" ", "").split(",")))
         if not name:
@@ -63,7 +63,7 @@ class VersionSource:
         return cls(text, name, extras=extras)
 
     def requirement(self, extras: Collection[str]) -> str:
-        """As pip reads it."""
+        """The requirement specifier for pip."""
         more = f"[{','.join(sorted({*extras, *self.extras}))}]" if extras or self.extras else ""
         if self.path is not None:
             return f"{self.path}{more}"
@@ -72,7 +72,7 @@ class VersionSource:
 
 @dataclass
 class Environment:
-    """A new environment. `name`: its version, and the name of its folder."""
+    """A new virtual environment. `name` is both its version and the name of its directory."""
 
     home: Path
     folder: ReleaseFolder
@@ -81,61 +81,64 @@ class Environment:
 
     @property
     def python(self) -> str:
-        """Its interpreter."""
+        """The path of its interpreter."""
         return str(self.folder.path / "bin" / "python")
 
 
 def make(home: Path, source: VersionSource, running: str, known: Callable[[], Collection[str]]) -> Environment:
-    """A complete environment in its final folder. `running`: the Python of the version that runs now; `known`: names
-    that are taken. Raises the error that ended it; then nothing is left of it but its log.
+    """Build an environment in its final directory. On failure, only its log remains.
+
+    `running` is the interpreter of the current version, and `known` returns the names in use.
     """
     app = AppFolder(home, OF_PLATFORM)
-    folder = ReleaseFolder.create(home)
-    made = Environment(home, folder)
+    directory = ReleaseFolder.create(home)
+    environment = Environment(home, directory)
     try:
         for path in (app.versions, app.logs):
             path.mkdir(mode=0o755, parents=True, exist_ok=True)
-        _install(made, source, running, app.log_of("install"))
-        made.name = folder.move_to(app, made.name, known)
-        files.sync_tree(folder.path)
+        _install(environment, source, running, app.log_of("install"))
+        environment.name = directory.move_to(app, environment.name, known)
+        files.sync_tree(directory.path)
     except BaseException as error:
-        folder.discard()
+        directory.discard()
         if isinstance(error, OSError):
-            told = f"cannot install {source.text or 'Headworks'}: {(error.strerror or str(error)).lower()}"
-            raise Error(told, hint="nothing was changed") from error
+            message = f"cannot install {source.text or 'Headworks'}: {(error.strerror or str(error)).lower()}"
+            raise Error(message, hint="nothing was changed") from error
         raise
-    return made
+    return environment
 
 
-def _install(made: Environment, source: VersionSource, running: str, log: Path) -> None:
+def _install(environment: Environment, source: VersionSource, running: str, log: Path) -> None:
     log.unlink(missing_ok=True)
-    place, old = made.folder.path, ask_python(running)
-    env = build_environment(made.home, place, BuildAccount(), {"PIP_USER": "0", "PIP_DISABLE_PIP_VERSION_CHECK": "1"})
-    run = _Commands(BuildContext(place, env, made.folder.lock), log, source)
-    run(old.base, "-I", "-m", "venv", "--without-pip", str(place))
-    packages = Path(next(path for path in ask_python(made.python).packages if path.startswith(str(place))))
+    prefix, old = environment.folder.path, ask_python(running)
+    env = build_environment(
+        environment.home, prefix, BuildAccount(), {"PIP_USER": "0", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
+    )
+    run = _Commands(BuildContext(prefix, env, environment.folder.lock), log, source)
+    run(old.base, "-I", "-m", "venv", "--without-pip", str(prefix))
+    packages = Path(next(path for path in ask_python(environment.python).packages if path.startswith(str(prefix))))
     known = installed(old.path)
-    link_packages(known, place, packages)
+    link_packages(known, prefix, packages)
     if (settings := Path(old.prefix, "pip.conf")).exists() and old.prefix != old.base_prefix:
-        shutil.copy(settings, place)
-    beside = ["--find-links", str(source.path.parent)] if source.path and source.path.suffix == ".whl" else []
-    wanted = [*beside, source.requirement(extras_of(known))]
+        shutil.copy(settings, prefix)
+    find_links = ["--find-links", str(source.path.parent)] if source.path and source.path.suffix == ".whl" else []
+    arguments = [*find_links, source.requirement(extras_of(known))]
     if not (packages / "pip").exists() and (uv := shutil.which("uv")):
-        run(uv, "pip", "install", "--python", made.python, *wanted)
+        run(uv, "pip", "install", "--python", environment.python, *arguments)
     else:
         if not (packages / "pip").exists():
-            run(made.python, "-I", "-m", "ensurepip")
-        run(made.python, "-I", "-m", "pip", "install", "--no-input", *wanted)
-    found = installed([str(packages)]).get(OF_PLATFORM)
-    if found is None:
+            run(environment.python, "-I", "-m", "ensurepip")
+        run(environment.python, "-I", "-m", "pip", "install", "--no-input", *arguments)
+    package = installed([str(packages)]).get(OF_PLATFORM)
+    if package is None:
         raise Refused(f"cannot use {source.text}: not a Headworks package")
-    made.name = found.version
-    relocate_scripts(place)
-    (place / MADE_BY_UPGRADE).write_text(f"{source.text}\n")
+    environment.name = package.version
+    relocate_scripts(prefix)
+    (prefix / MADE_BY_UPGRADE).write_text(f"{source.text}\n")
 
 
 class _Commands:
-    """Runs commands, and keeps their output."""
+    """Runs commands and logs their output."""
 
     def __init__(self, place: BuildContext, log: Path, source: VersionSource) -> None:
         self._place, self._log, self._source = place, log, source
@@ -152,9 +155,9 @@ class _Commands:
             show(f"$ {' '.join(words)}")
             run_command(words, self._place, show)
         except Error as error:
-            said = "\n".join(line for line in lines if line.strip() and not line.startswith("$ "))
-            what = self._source.text or "the newest version of Headworks"
-            hint = f"{said or error.message}\nnothing was changed; the full log is in {self._log}"
-            raise Error(f"cannot install {what}", hint=hint, **error.detail) from None
+            output = "\n".join(line for line in lines if line.strip() and not line.startswith("$ "))
+            subject = self._source.text or "the newest version of Headworks"
+            hint = f"{output or error.message}\nnothing was changed; the full log is in {self._log}"
+            raise Error(f"cannot install {subject}", hint=hint, **error.detail) from None
         finally:
             log.close()

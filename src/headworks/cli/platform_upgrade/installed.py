@@ -1,9 +1,9 @@
-"""`hw upgrade --installed`: replaces the system process, so that it loads the code that is installed now.
+"""`hw self-update --installed`: restarts the system process, so that it loads the currently installed code.
 
-A platform stays with the installation that has started it, since its units may use the packages there. Only when that
-one is gone does it get the one of this command.
+A platform stays with the installation that started it, because its units may use the packages there. It switches to
+this command's installation only if that one is gone.
 
-Who calls this: `cli/commands/apps.py`.
+Called by `cli/commands/self_update.py`.
 """
 
 from __future__ import annotations
@@ -24,32 +24,36 @@ from headworks.host import boot_process
 
 
 def use_installed(cli: CliContext) -> None:
-    """Raises Error unless a new system process answers. Then the next boot process gets the new code, too."""
+    """Restart the system process, or raise Error. On success, the next boot process gets the new code too."""
     home = cli.home
     if is_of_another_installation(home):
-        told = "cannot use the installed Headworks: `hw self-update` has pinned this platform to another installation"
-        raise Refused(told, hint="run `hw self-update VERSION` instead")
+        message = (
+            "cannot use the installed Headworks: `hw self-update` has pinned this platform to another installation"
+        )
+        raise Refused(message, hint="run `hw self-update VERSION` instead")
     with connect_to_boot(home) as boot:
         before = boot.call("hello")["system"]["pid"]
     other = _other_installation(home)
     if not other:
         boot_process.start_system_with(home, platform_start.system_argv(home))
-    found = change_system(cli, "restart")
-    if found["state"] != "up" or found["pid"] == before:
+    status = change_system(cli, "restart")
+    if status["state"] != "up" or status["pid"] == before:
         hint = "units keep running; run `hw doctor` for details, or install the previous version and rerun this command"
         raise Error("cannot start the system process of the installed Headworks", hint=hint)
     if other:
         change = f"to switch to this installation, run `{find_home.command(home)} up -d` and rerun this command"
         cli.message(f"the platform still uses the installation that started it, {other}; {change}", "yellow")
     else:
-        boot_process.renew_code(home)  # a machine that restarts runs the copy in the home
-    told = f"{cli.platform} now runs the installed Headworks {cli.client().platform()['version']}; units kept running"
-    cli.show({"schema": "hw.system/1", **found}, lambda *_: [told])
+        boot_process.renew_code(home)  # after a reboot, the copy in the home is what runs
+    message = (
+        f"{cli.platform} now runs the installed Headworks {cli.client().platform()['version']}; units kept running"
+    )
+    cli.show({"schema": "hw.system/1", **status}, lambda *_: [message])
 
 
 def _other_installation(home: Path) -> str:
-    """The Python that runs the system process, if it exists and is not of the environment of this command."""
-    if (home / Layout.PLATFORM_VERSIONS).exists():  # the launcher starts this one
+    """The interpreter of the system process, if it exists and belongs to another environment than this command."""
+    if (home / Layout.PLATFORM_VERSIONS).exists():  # the launcher starts this installation
         return ""
     python = boot_process.system_argv(home)[0]
     is_own = Path(python).parent.resolve() == Path(sys.executable).parent.resolve()

@@ -1,9 +1,9 @@
-"""The packages of the running version, for the environment of the next one.
+"""Seeds the environment of the next version with the packages of the running one.
 
-The new environment begins with links to them. So an upgrade needs the network only for packages that are new, and the
-extras that the platform uses stay installed.
+The packages are hard-linked, so an upgrade needs the network only for new ones, and the platform's extras stay
+installed.
 
-Only what Headworks needs is taken: it may be installed in the environment of a project, with many others.
+Only Headworks' own dependencies are taken, because it may share a project's environment with many other packages.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from headworks.errors import Refused
 from headworks.host.empty_files import was_emptied
 from headworks.model.releases import OF_PLATFORM
 
-NOT_FOR_USERS = "test"  # the extra with the tools of its developers
+NOT_FOR_USERS = "test"  # the extra with the development tools
 SCRIPTS = "bin"
 _ASK = """
 import json, site, sys
@@ -43,7 +43,7 @@ _SHEBANG = re.compile(rb"#![^\n]*python[^\n]*\n|#!/bin/sh\n'''exec' [^\n]*python
 
 
 class Python(Struct, frozen=True):
-    """An installed Python, as it describes itself. `base`: the one that its environment was created from."""
+    """A Python installation as reported by its interpreter. `base` is the interpreter behind its environment."""
 
     base: str
     path: list[str]
@@ -53,7 +53,7 @@ class Python(Struct, frozen=True):
 
 
 def ask_python(executable: str) -> Python:
-    """Raises Refused when it cannot be started."""
+    """Query an interpreter. Raises Refused if it cannot be run."""
     try:
         done = subprocess.run([executable, "-I", "-c", _ASK], capture_output=True, check=True, cwd="/")
         return Python(**json.loads(done.stdout))
@@ -62,12 +62,12 @@ def ask_python(executable: str) -> Python:
 
 
 def installed(path: Sequence[str]) -> dict[str, metadata.Distribution]:
-    """The packages that a Python with this path finds, by name."""
-    found: dict[str, metadata.Distribution] = {}
-    for one in metadata.distributions(path=list(path)):
-        with suppress(KeyError, TypeError):  # a damaged one has no name
-            found.setdefault(_normal(one.metadata["Name"]), one)
-    return found
+    """The distributions on this module search path, by name."""
+    packages: dict[str, metadata.Distribution] = {}
+    for package in metadata.distributions(path=list(path)):
+        with suppress(KeyError, TypeError):  # a corrupt distribution has no name
+            packages.setdefault(_normal(package.metadata["Name"]), package)
+    return packages
 
 
 def _normal(name: str) -> str:
@@ -75,29 +75,31 @@ def _normal(name: str) -> str:
 
 
 def _requirements(package: metadata.Distribution) -> Iterator[tuple[str, str, set[str]]]:
-    """What it needs: the name of a package, with which own extra (empty: always), and with which extras of that one."""
+    """Yield each dependency's name, the extra that requires it (empty if unconditional), and its own extras."""
     for text in package.requires or ():
-        if found := _REQUIREMENT.match(text):
+        if match := _REQUIREMENT.match(text):
             extra = _EXTRA.search(text)
-            yield _normal(found[1]), extra[1] if extra else "", set(re.findall(r"[^\s,]+", found[2] or ""))
+            yield _normal(match[1]), extra[1] if extra else "", set(re.findall(r"[^\s,]+", match[2] or ""))
 
 
 def _names(package: metadata.Distribution, extras: Collection[str]) -> set[str]:
-    """The packages that it needs for these extras alone."""
+    """The dependencies that only these extras add."""
     return {name for name, extra, _ in _requirements(package) if extra in extras}
 
 
 def extras_of(known: Mapping[str, metadata.Distribution]) -> list[str]:
     """The extras of Headworks whose packages are all installed."""
-    found: dict[str, bool] = {}
+    complete: dict[str, bool] = {}
     for name, extra, inner in _requirements(known[OF_PLATFORM]) if OF_PLATFORM in known else ():
-        is_there = name in known and _names(known[name], inner) <= known.keys()
-        found[extra] = found.get(extra, True) and is_there
-    return sorted(extra for extra, is_there in found.items() if is_there and extra not in ("", NOT_FOR_USERS))
+        is_installed = name in known and _names(known[name], inner) <= known.keys()
+        complete[extra] = complete.get(extra, True) and is_installed
+    return sorted(
+        extra for extra, is_installed in complete.items() if is_installed and extra not in ("", NOT_FOR_USERS)
+    )
 
 
 def link_packages(known: Mapping[str, metadata.Distribution], environment: Path, packages: Path) -> None:
-    """Link all packages that Headworks and its extras need into a new environment, and pip."""
+    """Link pip, and the dependencies of Headworks and its extras, into a new environment."""
     extras, taken, left = {"", *extras_of(known)}, {(OF_PLATFORM, "")}, [("pip", set[str]())]
     if OF_PLATFORM in known:
         left += [(name, inner) for name, extra, inner in _requirements(known[OF_PLATFORM]) if extra in extras]
@@ -112,7 +114,7 @@ def link_packages(known: Mapping[str, metadata.Distribution], environment: Path,
 
 
 def _link(package: metadata.Distribution, environment: Path, packages: Path) -> None:
-    """Link the files of a package. One that is not complete is left to pip."""
+    """Link the files of a package. An incomplete package is left for pip to install."""
     listed = list(csv.reader((package.read_text("RECORD") or "").splitlines()))  # since 3.12 `files` hides missing ones
     if any(was_emptied(Path(str(package.locate_file(row[0]))), row) for row in listed if row):
         return
@@ -130,17 +132,17 @@ def _link(package: metadata.Distribution, environment: Path, packages: Path) -> 
             target.parent.mkdir(parents=True, exist_ok=True)
             try:
                 os.link(source, target)
-            except (PermissionError, OSError):  # on another disk, or of another user
+            except (PermissionError, OSError):  # on another file system, or owned by another user
                 shutil.copy2(source, target)
 
 
 def relocate_scripts(environment: Path) -> None:
-    """Let the commands of an environment find its Python wherever the folder is."""
+    """Rewrite the shebangs of an environment's scripts, so that its directory can be moved."""
     for script in (environment / SCRIPTS).iterdir():
         if script.is_symlink() or not script.is_file():
             continue
         data = script.read_bytes()
-        if found := _SHEBANG.match(data):
-            # The old file may be a link to that of another environment.
-            files.replace(script, _RELOCATABLE + data[found.end() :], durable=False, shared=True)
+        if shebang := _SHEBANG.match(data):
+            # Replace the file: it may be a hard link into another environment.
+            files.replace(script, _RELOCATABLE + data[shebang.end() :], durable=False, shared=True)
             script.chmod(0o755)

@@ -1,11 +1,10 @@
-"""Rehearsal: a version of Headworks is started with a copy of the state before the platform depends on it.
+"""Test-starts a version of Headworks with a copy of the state, before the platform depends on it.
 
-The copy is a home without a boot process, so nothing can be started or stopped there. This needs no agreement between
-the two versions but the way in which boot starts a system process: each version reads the state as it is, and says
-itself why it cannot. Versions since 0.2 only load everything (`system/__main__.py`); earlier ones also ask the health
-checks of units.
+The copy is a home without a boot process, so nothing can be started or stopped there. The two versions only have to
+agree on how boot starts a system process: each reads the state as it is and reports its own errors. Versions since 0.2
+only load the state (`system/__main__.py`); earlier ones also run the units' health checks.
 
-Who calls this: `upgrade.py`.
+Called by `upgrade.py`.
 """
 
 from __future__ import annotations
@@ -29,8 +28,9 @@ LOOK_S = 0.05
 
 
 def rehearse(home: Path, python: str, place: Path, ready_s: float = READY_S) -> int:
-    """Start a version in a new folder `place`, which the caller removes. Returns the format in which it leaves the
-    state. Raises Error with its last words when it does not become ready.
+    """Start a version in the new directory `place`, which the caller removes, and return the resulting state format.
+
+    Raises Error with the tail of its output if it does not become ready.
     """
     store, log = place / Layout.STORE_FILE, place / "log"
     store.parent.mkdir(mode=0o700, parents=True)
@@ -70,7 +70,7 @@ def _wait_until_ready(process: subprocess.Popen[bytes], notified: socket.socket,
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:
-    """It may be at work with the copy: the end in order takes a moment."""
+    """Stop the process, allowing time for a graceful exit, because it may still be working on the copy."""
     process.terminate()
     try:
         process.wait(END_S)

@@ -1,9 +1,9 @@
-"""Upgrades the platform itself: install, rehearse, switch, and wait until the new version has proved itself.
+"""Upgrades the platform itself: install, test-start, switch, and wait for the new version to pass its trial.
 
-Until the switch nothing of the platform changes. From then on the launcher and the new system process do the rest, also
-without this command (`host/launcher.py`, `system/startup/version_trial.py`).
+Nothing changes before the switch. After it, the launcher and the new system process finish the upgrade, even without
+this command (`host/launcher.py`, `system/startup/version_trial.py`).
 
-Who calls this: `cli/commands/self_update.py`, and `cli/commands/apps.py` for rollbacks.
+Called by `cli/commands/self_update.py`, and by `cli/commands/apps.py` for rollbacks.
 """
 
 from __future__ import annotations
@@ -51,8 +51,8 @@ from headworks.store.sqlite.backup import format_of
 from headworks.streams.log.recovery import redo_replay
 
 LOOK_S = 0.2
-FORMAT_S = 30.0  # after its proof, so long the format of a new version is waited for
-LATE_S = 5.0  # a version that cannot prove itself, because it is too old for that, is proved by this command
+FORMAT_S = 30.0  # how long to wait for the format migration after the trial
+LATE_S = 5.0  # extra wait before this command accepts a version that is too old to accept itself
 BACKUP = "run `hw backup FILE` before updating to keep a copy that the old version can read"
 
 
@@ -67,61 +67,64 @@ class UpdateOptions:
 
 
 def upgrade(cli: CliContext, text: str, how: UpdateOptions) -> None:
-    """Bring another version in. Exit 6 when it has failed and the one before runs again."""
+    """Install and activate another version. Exits with status 6 if it fails and is rolled back."""
     home, source = cli.home, VersionSource.read(text)
-    found, running = _versions(home)
+    versions, running = _versions(home)
     began = time.monotonic()
     cli.message(f"installing {text or 'the newest version of Headworks'} for {cli.platform}")
     template = sys.executable if defect(home, running) else _python(home, running)
-    made = make(home, source, template, lambda: [one.name for one in _versions(home)[0].versions])
+    environment = make(home, source, template, lambda: [version.name for version in _versions(home)[0].versions])
     try:
-        cli.message(f"Headworks {made.name} installed in {span(time.monotonic() - began)}")
-        format = _rehearsed(home, made.python, made.name, how)
-        answer = _plan(home, running, made.name, format)
+        cli.message(f"Headworks {environment.name} installed in {span(time.monotonic() - began)}")
+        format = _test_start(home, environment.python, environment.name, how)
+        plan = _plan(home, running, environment.name, format)
         if how.only_plan:
-            cli.show(answer, lambda shown, _: plan_lines(shown), lambda shown: [shown["to"]])
-            made.folder.discard()
+            cli.show(plan, lambda shown, _: plan_lines(shown), lambda shown: [shown["to"]])
+            environment.folder.discard()
             return
         if cli.is_person:
-            for line in plan_lines(answer):
+            for line in plan_lines(plan):
                 cli.message(line)
-        number, python = max(one.number for one in found.versions) + 1, f"version/{made.name}/bin/python"
-        new = Version(
-            number, made.name, python, "trial", text or "latest", login_name(), time.time(), how.healthy_for_s
+        number, python = (
+            max(version.number for version in versions.versions) + 1,
+            f"version/{environment.name}/bin/python",
         )
-        _begin(home, found, running, new)
+        new = Version(
+            number, environment.name, python, "trial", text or "latest", login_name(), time.time(), how.healthy_for_s
+        )
+        _begin(home, versions, running, new)
     except BaseException:
-        made.folder.discard()
+        environment.folder.discard()
         raise
-    made.folder.complete()
-    _follow(cli, answer, new, how)
+    environment.folder.complete()
+    _follow(cli, plan, new, how)
 
 
 def roll_back(cli: CliContext, name: str | None, how: UpdateOptions) -> None:
-    """Return to a version that has proved itself, by default to the last one. It gives way if it does not start."""
+    """Return to a version that passed its trial, by default the latest. The rollback is undone if it fails to start."""
     home = cli.home
-    found, running = _versions(home, may_be_on_trial=True)
-    if running.state == "trial" and name in (None, launcher.proved(msgspec.to_builtins(found))[0]["name"]):
-        _take_back(cli, how)
+    versions, running = _versions(home, may_be_on_trial=True)
+    if running.state == "trial" and name in (None, launcher.proved(msgspec.to_builtins(versions))[0]["name"]):
+        _abort_trial(cli, how)
         return
     older = sorted(
-        (one for one in found.versions if one.state == "good" and one.number != found.current),
-        key=lambda one: -one.proved_at,
+        (version for version in versions.versions if version.state == "good" and version.number != versions.current),
+        key=lambda version: -version.proved_at,
     )
-    chosen = next((one for one in older if name in (None, one.name)), None)
+    chosen = next((version for version in older if name in (None, version.name)), None)
     if chosen is None:
-        known = ", ".join(one.name for one in older)
+        known = ", ".join(version.name for version in older)
         hint = f"installed versions: {known}" if known else "install another version with `hw self-update`"
         raise NotFound(f"cannot roll Headworks back to {name or 'an earlier version'}: it is not installed", hint=hint)
-    answer = _plan(home, running, chosen.name, _rehearsed(home, _python(home, chosen), chosen.name, how))
+    plan = _plan(home, running, chosen.name, _test_start(home, _python(home, chosen), chosen.name, how))
     if how.only_plan:
-        cli.show(answer, lambda shown, _: plan_lines(shown), lambda shown: [shown["to"]])
+        cli.show(plan, lambda shown, _: plan_lines(shown), lambda shown: [shown["to"]])
         return
     new = msgspec.structs.replace(chosen, state="trial", healthy_for_s=0.0, starts=0, started_at=0.0, ended_at=None)
-    redo_replay.suspend(home)  # an older version may not know the log
+    redo_replay.suspend(home)  # an older version may not support the redo log
     switch(home, new)
     _restart(home)
-    _follow(cli, answer, new, how)
+    _follow(cli, plan, new, how)
 
 
 def _folder(home: Path) -> Path:
@@ -132,7 +135,7 @@ def _python(home: Path, version: Version) -> str:
     return str(_folder(home) / version.python)
 
 
-def _take_back(cli: CliContext, how: UpdateOptions) -> None:
+def _abort_trial(cli: CliContext, how: UpdateOptions) -> None:
     """End the trial of the current version now."""
     with changed(cli.home) as record:
         if launcher.current(record)["state"] == "trial":
@@ -143,12 +146,15 @@ def _take_back(cli: CliContext, how: UpdateOptions) -> None:
 
 
 def _versions(home: Path, *, may_be_on_trial: bool = False) -> tuple[Versions, Version]:
-    """All versions, and the one that runs. Before the first upgrade there is one: the installation that boot starts."""
+    """All versions, and the current one.
+
+    Before the first upgrade, the only one is the installation that boot starts.
+    """
     if not (home / Layout.BOOT_SETTINGS).exists():
         raise NotFound("cannot update Headworks: no platform exists", hint=not_running(home).hint)
     check_owner(home)
-    if (found := versions_of(home)) is not None:
-        running = found.get(found.current)
+    if (versions := versions_of(home)) is not None:
+        running = versions.get(versions.current)
         assert running is not None
         if running.state == "trial" and not may_be_on_trial:
             hint = "check the progress with `hw versions`, or abort with `hw rollback headworks`"
@@ -157,7 +163,7 @@ def _versions(home: Path, *, may_be_on_trial: bool = False) -> tuple[Versions, V
                 hint=hint,
                 code="on_trial",
             )
-        return found, running
+        return versions, running
     python = system_argv(home)[0]
     package = installed(ask_python(python).path).get(OF_PLATFORM)
     if package is None:
@@ -169,32 +175,32 @@ def _versions(home: Path, *, may_be_on_trial: bool = False) -> tuple[Versions, V
     return Versions(1, (first,)), first
 
 
-def _rehearsed(home: Path, python: str, name: str, how: UpdateOptions) -> int:
-    """The format in which a version leaves the state. Raises Error when it does not start."""
-    place = ReleaseFolder.create(home)
+def _test_start(home: Path, python: str, name: str, how: UpdateOptions) -> int:
+    """Test-start a version and return the resulting state format. Raises Error if it does not start."""
+    scratch = ReleaseFolder.create(home)
     try:
         ready_s = READY_S if how.timeout_s is None else min(READY_S, how.timeout_s)
-        return rehearse(home, python, place.path / "home", ready_s)
+        return rehearse(home, python, scratch.path / "home", ready_s)
     except Error as error:
         hint = f"{error.hint}\nthe platform was not changed"
         raise Error(f"cannot use Headworks {name}: {error.message}", hint=hint, code="not_ready") from None
     finally:
-        place.discard()
+        scratch.discard()
 
 
 def _plan(home: Path, running: Version, name: str, format: int) -> Answer:
-    """`hw.upgrade/1`. `format`: of the home, now and once the new version has proved itself."""
+    """Return `hw.upgrade/1`. Its `format` is that of the home, now and after the new version's trial."""
     answer = {"schema": "hw.upgrade/1", "app": OF_PLATFORM, "from": running.name, "to": name, "release": None}
     return {**answer, "request": None, "waves": [], "format": [_format(home), format]}
 
 
 def _format(home: Path) -> int:
-    """The format of the home; 0 for one whose platform has not begun."""
+    """The format of the home; 0 if its platform has never started."""
     return format_of(home / Layout.STORE_FILE) if (home / Layout.STORE_FILE).exists() else 0
 
 
 def plan_lines(answer: Answer) -> list[str]:
-    """What the upgrade changes, and what not."""
+    """Describe the effects of the upgrade."""
     before, after = answer["format"]
     lines = [f"Headworks: {answer['from']} → {answer['to']}", "  units and the boot process keep running"]
     if after > before > 0:
@@ -204,7 +210,7 @@ def plan_lines(answer: Answer) -> list[str]:
     return lines
 
 
-def _begin(home: Path, found: Versions, running: Version, new: Version) -> None:
+def _begin(home: Path, versions: Versions, running: Version, new: Version) -> None:
     if versions_of(home) is None:
         python = ask_python(running.python)
         path = saved_env(home).get("PATH", "")
@@ -216,30 +222,31 @@ def _begin(home: Path, found: Versions, running: Version, new: Version) -> None:
 
 
 def _restart(home: Path) -> None:
-    """Have boot start the launcher, if the platform runs."""
+    """Restart the system process through the launcher, if the platform is running."""
     with suppress(Unavailable):
         ask(home, "system", action="restart")
 
 
-def _follow(cli: CliContext, answer: Answer, new: Version, how: UpdateOptions) -> None:
-    """Wait until the version has proved itself, and answer."""
+def _follow(cli: CliContext, plan: Answer, new: Version, how: UpdateOptions) -> None:
+    """Wait for the end of the trial, and print the result."""
     code = Exit.OK
     if hello(cli.home) is None:
-        told = f"Headworks {new.name} starts with the next `hw up`"
+        message = f"Headworks {new.name} starts with the next `hw up`"
     elif how.detach:
-        told = f"starting Headworks {new.name}; run `hw versions` to see the result"
+        message = f"starting Headworks {new.name}; run `hw versions` to see the result"
     else:
-        told, code = _Follower(cli, new, how, answer["format"][1]).wait()
+        message, code = _Follower(cli, new, how, plan["format"][1]).wait()
     status = {Exit.OK: "done", Exit.TIMEOUT: "open"}.get(code, "failed")
-    result = {**answer, "release": new.number, "status": status, "result": told}
+    result = {**plan, "release": new.number, "status": status, "result": message}
     cli.show(result, lambda shown, _: [shown["result"]], lambda shown: [shown["to"]])
     if code:
         raise click.exceptions.Exit(code)
 
 
 class _Follower:
-    """Watches a version until it has proved itself, and the home has its `format`: that takes another system process,
-    and a command that comes meanwhile would be refused.
+    """Waits until a version has passed its trial and the home is migrated to its `format`.
+
+    The migration restarts the system process, and a command issued in the meantime would be refused.
     """
 
     def __init__(self, cli: CliContext, new: Version, how: UpdateOptions, format: int) -> None:
@@ -249,12 +256,12 @@ class _Follower:
         self._told: set[str] = set()
 
     def wait(self) -> tuple[str, Exit]:
-        """The result as a sentence, and its exit code: 6 when the version has failed, 124 when the time is over."""
+        """Return the result message and the exit status: 6 if the version failed, 124 on timeout."""
         deadline = time.monotonic() + self._how.timeout_s if self._how.timeout_s is not None else None
         while True:
-            found = versions_of(self._cli.home)
-            version = found.get(self._new.number) if found is not None else None
-            if found is None or version is None or version.state == "rejected":
+            versions = versions_of(self._cli.home)
+            version = versions.get(self._new.number) if versions is not None else None
+            if versions is None or version is None or version.state == "rejected":
                 self._cli.message(
                     version.reason if version is not None else "the record of the new version is missing", "dim"
                 )
@@ -270,13 +277,13 @@ class _Follower:
             time.sleep(LOOK_S)
 
     def _has_format(self, version: Version) -> bool:
-        with suppress(Unavailable):  # the store is being changed
+        with suppress(Unavailable):  # the store is being migrated
             if _format(self._cli.home) >= self._format:
                 return True
         return time.time() > version.proved_at + FORMAT_S
 
     def _serves_s(self) -> float:
-        """For how long the same process of the new version has been ready."""
+        """How long the current process of the new version has been ready."""
         boot = hello(self._cli.home)
         if boot is None:
             raise Unavailable("cannot follow the update: the platform is down", hint="run `hw up` to resume the update")
