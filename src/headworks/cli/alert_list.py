@@ -1,4 +1,4 @@
-"""Open alerts as people read them: for `hw alert ls` and `hw alert ack`."""
+"""Formats open alerts for `hw alert ls` and `hw alert ack`."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ OUTPUT_LINES = 3
 
 
 def view(answer: Answer, display: Display) -> list[str]:
-    """`hw.alerts/1`, the oldest first."""
+    """Render `hw.alerts/1`, oldest first."""
     if not answer["alerts"]:
         return ["no alerts; `hw status` also shows problems that are too recent to raise one"]
-    return [line for one in answer["alerts"] for line in lines_of(one, display)]
+    return [line for alert in answer["alerts"] for line in lines_of(alert, display)]
 
 
 def lines_of(one: Answer, display: Display) -> list[str]:
-    """One alert: what, since when, and who takes care of it."""
+    """Render one alert with its age and acknowledgement."""
     mark = display.paint("✗", "red" if one["failed"] else "yellow")
     waiting = f"; blocking {one['waiting']} more" if one["waiting"] else ""
     text = f"{short_names(without_controls(one['text']))}{waiting}, for {age(one['since_at'], display)}"

@@ -1,8 +1,8 @@
-"""Ends a command whose output is no longer read: `hw logs -f | head -1` ends when `head` does, not at the next line.
+"""Ends a command when its stdout is closed, so that `hw logs -f | head -1` exits as soon as `head` does.
 
-A program learns only from a write that its reader is gone, and a command that follows events may write nothing for
-hours. So a thread waits until standard output hangs up, and then interrupts the command wherever it waits, as Ctrl-C
-would. It uses a signal that has no other meaning here and is ignored by default.
+A program normally detects a broken pipe only by writing, and a command that follows events may write nothing for hours.
+A thread therefore waits for stdout to hang up and then interrupts the command, as Ctrl-C would. It uses SIGURG, which
+is otherwise unused and ignored by default.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from contextlib import contextmanager
 from headworks import polling
 from headworks.exit_codes import OutputClosed
 
-AGAIN_S = 0.1  # a signal that comes just before a system call does not interrupt it: then the next one does
+AGAIN_S = 0.1  # the signal is repeated, because one that arrives just before a system call is missed
 
 
 @contextmanager
 def until_output_closes() -> Iterator[None]:
-    """What is done inside ends with OutputClosed when standard output can no longer be read."""
+    """Raise OutputClosed in this block as soon as stdout loses its reader."""
     stdout, main, inside = _pipe(), threading.get_ident(), True
 
     def leave(*_: object) -> None:
@@ -49,14 +49,14 @@ def until_output_closes() -> Iterator[None]:
 
 
 def check_output() -> None:
-    """The same at one moment, for what must not be interrupted at others."""
+    """Raise OutputClosed if stdout has lost its reader. For code that must not be interrupted asynchronously."""
     stdout = _pipe()
     if stdout is not None and polling.is_hung_up(stdout):
         raise OutputClosed
 
 
 def _pipe() -> int | None:
-    """Standard output, when it is something whose other end can go away."""
+    """The descriptor of stdout, if it is a pipe or socket."""
     try:
         stdout = sys.stdout.fileno()
         mode = os.fstat(stdout).st_mode

@@ -1,6 +1,6 @@
-"""One call of `hw`: which platform it means, and in which form it prints the answer.
+"""The context of one `hw` invocation: the selected platform and the output format.
 
-Results go to stdout, everything else to stderr. A result is the JSON that the API returned, and every other form is a
+Results go to stdout, everything else to stderr. A result is the JSON that the API returned, and every other format is a
 view of it, so a table never shows anything that a program could not get.
 """
 
@@ -26,32 +26,32 @@ from headworks.home import Layout
 from headworks.host.accounts import become, closed_code, user_of
 from headworks.names import EVERY
 
-# Answers that are one entry, whatever lists they hold.
+# Responses that `-o jsonl` prints as a single line, even if they contain lists.
 ALONE = ("hw.request/1", "hw.error/1", "hw.validate/1", "hw.status/1", "hw.version/1")
-REASONS_MAX, NAMED_MAX = 3, 10  # nodes that do not answer
+REASONS_MAX, NAMED_MAX = 3, 10  # limits for reporting unreachable nodes
 View = Callable[[Answer, Display], Iterable[str]]
 
 
 class CliContext:
-    """One call of `hw`. Commands get it with `@click.pass_obj`."""
+    """One invocation of `hw`. Commands receive it through `@click.pass_obj`."""
 
     def __init__(self) -> None:
         self.home_given: str | None = None
-        self.node: str | None = None  # that questions are about, if not all
+        self.node: str | None = None  # from `--node`; None selects all nodes
         self.form = "table"
         self.has_answered = False
-        self._homes: dict[str | None, Path] = {}  # by what was given
+        self._homes: dict[str | None, Path] = {}  # keyed by `home_given`
         self.stays_root = False  # for commands that change the machine, not only the home
-        self.may_start = False  # for commands that start the platform: only root can start a service of the machine
+        self.may_start = False  # for commands that start the platform: only root can start a system service
         self.switched_user = ""  # the user that root has switched to
-        self.move = False  # whether this folder may take over the platform of another one
+        self.move = False  # whether this directory may take over another directory's platform
 
     @property
     def home(self) -> Path:
-        """The home of the platform that is meant. It stays the same for a whole call: `hw down` may mean the only one
-        that runs, and then none does.
+        """The home of the selected platform.
 
-        From here on root is the user of that platform, who needs the files that are written there.
+        It is cached for the invocation: `hw down` may select the only running platform, and afterwards none is running.
+        Root switches to the platform's user here, because that user needs access to the files written in the home.
         """
         if self.home_given not in self._homes:
             self._homes[self.home_given] = home = find_home(self.home_given)
@@ -67,11 +67,11 @@ class CliContext:
 
     @property
     def platform(self) -> str:
-        """The platform that is meant, as people tell it from others."""
+        """The display name of the selected platform."""
         return label(self.home)
 
     def client(self, **options: Any) -> Client:
-        """The platform; it waits for a system process that is just being replaced."""
+        """An API client that waits while the system process is being replaced."""
 
         def waiting(reason: Unavailable) -> None:
             self.message(f"{reason.message}; waiting", "yellow")
@@ -79,7 +79,7 @@ class CliContext:
         return Client(self.home, away_s=AWAY_S, tell=waiting, **options)
 
     def all_nodes(self) -> Client:
-        """The platform with all its nodes, or with the one that was named: for commands that only ask."""
+        """A client for read-only commands, which queries all nodes or the one given by `--node`."""
         has_several = (self.home / Layout.NODE_IDENTITY).exists()
         return self.client(node=self.node or (EVERY if has_several else None))
 
@@ -91,16 +91,16 @@ class CliContext:
 
     @property
     def is_program(self) -> bool:
-        """Whether answers are asked for as data."""
+        """Whether the output format is machine-readable."""
         return self.form in ("json", "jsonl", "yaml")
 
     @property
     def is_person(self) -> bool:
-        """Whether answers are asked for as text, and not as data or names."""
+        """Whether the output format is human-readable text."""
         return self.form in ("table", "wide")
 
     def show(self, answer: Answer, view: View, names: Callable[[Answer], Iterable[str]] | None = None) -> None:
-        """Print an answer in the form that was asked for; exit 69 when it is stale."""
+        """Print a response in the requested format. Exits with status 69 if it is stale."""
         if self.form == "name" and names is not None:
             lines: Iterable[str] = names(answer)
         elif self.form in ("table", "wide", "name"):
@@ -113,8 +113,7 @@ class CliContext:
         self.finish(answer)
 
     def finish(self, answer: Answer) -> None:
-        """Say on stderr when the answer tells of a platform that can write nothing down. Exit 69, with the reason, when
-        it is stale."""
+        """Warn on stderr if the platform cannot persist its state. Exits with status 69 if the response is stale."""
         if missing := answer.get("unreachable"):
             sys.stdout.flush()
             self.message(missing_nodes(missing), "yellow")
@@ -142,16 +141,16 @@ def unreachable_servers(answer: Answer) -> list[Answer]:
 
 
 def missing_nodes(unreachable: Sequence[Answer]) -> str:
-    """Which nodes an answer lacks, and why."""
+    """Describe the nodes that are missing from a response."""
     if len(unreachable) <= REASONS_MAX:
-        return "\n".join(one["reason"] for one in unreachable)
-    named = ", ".join(one["node"] for one in unreachable[:NAMED_MAX])
+        return "\n".join(node["reason"] for node in unreachable)
+    named = ", ".join(node["node"] for node in unreachable[:NAMED_MAX])
     more = f" and {len(unreachable) - NAMED_MAX} more" if len(unreachable) > NAMED_MAX else ""
     return f"{len(unreachable)} nodes are not responding: {named}{more}; see `hw node ls`"
 
 
 def cannot_write(trouble: str) -> str:
-    """What that means, for people."""
+    """The warning for a platform that cannot persist its state."""
     return (
         f"CANNOT PERSIST STATE: {trouble}. Until this is fixed, no units are started, stopped or restarted, and the "
         "states shown may be stale"
@@ -159,22 +158,23 @@ def cannot_write(trouble: str) -> str:
 
 
 def format_answer(answer: Answer, form: str, *, pretty: bool = False) -> list[str]:
-    """An answer for programs. `jsonl` is one line for each entry of the answer's list."""
+    """Serialize a response. `jsonl` yields one line for each entry of the response's list."""
     if form == "yaml":
         from headworks.cli.yaml_text import yaml_lines
 
         return yaml_lines(answer)
     if form == "jsonl":
-        lists = [] if answer.get("schema") in ALONE else [each for each in answer.values() if isinstance(each, list)]
+        lists = [] if answer.get("schema") in ALONE else [value for value in answer.values() if isinstance(value, list)]
         entries = next(iter(lists), [answer])
         return [json_text(entry) for entry in entries]
     return json_text(answer, indent=2 if pretty else None).split("\n")
 
 
 def print_lines(lines: Iterable[str]) -> None:
-    """Lines on stdout, whatever characters they hold and whatever the locale can say. On a terminal they can have
-    colours, and do nothing else to it: much of what is printed comes from other programs. For the same reason an end of
-    line within a value is escaped.
+    """Write lines to stdout as UTF-8, regardless of the locale.
+
+    Much of the text comes from other programs, so newlines within a value are escaped, and colours are the only control
+    sequences that reach a terminal.
     """
     shown = terminal_line if is_terminal(sys.stdout) else str
     text = "".join(f"{shown(one_line(line))}\n" for line in lines)
@@ -184,17 +184,17 @@ def print_lines(lines: Iterable[str]) -> None:
 
 
 def wants_colour(stream: IO[str]) -> bool:
-    """Colours: on a terminal, unless NO_COLOR or TERM=dumb say otherwise."""
+    """Whether the stream is a terminal, and neither NO_COLOR nor TERM=dumb is set."""
     return is_terminal(stream) and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 
 
 def is_terminal(stream: IO[str]) -> bool:
-    """Whether a person sees it. In a session the front end has the terminal, and says how wide it is."""
+    """Whether the stream reaches a terminal. In a session, the front end owns the terminal and passes its width."""
     return stream.isatty() or "HEADWORKS_COLUMNS" in os.environ
 
 
 def terminal_width(stream: IO[str]) -> int | None:
-    """The columns of the terminal; None when it is none."""
+    """The width of the terminal in columns, or None if the stream is not a terminal."""
     if not stream.isatty():
         columns = os.environ.get("HEADWORKS_COLUMNS", "")
         return int(columns) if columns.isdecimal() and int(columns) else None

@@ -1,15 +1,15 @@
-"""What runs with old files or old code, and the command that brings it up to date.
+"""Detects outdated configuration and code, and suggests the command that updates it.
 
-* Configuration files that were edited and not applied. `hw up DIRECTORY` and `hw apply` note which files they read
-  (`runtime/applied-files`); later commands compare these with the files as they are, which takes a millisecond. Only
-  changed files are parsed, so a new comment does not count. The platform itself never reads the files again.
-* Services that started before a `${file:…}`, `${secret:…}` or `env_file:` was changed. The old text is not kept, since
-  it may be a password: only what the file system tells counts. Most platforms have no such files; then the system
-  process is not asked.
-* A system process or session that runs the code from before an update. The system process replaces the broker by itself
+* Configuration files that were edited but not applied. `hw up DIRECTORY` and `hw apply` record the files they read
+  (`runtime/applied-files`); later commands compare them with the current files, which takes a millisecond. They are
+  parsed only after a change, so that a new comment is not reported. The platform never rereads them.
+* Services that started before a `${file:…}`, `${secret:…}` or `env_file:` changed. The old contents may be a password
+  and are not kept, so only file metadata is compared. Most platforms have no such files, and then the system process is
+  not queried.
+* A system process or session that runs code from before an update. The system process replaces the broker automatically
   (`system/processes/own_process.py`).
 
-`hw doctor` says the same: `checks/units.py`, `checks/processes.py`.
+`hw doctor` reports the same problems: `checks/units.py`, `checks/processes.py`.
 """
 
 from __future__ import annotations
@@ -50,98 +50,98 @@ if TYPE_CHECKING:
 
 NAMED_MAX = 5
 FILE_S_MAX = 1.0
-STARTED_S = 10.0  # a process that is younger may not have noted its code yet
+STARTED_S = 10.0  # a younger process may not have recorded its code digest yet
 
 
 def note_files(home: Path, loaded: Loaded) -> None:
-    """Keep which files the applied configuration was read from. A home of another user stays as it is."""
-    folder, units = loaded.spec.root, loaded.spec.units.values()
-    about = {
+    """Record the files that the applied configuration was read from. Does nothing in another user's home."""
+    root, units = loaded.spec.root, loaded.spec.units.values()
+    record = {
         "digest": loaded.spec.digest,
         "layers": [as_typed(layer) for layer in loaded.layers],
         "files": {as_typed(file): _mark(file) for file in (*loaded.files, *loaded.folders)},
-        "folder": folder,
-        "led_to": os.path.realpath(folder),
+        "folder": root,
+        "led_to": os.path.realpath(root),
         "release": next((unit.release for unit in units), ""),
     }
     if recipe_files := loaded.provisioning.user_files():
-        about["recipe_files"] = list(map(as_typed, recipe_files))
-    if folders := folders_of(units):
-        about |= {"folders": folders, "patterns": patterns_of(units)}
+        record["recipe_files"] = list(map(as_typed, recipe_files))
+    if watched := folders_of(units):
+        record |= {"folders": watched, "patterns": patterns_of(units)}
     if reads := files_read(home, units):
-        about |= {"reads": reads, "states": _states(reads)}
+        record |= {"reads": reads, "states": _states(reads)}
     with suppress(OSError):
-        disk_reserve.replace(home / Layout.APPLIED_FILES, json.dumps(about).encode(), durable=True, shared=True)
+        disk_reserve.replace(home / Layout.APPLIED_FILES, json.dumps(record).encode(), durable=True, shared=True)
 
 
 def note_states(home: Path) -> None:
-    """Keep how the files look that services have just read again."""
+    """Record the current metadata of the files that services have just reread."""
     if applied_from(home).reads:
         with suppress(OSError, ValueError, LookupError):
-            about = json.loads((home / Layout.APPLIED_FILES).read_bytes())
-            about["states"] = _states(about["reads"])
-            files.replace(home / Layout.APPLIED_FILES, json.dumps(about).encode(), durable=True, shared=True)
+            record = json.loads((home / Layout.APPLIED_FILES).read_bytes())
+            record["states"] = _states(record["reads"])
+            files.replace(home / Layout.APPLIED_FILES, json.dumps(record).encode(), durable=True, shared=True)
 
 
 def _states(paths: Iterable[str]) -> dict[str, FileState]:
-    """Those of a network drive that is away are left out."""
+    """The metadata of these files, omitting those on an unresponsive network drive."""
     from headworks.file_timeouts import each_in_time  # slow to import
 
-    known = list(paths)
-    found = each_in_time(state_of, known, FILE_S_MAX)
-    return {path: state for path, state in zip(known, found, strict=True) if isinstance(state, FileState)}
+    path_list = list(paths)
+    states = each_in_time(state_of, path_list, FILE_S_MAX)
+    return {path: state for path, state in zip(path_list, states, strict=True) if isinstance(state, FileState)}
 
 
 def layers_of(home: Path, digest: str) -> list[str]:
-    """The files that were named when the configuration with this digest was applied; none when that is not known."""
-    return list(_noted(home, digest).layers)
+    """The files that were specified when the configuration with this digest was applied; empty if unknown."""
+    return list(_applied_with_digest(home, digest).layers)
 
 
 def edited(home: Path, digest: str) -> str | None:
-    """A sentence when the files no longer say what runs, with the command that applies them; else None."""
-    noted = _noted(home, digest)
-    changed = [shortest_path(file) for file, mark in noted.files.items() if _mark(file) != mark]
-    has_moved = noted.release_in(noted.folder) != noted.release  # the folder is a link
-    if not (changed or has_moved) or _says_the_same(home, noted):
+    """A warning if the files differ from the applied configuration, with the command that applies them."""
+    applied = _applied_with_digest(home, digest)
+    changed = [shortest_path(file) for file, mark in applied.files.items() if _mark(file) != mark]
+    has_moved = applied.release_in(applied.folder) != applied.release  # the directory is a symlink
+    if not (changed or has_moved) or _has_same_digest(home, applied):
         return None
-    first, *more = map(shortest_path, noted.layers)
-    if not os.path.exists(noted.layers[0]):
+    first, *more = map(shortest_path, applied.layers)
+    if not os.path.exists(applied.layers[0]):
         return (
             f"{first} is missing, but its units keep running; restore the file, or run `hw up DIRECTORY` with its "
             "new location"
         )
-    what = f"{changed[0]} has unapplied changes" if changed else ""
+    problem = f"{changed[0]} has unapplied changes" if changed else ""
     if has_moved:
-        first = shortest_path(noted.folder)
-        what = f"{first} now resolves to a different directory"
-    named = " ".join([shlex.quote(first), *(f"-f {shlex.quote(layer)}" for layer in more)])
-    return f"{what}; run `hw apply {named}` to update the platform"
+        first = shortest_path(applied.folder)
+        problem = f"{first} now resolves to a different directory"
+    arguments = " ".join([shlex.quote(first), *(f"-f {shlex.quote(layer)}" for layer in more)])
+    return f"{problem}; run `hw apply {arguments}` to update the platform"
 
 
 def warn_of_edits(cli: CliContext, client: Client) -> None:
-    """Say so on stderr. If the platform cannot be asked, the command itself says that."""
+    """Warn on stderr about unapplied edits. An unreachable platform is left for the command itself to report."""
     with suppress(Error):
         answer: Answer = Client(client.home, read_s=2.0).call("GET", "/v1/platform")
         if text := edited(client.home, answer["digest"]):
             cli.message(text, "yellow")
 
 
-def _noted(home: Path, digest: str) -> AppliedFrom:
+def _applied_with_digest(home: Path, digest: str) -> AppliedFrom:
     noted = applied_from(home)
     return noted if noted.digest == digest else AppliedFrom()
 
 
-def _says_the_same(home: Path, noted: AppliedFrom) -> bool:
+def _has_same_digest(home: Path, applied: AppliedFrom) -> bool:
     from headworks.config import Checks, load
 
     try:
-        return load(noted.layers, checks=Checks.here(str(home))).spec.digest == noted.digest
+        return load(applied.layers, checks=Checks.here(str(home))).spec.digest == applied.digest
     except Error:
         return False
 
 
 def _mark(file: str) -> str:
-    """What changes with a file, or with the names in a folder."""
+    """A hash of a file's contents or of a directory's listing."""
     try:
         if os.path.isdir(file):
             return hashlib.blake2b("\0".join(sorted(os.listdir(file))).encode("utf-8", "surrogateescape")).hexdigest()
@@ -151,35 +151,35 @@ def _mark(file: str) -> str:
 
 
 def files_read(home: Path, units: Iterable[UnitSpec]) -> dict[str, list[str]]:
-    """The files that services read when they start, each with the full names of these services."""
+    """Map each file that services read at startup to the full names of those services."""
     from headworks.config.cluster_connection import files_of
     from headworks.config.env_files import env_files_of
     from headworks.config.reading.variables import late_references
 
-    found: dict[str, list[str]] = {}
+    readers: dict[str, list[str]] = {}
     for unit in units:
         texts = (*unit.env.values(), *unit.command, *unit.listen.values()) if unit.kind == "service" else ()
         texts += tuple(unit.stage.texts().values()) if unit.stage else ()
         refs = {ref for text in texts if "${" in text for ref in late_references(text)}
         for kind, name in sorted(refs):
             path = name if kind == "file" else str(home / Layout.SECRETS / name)
-            found.setdefault(path, []).append(unit.full_name)
+            readers.setdefault(path, []).append(unit.full_name)
         if unit.kind == "service":
             for path in files_of(home, unit.streams):
-                found.setdefault(path, []).append(unit.full_name)
-            for path in sorted({file.path for each in env_files_of(unit, str(home)) for file in each}):
-                found.setdefault(path, []).append(unit.full_name)
-    return found
+                readers.setdefault(path, []).append(unit.full_name)
+            for path in sorted({file.path for env_files in env_files_of(unit, str(home)) for file in env_files}):
+                readers.setdefault(path, []).append(unit.full_name)
+    return readers
 
 
 def warn_of_outdated(cli: CliContext, client: Client, restarted: Collection[str] = ()) -> None:
-    """Say on stderr which services run with an old text. Those that are just being `restarted` do not."""
+    """Warn on stderr about services that use the old contents of a file, except those being `restarted`."""
     for line in outdated(client, restarted):
         cli.message(line, "yellow")
 
 
 def outdated(client: Client, restarted: Collection[str] = ()) -> list[str]:
-    """A sentence for each changed file, with the command that brings the new text in."""
+    """A warning for each changed file, with the command that restarts its readers."""
     noted = applied_from(client.home)
     with suppress(Error):
         reads = dict(noted.reads)
@@ -207,10 +207,10 @@ def _read_by_apps(client: Client) -> dict[str, list[str]]:
 
 
 def sentences(noted: AppliedFrom, units: Iterable[Answer], restarted: Collection[str]) -> Iterator[str]:
-    """What `outdated` says of these entries of `hw.ps/1`."""
+    """The warnings of `outdated` for these entries of `hw.ps/1`."""
     from headworks.file_timeouts import each_in_time  # slow to import
 
-    started: dict[str, float] = {}  # of each unit the run that started first
+    started: dict[str, float] = {}  # the earliest start among each unit's running instances
     for unit in units:
         name, at = f"{unit['app']}/{unit['name']}", float(unit["started_at"] or 0)
         if unit["pid"] and at and name not in restarted:
@@ -218,7 +218,7 @@ def sentences(noted: AppliedFrom, units: Iterable[Answer], restarted: Collection
     states = each_in_time(state_of, list(noted.reads), FILE_S_MAX)
     for (path, readers), state in zip(noted.reads.items(), states, strict=True):
         if isinstance(state, Error):
-            return  # a network drive is away: this command does not wait for each of its files
+            return  # a network drive is unresponsive; do not wait for each of its files
         before = noted.states.get(path, FileState())
         old = [short(name) for name in readers if name in started and state.differs(before, started[name])]
         if old:
@@ -231,12 +231,12 @@ def sentences(noted: AppliedFrom, units: Iterable[Answer], restarted: Collection
 
 
 def without_folder(home: Path, unit: str = "") -> list[str]:
-    """A sentence for each missing folder in which applied units wait for files."""
+    """A warning for each missing directory that applied units watch for files."""
     return list(missing_folders(applied_from(home).folders, unit))
 
 
 def missed_files(home: Path, unit: str) -> list[str]:
-    """A sentence for each file trigger of a unit that misses a file because of its capitals."""
+    """A warning for each file trigger of a unit that misses a file only because of letter case."""
     patterns = applied_from(home).patterns.get(unit)
     return list(other_cases(patterns)) if patterns else []
 
@@ -249,50 +249,55 @@ def refuse_first_version(client: Client, action: str) -> None:
 
 
 def older_system(home: Path, pid: int | None) -> str:
-    """What to tell about the system process with this pid; empty when it runs the installed code, or that of a version
-    that `hw upgrade` has installed for this platform.
+    """A warning if the system process with this PID runs outdated code.
+
+    Empty if it runs the installed code, or a version that `hw self-update` installed for this platform.
     """
 
-    folder = home / Layout.SYSTEM_FOLDER
+    directory = home / Layout.SYSTEM_FOLDER
     if (
         pid is None
         or is_of_another_installation(home)
-        or _is_young(folder / "pid")
-        or installed_code.is_current(folder, installed_code.EVERYTHING, str(pid))
+        or _is_young(directory / "pid")
+        or installed_code.is_current(directory, installed_code.EVERYTHING, str(pid))
     ):
         return ""
     return "the system process runs older code than this `hw`: run `hw self-update --installed` (units keep running)"
 
 
 def other_version(home: Path) -> str:
-    """What `hw up` of another installation says: it does not change the version that `hw upgrade` has chosen."""
+    """The notice that `hw up` from another installation leaves the version pinned by `hw self-update` in place."""
     from headworks.host.platform_versions import versions_of
 
-    found = versions_of(home)
-    own = found.get(found.current) if found is not None else None
-    if own is None or not is_of_another_installation(home):
+    versions = versions_of(home)
+    pinned = versions.get(versions.current) if versions is not None else None
+    if pinned is None or not is_of_another_installation(home):
         return ""
     if installed_code.recorded(home / Layout.SYSTEM_FOLDER)[0] == installed_code.digest(installed_code.EVERYTHING):
         return ""
-    what = f"the platform is pinned to Headworks {own.name} by `hw self-update`"
-    return f"{what}; this `hw` is version {headworks.__version__}"
+    notice = f"the platform is pinned to Headworks {pinned.name} by `hw self-update`"
+    return f"{notice}; this `hw` is version {headworks.__version__}"
 
 
 def is_of_another_installation(home: Path) -> bool:
-    """Whether `hw upgrade` has chosen a version that is not the one of this command."""
+    """Whether `hw self-update` has pinned the platform to an installation other than this command's."""
     from headworks.host.platform_versions import environment, versions_of
 
-    found = versions_of(home)
-    own = found.get(found.current) if found is not None else None
-    return own is not None and environment(home, own).resolve() != Path(sys.prefix).resolve()
+    versions = versions_of(home)
+    pinned = versions.get(versions.current) if versions is not None else None
+    return pinned is not None and environment(home, pinned).resolve() != Path(sys.prefix).resolve()
 
 
 def older_sessions(home: Path) -> Iterator[str]:
-    """The ids of living sessions that run older code than the command, or than the platform's own version."""
+    """The IDs of running sessions whose code is older than this command or the platform's pinned version."""
     is_other, system = is_of_another_installation(home), home / Layout.SYSTEM_FOLDER
-    now = installed_code.recorded(system)[0] if is_other else installed_code.digest(installed_code.EVERYTHING)
+    expected = installed_code.recorded(system)[0] if is_other else installed_code.digest(installed_code.EVERYTHING)
     for file in sorted((home / Layout.SESSIONS_FOLDER).glob("*/pid")):
-        if running_pid(file) is not None and not _is_young(file) and installed_code.recorded(file.parent)[0] != now:
+        if (
+            running_pid(file) is not None
+            and not _is_young(file)
+            and installed_code.recorded(file.parent)[0] != expected
+        ):
             yield file.parent.name
 
 

@@ -1,7 +1,7 @@
 """The entry point of the commands `hw` and `headworks`.
 
-It is a module of its own because Python must import the others first, which takes a moment: a Ctrl-C meanwhile would
-print a traceback. Read next: `main.py`.
+This is a separate module because importing the others takes a moment, during which Ctrl-C would print a traceback. Read
+next: `main.py`.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from headworks import GARBAGE_OBJECTS
 
 
 def run() -> NoReturn:
-    """Import the commands and call one. Until then Ctrl-C ends the process at once, and silently."""
-    is_heard = signal.getsignal(signal.SIGINT) is signal.default_int_handler  # else it is ignored, as in the background
-    if is_heard:
+    """Import the commands and run one. During the import, Ctrl-C terminates the process silently."""
+    is_handled = signal.getsignal(signal.SIGINT) is signal.default_int_handler  # ignored in background jobs
+    if is_handled:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
-    gc.set_threshold(10 * GARBAGE_OBJECTS)  # `hw up` loads so many objects, and most commands end before that
+    gc.set_threshold(10 * GARBAGE_OBJECTS)  # `hw up` allocates many objects; most commands exit before a collection
     from headworks.cli.main import run as call
 
-    if is_heard:
+    if is_handled:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         call()
@@ -36,10 +36,11 @@ def run() -> NoReturn:
 
 
 def end_quickly(code: int) -> None:
-    """End this process as Python does, but without freeing all that was imported, which takes a fifth of the processor
-    time of a command. Returns when there is more to wait for.
+    """Exit without tearing down the interpreter, which takes a fifth of a command's CPU time.
+
+    Returns if a non-daemon thread is still running or the output cannot be flushed.
     """
-    if any(one is not threading.current_thread() and not one.daemon for one in threading.enumerate()):
+    if any(thread is not threading.current_thread() and not thread.daemon for thread in threading.enumerate()):
         return
     atexit._run_exitfuncs()
     try:

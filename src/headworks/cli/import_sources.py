@@ -1,5 +1,4 @@
-"""What `hw import` asks the machine: its crontabs and systemd units, and what a file in JavaScript exports. All of
-it is only read.
+"""The read-only inputs of `hw import`: the machine's crontabs and systemd units, and JavaScript exports.
 
 Read next: `commands/import_file.py`.
 """
@@ -25,16 +24,16 @@ EXPORTED = """\
 import(require("url").pathToFileURL(process.argv[1])).then(found =>
   require("fs").writeFileSync(process.argv[2], JSON.stringify(found.default ?? found)));
 """
-UNIT_FOLDERS = (  # where systemd looks for units, of the system and of a user: the first one wins
+UNIT_FOLDERS = (  # systemd's search paths for system and user units, in order of precedence
     ("/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system"),
     ("~/.config/systemd/user", "/etc/systemd/user", "/usr/lib/systemd/user"),
 )
-SPOOLS = ("/var/spool/cron/crontabs", "/var/spool/cron")  # of Debian, of the others
+SPOOLS = ("/var/spool/cron/crontabs", "/var/spool/cron")  # Debian, other distributions
 CRONTAB, CRON_FOLDER = Path("/etc/crontab"), Path("/etc/cron.d")
 
 
 def evaluated(file: str) -> str:
-    """What a file in JavaScript exports, as JSON. This runs the file, so the user has to ask for it."""
+    """The exports of a JavaScript file, as JSON. This executes the file, so the user must opt in."""
     with tempfile.NamedTemporaryFile("r", prefix="hw-import-", encoding="utf-8") as result:
         command = ["node", "-e", EXPORTED, os.path.abspath(file), result.name]
         try:
@@ -55,10 +54,12 @@ def evaluated(file: str) -> str:
 
 
 def crontabs(tell: Callable[[str], None]) -> Iterator[ForeignFile]:
-    """The caller's crontab, those of the system, and for root those of all users. `tell` gets what cannot be read."""
-    spool = next((folder for folder in map(Path, SPOOLS) if folder.is_dir()), None) if os.geteuid() == 0 else None
-    own = pwd.getpwuid(os.geteuid()).pw_name if spool else ""  # not LOGNAME, which `su` leaves as it was
-    others = sorted({one.name for one in spool.iterdir() if one.is_file()} - {own}) if spool else []
+    """The caller's crontab, the system crontabs and, for root, those of all users. Read errors go to `tell`."""
+    spool = (
+        next((directory for directory in map(Path, SPOOLS) if directory.is_dir()), None) if os.geteuid() == 0 else None
+    )
+    user = pwd.getpwuid(os.geteuid()).pw_name if spool else ""  # not LOGNAME, which `su` leaves unchanged
+    others = sorted({entry.name for entry in spool.iterdir() if entry.is_file()} - {user}) if spool else []
     for command in (["crontab", "-l"], *(["crontab", "-l", "-u", name] for name in others)):
         try:
             done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
@@ -70,16 +71,16 @@ def crontabs(tell: Callable[[str], None]) -> Iterator[ForeignFile]:
         elif "no crontab" not in done.stderr:
             tell(f"cannot run `{' '.join(command)}`: {done.stderr.strip()}")
     for path in (CRONTAB, *sorted(CRON_FOLDER.glob("*"))):
-        if not re.fullmatch(r"[\w-]+", path.name) or not path.is_file() or _of_package(path):
-            continue  # cron, too, ignores files whose names have other signs
+        if not re.fullmatch(r"[\w-]+", path.name) or not path.is_file() or _is_packaged(path):
+            continue  # cron also ignores files with other characters in their names
         try:
             yield replace(read_file(str(path)), installed=True)
         except Refused as error:
             tell(f"{error.message}; run as root to include it")
 
 
-def _of_package(path: Path) -> bool:
-    """Whether a file of cron.d came with a package: such jobs maintain the machine."""
+def _is_packaged(path: Path) -> bool:
+    """Whether a file in cron.d belongs to a package. Such jobs maintain the machine."""
     if path.parent.name != "cron.d":
         return False
     for command in (["dpkg", "-S", str(path)], ["rpm", "-qf", str(path)]):
@@ -91,31 +92,46 @@ def _of_package(path: Path) -> bool:
 
 
 def is_file(word: str) -> bool:
-    """Whether a word beside `--from-system` names a file, and not a systemd unit of this machine."""
+    """Whether an argument of `--from-system` is a file rather than the name of an installed systemd unit."""
     return "/" in word or (os.path.exists(word) and not word.endswith(SUFFIXES))
 
 
 def systemd_units(names: Iterable[str]) -> Iterator[ForeignFile]:
     """The named units, with their drop-ins and the timers, paths and sockets that belong to them. Raises NotFound."""
-    places = [[Path(folder).expanduser() for folder in folders] for folders in UNIT_FOLDERS]
+    search_paths = [[Path(directory).expanduser() for directory in directories] for directories in UNIT_FOLDERS]
     for given in names:
         name = given if given.endswith(SUFFIXES) else f"{given}.service"
-        folders = next((some for some in places if _unit(name, some)), None)
-        if folders is None:
-            known = {one.name for some in places for folder in some for one in folder.glob("*.service")}
+        directories = next((search_path for search_path in search_paths if _unit(name, search_path)), None)
+        if directories is None:
+            known = {
+                entry.name
+                for search_path in search_paths
+                for directory in search_path
+                for entry in directory.glob("*.service")
+            }
             near = did_you_mean(name, known).partition("\n")[0]
             raise NotFound(f"cannot find the unit {name}", hint=near or "run `systemctl list-unit-files` to list units")
         stem, suffix = os.path.splitext(name)
-        for one in (name, *(f"{stem}{other}" for other in SUFFIXES if other != suffix)):
-            path = _unit(one, folders)
+        for entry in (name, *(f"{stem}{other}" for other in SUFFIXES if other != suffix)):
+            path = _unit(entry, directories)
             if path and os.path.realpath(path) == os.devnull:
-                raise Refused(f"cannot import {one}: it is masked", hint=f"systemctl unmask {one}")
+                raise Refused(f"cannot import {entry}: it is masked", hint=f"systemctl unmask {entry}")
             if path:
-                drop_ins = [file for folder in folders for file in sorted((folder / f"{one}.d").glob("*.conf"))]
+                drop_ins = [
+                    file for directory in directories for file in sorted((directory / f"{entry}.d").glob("*.conf"))
+                ]
                 yield from (replace(read_file(str(file)), installed=True) for file in (path, *drop_ins))
 
 
-def _unit(name: str, folders: Iterable[Path]) -> Path | None:
-    """The file of a unit, or of the template of `worker@1.service`, under the name of the unit."""
+def _unit(name: str, directories: Iterable[Path]) -> Path | None:
+    """The path of a unit file. For `worker@1.service`, the template also matches, under the unit's own name."""
     template = template_of(name)
-    return next((at / name for at in folders for file in (name, template) if file and (at / file).exists()), None)
+    return next(
+        (
+            directory / name
+            for directory in directories
+            for file in (name, template)
+            if file and (directory / file).exists()
+        ),
+        None,
+    )

@@ -1,4 +1,4 @@
-"""The time zone of this machine. A module of its own, as every check of a configuration needs it."""
+"""The time zone of this machine. A separate module, because every configuration check imports it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ LOCAL_TIME, ZONE_NAME = Path("/etc/localtime"), Path("/etc/timezone")
 
 
 def local_zone() -> str:
-    """The IANA name of the zone in which this machine tells the time, as `date` does."""
+    """The IANA name of the local time zone, as `date` uses it."""
     names = [os.environ.get("TZ", "").removeprefix(":").removeprefix(ZONE_FILES)]
     target = os.path.realpath(LOCAL_TIME)
     if "/zoneinfo/" in target:

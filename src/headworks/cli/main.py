@@ -134,10 +134,10 @@ _SUMMARIES = {name: summary for group in COMMANDS.values() for name, (_, summary
 
 
 class Commands(click.Group):
-    """The group `hw`, whose commands are imported when they are called."""
+    """The `hw` group, which imports its commands on demand."""
 
     def invoke(self, ctx: click.Context) -> Any:
-        """As click does, but a reader that went away is no failure: click would exit with 1."""
+        """Turn a broken pipe into OutputClosed, which is not a failure; click would exit with status 1."""
         try:
             return super().invoke(ctx)
         except BrokenPipeError:
@@ -148,8 +148,7 @@ class Commands(click.Group):
         return [*_MODULES, *ALIASES]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import the command's module and take it from there: by its own name, or by the module's when Python keeps
-        the word (`import`)."""
+        """Import a command. It is looked up by the module's name if its own is a Python keyword (`import`)."""
         if cmd_name in ALIASES:
             alias = copy.copy(self.get_command(ctx, ALIASES[cmd_name]))
             assert alias is not None
@@ -165,7 +164,7 @@ class Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """As click does, with a guess when there is no such command."""
+        """Resolve a command, and suggest similar names for an unknown one."""
         if (
             args
             and args[0] not in self.list_commands(ctx)
@@ -207,7 +206,7 @@ def hw() -> None:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command; the result is the exit code."""
+    """Run one command and return its exit status."""
     cli = CliContext()
     try:
         result: Any = hw.main(args=None if argv is None else list(argv), prog_name="hw", standalone_mode=False, obj=cli)
@@ -216,7 +215,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     except Error as error:
         _add_user_hint(cli, error)
         if cli.is_program and not cli.has_answered:
-            with suppress(OSError):  # the exit code tells it, too
+            with suppress(OSError):  # the exit status still reports the error
                 print_lines(format_answer({"schema": "hw.error/1", **error.to_dict()}, cli.form))
         return report(error)
     except click.UsageError as error:
@@ -228,14 +227,14 @@ def main(argv: Sequence[str] | None = None) -> int:
     except (click.Abort, KeyboardInterrupt):
         return Exit.INTERRUPTED
     except (OutputClosed, BrokenPipeError):
-        _leave_stdout()
+        _discard_stdout()
         return Exit.OK
     except OSError as error:
-        _leave_stdout()
+        _discard_stdout()
         reason = (error.strerror or str(error)).lower()
         unwritten = "write the output" if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EIO) else "continue"
         about = f"use {error.filename}" if error.filename else unwritten
-        failure = _of_another_user(cli, error) or _in_removed_folder(error) or Error(f"cannot {about}: {reason}")
+        failure = _foreign_home_error(cli, error) or _deleted_cwd_error(error) or Error(f"cannot {about}: {reason}")
         _add_user_hint(cli, failure)
         return report(failure)
 
@@ -247,8 +246,8 @@ def _add_user_hint(cli: CliContext, error: Error) -> None:
         error.hint = f"{hint}; {error.hint}" if error.hint else hint
 
 
-def _in_removed_folder(error: OSError) -> Error | None:
-    """The cause, for a command that needed the current folder and found none."""
+def _deleted_cwd_error(error: OSError) -> Error | None:
+    """The underlying error, if the command failed because the working directory was deleted."""
     from headworks.config.reading.applied_from import current_folder
 
     if isinstance(error, FileNotFoundError) and not os.path.isabs(error.filename or ""):
@@ -259,13 +258,13 @@ def _in_removed_folder(error: OSError) -> Error | None:
     return None
 
 
-def _of_another_user(cli: CliContext, error: OSError) -> Error | None:
-    """The error that the platform itself would give, for a command that met a closed file of the home first."""
+def _foreign_home_error(cli: CliContext, error: OSError) -> Error | None:
+    """The error that the platform would return, if the command hit an unreadable file in the home first."""
     if not isinstance(error, PermissionError) or not error.filename:
         return None
     with suppress(Error):
         home = cli.home.absolute()
-        with suppress(PermissionError):  # the folder above is closed, too
+        with suppress(PermissionError):  # the parent directory is inaccessible too
             if home.stat().st_uid == os.geteuid():
                 return None
         if Path(os.fsdecode(error.filename)).is_relative_to(home):
@@ -275,13 +274,13 @@ def _of_another_user(cli: CliContext, error: OSError) -> Error | None:
     return None
 
 
-def _leave_stdout() -> None:
-    """Nothing more can be written there, and Python shall not try when it ends."""
+def _discard_stdout() -> None:
+    """Redirect stdout to /dev/null, so that Python's final flush does not fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
 def report(error: Error) -> int:
-    """An error for a person, on stderr: what cannot be done, what to do about it. The result is its exit code."""
+    """Print an error and its hint on stderr, and return its exit status."""
     red, end = ("\x1b[31m", "\x1b[0m") if wants_colour(sys.stderr) else ("", "")
     if "mistakes" in error.detail:
         from headworks.config.reading.diagnostics import render
@@ -290,13 +289,13 @@ def report(error: Error) -> int:
     else:
         lines = [f"{red}hw: {error.message}{end}", *(f"  {line}" for line in error.hint.splitlines())]
         text = "\n".join(part for line in lines for part in wrapped(line, terminal_width(sys.stderr)))
-    with suppress(OSError):  # the exit code tells it, too
+    with suppress(OSError):  # the exit status still reports the error
         print(without_controls(text) if is_terminal(sys.stderr) else text, file=sys.stderr, flush=True)
     return int(error.detail.get("exit_code", error.exit_code))
 
 
 def _open_streams() -> None:
-    """A caller that closes a stream (`hw ps >&-`) does not want it: then it goes nowhere."""
+    """Open /dev/null for each standard stream that the caller has closed (`hw ps >&-`)."""
     for number, name in enumerate(("stdin", "stdout", "stderr")):
         if getattr(sys, name) is None:
             opened = os.open(os.devnull, os.O_RDWR)
@@ -307,7 +306,7 @@ def _open_streams() -> None:
 
 
 def run() -> NoReturn:
-    """Run the command that was typed, and end this process with its exit code."""
+    """Run the command in `sys.argv` and exit with its status."""
     _open_streams()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(Exit.TERMINATED))
     sys.exit(main())

@@ -1,13 +1,13 @@
-"""A new machine joins over ssh: `hw node add`.
+"""`hw node add`: joins a new machine to the cluster over SSH.
 
-The user's own `ssh` connects, with its keys, settings and questions. The word of the invitation goes through the input
-of the connection, because every user of a machine can read command lines. It is asked for only when the other machine
-has answered, so a wrong name changes nothing here.
+It runs the user's own `ssh`, with its keys, settings and prompts. The join token is sent on stdin, because any user of
+a machine can read command lines. The token is created only after the remote machine has responded, so a wrong host name
+changes nothing here.
 
-    Headworks is there    one connection:  `hw node join -`
-    a bare machine        two:             `boot.sh` and its packages are copied; it runs, with a terminal for sudo
+* If Headworks is installed there, one connection runs `hw node join -`.
+* On a bare machine, one connection copies `boot.sh` and its packages, and another runs it with a terminal for sudo.
 
-Who calls this: `commands/node.py`.
+Called by `commands/node.py`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from headworks.errors import Error, NotFound, Refused, Unavailable, from_dict
 from headworks.exit_codes import Exit
 from headworks.nodes.setup_files import SCRIPT
 
-MARK = "headworks-is-here:"  # tells our line from what the login prints
+MARK = "headworks-is-here:"  # distinguishes our line from login banners
 SSH_FAILED, NOT_THERE = 255, 127  # exit codes
 ABOVE = "see the error above; it is safe to rerun this command"
 JOIN = """PATH=$PATH:$HOME/.local/bin; {hw} --version >/dev/null || exit 127; echo {mark}; \
@@ -37,14 +37,14 @@ exec {hw} node join - --json {options}"""
 COPY = (
     """d=$(mktemp -d) || exit; echo "{mark}$d"; tar -xmf - -C "$d" && [ -s "$d/word" ] || {{ rm -rf "$d"; exit 1; }}"""
 )
-# The PATH is that of sudo, also for root: a Python from the user's own folders could not run the service.
+# Use sudo's PATH, even for root: a Python in the user's own directories could not run the service.
 SET_UP = """trap {remove} EXIT; trap "exit 1" HUP INT TERM; sudo=; [ "$(id -u)" = 0 ] || sudo=sudo; \
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin; \
 $sudo sh {folder}/boot.sh --join - {options} < {folder}/word"""
 
 
 class NewMachine:
-    """A machine that ssh reaches. `invite` makes an invitation, and returns its word."""
+    """A machine that is reachable over SSH. `invite` creates an invitation and returns its join token."""
 
     def __init__(self, ssh: str, host: str, invite: Callable[[], str]) -> None:
         if not host or host.startswith("-"):
@@ -56,22 +56,22 @@ class NewMachine:
         self._host, self._invite = host, invite
 
     def join(self, hw: str, options: Sequence[str]) -> dict[str, Any]:
-        """Have the Headworks of that machine join. The result is what `hw node join` has answered there."""
+        """Run `hw node join` on the machine and return its response."""
         with self._connected(JOIN.format(hw=hw, mark=MARK, options=shlex.join(options))) as (process, _):
             printed = process.communicate(f"{self._invite()}\n".encode())[0]
         try:
-            answer = json.loads(printed)
+            response = json.loads(printed)
         except ValueError:
             raise self._failure(process.returncode) from None
         if process.returncode:
-            error = from_dict(answer)
+            error = from_dict(response)
             raise type(error)(
-                f"cannot add {self._host}: joining the cluster failed", hint=ABOVE, code=error.code, there=answer
+                f"cannot add {self._host}: joining the cluster failed", hint=ABOVE, code=error.code, there=response
             )
-        return dict(answer)
+        return dict(response)
 
     def set_up(self, files: Sequence[Path], options: Sequence[str]) -> int:
-        """Have `boot.sh` install Headworks there, and join. The result is its exit code, if the machine has joined."""
+        """Install Headworks with `boot.sh` and join. Returns the script's exit status if the machine has joined."""
         with self._connected(COPY.format(mark=MARK)) as (process, folder), suppress(BrokenPipeError):
             assert process.stdin is not None
             _pack(process.stdin, files, self._invite())
@@ -85,16 +85,16 @@ class NewMachine:
             script, terminal, stdin=None if terminal else subprocess.DEVNULL, stdout=sys.stderr
         ) as process:
             code = process.wait()
-        if code not in (Exit.OK, Exit.UNMET):  # another web server has port 443, and was told what to do
+        if code not in (Exit.OK, Exit.UNMET):  # UNMET: another web server holds port 443; a fix was printed
             raise self._failure(code)
         return code
 
     @contextmanager
     def _connected(self, script: str) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
-        """A script that runs there, once it has printed the mark; with what follows the mark in its line."""
+        """Start a remote script and wait for the mark. Yields the process and the rest of the mark's line."""
         with self._start(script, ["-T"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
             assert process.stdout is not None
-            line = next((one for one in process.stdout if MARK.encode() in one), None)
+            line = next((output for output in process.stdout if MARK.encode() in output), None)
             if line is None:
                 raise self._failure(process.wait(), has_begun=False)
             yield process, os.fsdecode(line).partition(MARK)[2].strip()
@@ -120,21 +120,21 @@ class NewMachine:
         return Error(f"cannot add {self._host}: the remote command exited with status {code}", hint=ABOVE)
 
 
-def _pack(stream: IO[bytes], files: Sequence[Path], word: str) -> None:
-    """The files, of which the first is in the top folder, and at last the word: it proves that nothing is missing."""
+def _pack(stream: IO[bytes], files: Sequence[Path], join_token: str) -> None:
+    """Write a tar stream of the files, relative to the first. The join token comes last, as proof of completeness."""
     with tarfile.open(fileobj=stream, mode="w|") as archive:
         for path in files:
             entry = tarfile.TarInfo(str(path.relative_to(files[0].parent)))
             entry.size, entry.mode = path.stat().st_size, 0o755 if path.name == SCRIPT else 0o644
             with path.open("rb") as content:
                 archive.addfile(entry, content)
-        entry, line = tarfile.TarInfo("word"), f"{word}\n".encode()
+        entry, line = tarfile.TarInfo("word"), f"{join_token}\n".encode()
         entry.size, entry.mode = len(line), 0o600
         archive.addfile(entry, io.BytesIO(line))
 
 
 def _as_caller() -> dict[str, Any]:
-    """How to start ssh as the user who has called sudo: the keys and the known hosts are theirs."""
+    """Popen arguments that run ssh as the user who invoked sudo, who owns the keys and known hosts."""
     if os.geteuid() == 0 and (name := os.environ.get("SUDO_USER")):
         with suppress(KeyError):
             user = pwd.getpwnam(name)

@@ -1,6 +1,4 @@
-"""Logs of other nodes, for `hw logs`, `hw run` and `hw top`: which nodes are meant, and their lines among those of this
-one.
-"""
+"""Selects other nodes and merges their logs with the local ones, for `hw logs`, `hw run` and `hw top`."""
 
 from __future__ import annotations
 
@@ -21,8 +19,10 @@ if TYPE_CHECKING:
 
 
 class OtherNodes:
-    """The other nodes whose output is wanted: those that `client` asks. `here`: the name of this one. `instances`:
-    those on the others. `tell` hears of nodes that do not answer.
+    """The other nodes that `client` queries, as a source of logs.
+
+    `here` is the name of this node, and `instances` lists the remote instances. Unreachable nodes are reported to
+    `tell`.
     """
 
     def __init__(self, client: Client, tell: Callable[[str], object], *, follow: bool = False) -> None:
@@ -30,7 +30,7 @@ class OtherNodes:
         if identity is None:
             raise Unavailable("cannot read logs from other nodes: this platform has a single node")
         listed = client.call("GET", "/v1/units", names=1, node=client.node or EVERY)
-        known = {} if identity.edge else client.node_addresses()
+        addresses = {} if identity.edge else client.node_addresses()
         self._is_single = client.node not in (None, EVERY)
         self.here, self.instances = identity.name, [name for name in listed["names"] if "@" in name]
         self._tell, self._identity = tell, identity
@@ -38,16 +38,16 @@ class OtherNodes:
         missing = [] if follow else self.missing
         if missing:
             tell(missing_nodes(missing))
-        away = {identity.name, *(one["node"] for one in missing)}
+        excluded = {identity.name, *(node["node"] for node in missing)}
         self._peers = {
             name: Peer(name, address)
-            for name, address in known.items()
-            if name not in away and client.node in (None, EVERY, name)
+            for name, address in addresses.items()
+            if name not in excluded and client.node in (None, EVERY, name)
         }
 
     @classmethod
     def of(cls, cli: CliContext, *, follow: bool) -> OtherNodes | None:
-        """None if there are none, or if they cannot be asked: the files of this node can be read in any case."""
+        """None if there are no other nodes or they cannot be queried. Local logs remain readable either way."""
         client = cli.all_nodes()
         if client.node is None:
             return None
@@ -59,7 +59,7 @@ class OtherNodes:
             return None
 
     def _sources(self, names: Sequence[str]) -> list[Source]:
-        """Where the output of these instances is; without names, that of all."""
+        """The log sources of these instances, or of all instances if `names` is empty."""
         from headworks.client.node_output import OPEN_S, Source
         from headworks.nodes.calls import EDGE_TIMEOUT_S
 
@@ -69,19 +69,21 @@ class OtherNodes:
             local, node = split_node(name)
             if node in self._peers:
                 by_node.setdefault(node, []).append(local)
-        return [Source(self._peers[node], tuple(some), open_s) for node, some in by_node.items()]
+        return [Source(self._peers[node], tuple(instances), open_s) for node, instances in by_node.items()]
 
     def past(self, own: Iterator[Line], names: Sequence[str], wanted: dict[str, Any]) -> Iterator[Line]:
-        """The lines of this node and of these instances on others, merged by time."""
+        """The local lines and those of these remote instances, merged by time."""
         from headworks.client.node_output import open_all, past_of_all
 
         opened, failed = open_all(self._identity, self._sources(names), wanted)
         for source, error in failed.items():
             self._lost(source.node.name, error)
-        return past_of_all(own, opened, wanted["tail"], lambda one, error: self._lost(one.source.node.name, error))
+        return past_of_all(
+            own, opened, wanted["tail"], lambda stream, error: self._lost(stream.source.node.name, error)
+        )
 
     def follower(self, own: Follower | None, names: Sequence[str], wanted: dict[str, Any]) -> AllFollower:
-        """Follows both."""
+        """Follow the local and the remote output together."""
         from headworks.client.node_output import AllFollower
 
         return AllFollower(own, self._identity, self._sources(names), wanted, self._tell)
@@ -94,8 +96,9 @@ class OtherNodes:
 def follower_of(
     client: Client, names: Sequence[str], wanted: LogQuery, tell: Callable[[str], object], grep: str | None = None
 ) -> Follower | AllFollower:
-    """Follows the output of these instances, wherever they are; without names, that of all nodes that `client` asks.
-    `grep`: the pattern of `wanted`, as text.
+    """Follow the output of these instances on any node, or without names, of all nodes that `client` queries.
+
+    `grep` is the pattern of `wanted`, as a string.
     """
     from headworks.host.output.follower import Follower
 
@@ -108,6 +111,6 @@ def follower_of(
 
 
 def remote_query(query: LogQuery, grep: str | None = None, level: str | None = None) -> dict[str, Any]:
-    """What other nodes are asked: the same lines. `grep` and `level` as they were typed."""
+    """The equivalent of `query` for other nodes. `grep` and `level` are passed as the user typed them."""
     fields = {name: getattr(query, name) for name in ("since", "until", "tail", "stream", "previous")}
     return {**fields, "run": split_node(query.run)[0] if query.run else None, "grep": grep, "level": level}

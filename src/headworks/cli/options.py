@@ -1,4 +1,4 @@
-"""Options and arguments that several commands have: which platform, which units, and the form of the answer."""
+"""Options and arguments shared by several commands: platform, unit selection and output format."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Seconds(click.FloatRange):
     name = "number of seconds or duration"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """The seconds."""
+        """Convert the value to seconds."""
         with suppress(ValueError):
             value = duration(str(value))
         return super().convert(value, param, ctx)
@@ -39,7 +39,7 @@ class ValueCommand(click.Command):
     """A command that takes a value: `-3` is a number there, not an option."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """As click does, but what looks like a negative number is left where it stands."""
+        """Parse arguments, treating anything that looks like a negative number as a positional argument."""
         ctx.ignore_unknown_options = any(_NEGATIVE.fullmatch(word) for word in args)
         try:
             return super().parse_args(ctx, args)
@@ -57,7 +57,7 @@ def _keep(name: str) -> Callable[[click.Context, click.Parameter, Any], None]:
 
 
 def known_names(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """Names that shells complete: of units, then of instances; none when the platform does not answer at once."""
+    """Complete unit names, then instance names. Empty if the platform does not respond promptly."""
     from headworks.names import short, unit_of
 
     cli = context.find_object(CliContext) or CliContext()
@@ -108,7 +108,7 @@ def of_node(function: Function) -> Function:
 
 
 def which_node(function: Function) -> Function:
-    """Adds `--node` to the commands that ask all nodes of the platform."""
+    """Adds `--node` to the commands that query all nodes."""
     return _node_option("Only this node (default: all nodes).")(function)
 
 
@@ -134,7 +134,7 @@ def timeout(function: Function) -> Function:
 
 
 def answer_options(function: Function) -> Function:
-    """Adds `--home`, `-o` and `--json`, for every command that answers a question."""
+    """Adds `--home`, `-o` and `--json`, for every command that queries a platform."""
     return of_platform(format_options(function))
 
 
@@ -155,7 +155,7 @@ def upgrade_options(function: Function) -> Function:
 
 
 def format_options(function: Function) -> Function:
-    """Adds `-o` and `--json` alone, for what asks no platform."""
+    """Adds only `-o` and `--json`, for commands that need no platform."""
     for option in (
         click.option(
             "--json", "_json", flag_value="json", expose_value=False, callback=_keep("form"), help="Same as -o json."
@@ -174,11 +174,11 @@ def format_options(function: Function) -> Function:
 
 
 def fitting(client: Client, choice: Selector, names: Sequence[str]) -> list[str]:
-    """Those of these instances that `--label` and `--app` select."""
+    """Filter these instances by `--label` and `--app`."""
     if not any(choice):
         return list(names)
     labels, others = _labels_of(client) if choice.labels else {}, set[str]()
-    if any("@" in name for name in names):  # each node knows the labels of its own units
+    if any("@" in name for name in names):  # only its own node stores a unit's labels
         others.update(client.call("GET", "/v1/units", names=1, label=choice.labels, app=choice.app)["names"])
     return [
         name for name in names if (name in others if "@" in name else choice.fits(name, labels.get(unit_of(name), {})))
@@ -192,7 +192,7 @@ def _labels_of(client: Client) -> dict[str, dict[str, str]]:
 
 
 def _known_labels(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """Labels that shells complete."""
+    """Labels for shell completion."""
     cli = context.find_object(CliContext) or CliContext()
     try:
         units = _labels_of(cli.client(read_s=1.0).at_once()).values()

@@ -1,8 +1,8 @@
-"""Starts boot and the system process of a home, for `hw up`.
+"""Starts the boot and system processes of a home, for `hw up`.
 
-Reading a configuration takes about as long as starting an empty platform. A new home has nothing to run yet, so
-`EarlyBoot` starts its boot while the configuration is read, and removes everything again if that has a mistake.
-In any other home a start would bring back the units of the last configuration, so there the file is read first.
+Loading a configuration takes about as long as starting an empty platform. A new home has nothing to run yet, so
+`EarlyBoot` starts its boot process while the configuration loads, and removes everything if that is invalid. In an
+existing home, a start would bring back the units of the last configuration, so the file is loaded first.
 """
 
 from __future__ import annotations
@@ -28,20 +28,20 @@ if TYPE_CHECKING:
     from headworks.config import Loaded
     from headworks.host.boot_process import BootStart
 
-SYSTEM_S = 90.0  # a busy disk needs its time; one that keeps dying, or cannot be started, is told much earlier
+SYSTEM_S = 90.0  # allows for a busy disk; a crash loop or a failed spawn is reported much sooner
 DEATHS_MAX = 4
-WORDS_MAX = 10  # lines of a log that was removed with a new home
+WORDS_MAX = 10  # lines to quote from a log that was removed with a new home
 ROOM_BYTES = 64 * 1024
 _BOOT_SAYS = re.compile(r"^cannot start the system process: (cannot start system#\d+: )?")
 
 
 def start(client: Client) -> Answer:
-    """See that boot and the system process of this home run; return what the system process says of the platform."""
+    """Ensure that the boot and system processes run, and return the response of `GET /v1/platform`."""
     return wait_for_system(client, start_boot(client.home))
 
 
 def start_with(client: Client, loaded: Loaded, by: str, early: EarlyBoot | None) -> Answer:
-    """As `start`; a platform that is down, or that `early` is starting, begins with this configuration."""
+    """Like `start`, but a platform that is down, or that `early` is starting, begins with this configuration."""
     import msgspec
 
     from headworks import files
@@ -49,11 +49,11 @@ def start_with(client: Client, loaded: Loaded, by: str, early: EarlyBoot | None)
     file = client.home / Layout.NEXT_CONFIG
     handed = early is not None or (pid_of(client.home) is None and file.parent.is_dir())
     if handed:
-        with suppress(OSError):  # a full disk: then it is applied after the start
+        with suppress(OSError):  # on a full disk, it is applied after the start instead
             file.parent.mkdir(mode=0o700, exist_ok=True)
             files.replace(file, msgspec.json.encode(new_config(loaded.spec, by)), durable=False, shared=True)
     try:
-        platform_start = early.join() if early else None  # only now: the system process may be waiting for the file
+        platform_start = early.join() if early else None  # after the write: the system process may be waiting for it
         return start(client) if platform_start is None else wait_for_system(client, platform_start)
     finally:
         if handed:
@@ -62,12 +62,12 @@ def start_with(client: Client, loaded: Loaded, by: str, early: EarlyBoot | None)
 
 
 def start_boot(home: Path) -> int:
-    """See that boot runs; return the number of this platform start."""
+    """Ensure that the boot process runs, and return the number of this platform start."""
     return int(begin_boot(home).wait()["platform_start"])
 
 
 def begin_boot(home: Path) -> BootStart:
-    """Start boot unless it runs: through its service if it has one, else without waiting for it."""
+    """Start the boot process unless it is running: through its systemd service if any, otherwise without waiting."""
     from headworks.host import boot_process, platform_service
 
     try:
@@ -88,7 +88,7 @@ def begin_boot(home: Path) -> BootStart:
 
 
 def warn_if_outside_service(cli: CliContext) -> None:
-    """Say when the platform has a service and runs without it."""
+    """Warn if the platform has a systemd service but runs outside it."""
     from headworks.host.boot_process import hello
     from headworks.host.platform_service import outside, service_of
 
@@ -98,12 +98,12 @@ def warn_if_outside_service(cli: CliContext) -> None:
 
 
 def home_mode() -> int:
-    """Of a new home: only root's units can have other users, who reach their sockets and records through it."""
+    """The mode of a new home. Only root's units can run as other users, who must reach their sockets and records."""
     return 0o700 if os.geteuid() else 0o711
 
 
 def _see_that_there_is_room(home: Path) -> None:
-    """Raises OSError on a full disk, where without a reserve a system process could only end again and again."""
+    """Raise OSError on a full disk, where a system process without a disk reserve would only crash-loop."""
     probe = home / Layout.RUNTIME / f".room.{os.getpid()}"
     try:
         probe.write_bytes(bytes(ROOM_BYTES))
@@ -112,35 +112,35 @@ def _see_that_there_is_room(home: Path) -> None:
 
 
 class EarlyBoot:
-    """Boot of a new home, started while something else is done. `begin` returns None for a home that is not new."""
+    """The boot process of a new home, started in the background. `begin` returns None for an existing home."""
 
     def __init__(self, home: Path, made: list[Path]) -> None:
         self._home = home
         self._made = made
         self._start: BootStart | None = None
-        with suppress(Error):  # `start` does the same again and tells
+        with suppress(Error):  # `start` retries and reports the error
             self._start = begin_boot(home)
 
     @classmethod
     def begin(cls, home: Path) -> EarlyBoot | None:
-        """Only the command that made the folder `runtime` may remove it again."""
-        made = [folder for folder in (home, *home.parents) if not folder.exists()]
+        """Create the home and start its boot process. Only the command that created `runtime` may remove it again."""
+        made = [directory for directory in (home, *home.parents) if not directory.exists()]
         try:
             home.mkdir(mode=home_mode(), parents=True, exist_ok=True)
             (home / Layout.RUNTIME).mkdir(mode=0o755)
         except OSError:
-            return None  # it exists, or `start` tells why it cannot be made
+            return None  # it exists, or `start` will report why it cannot be created
         return cls(home, made)
 
     def join(self) -> int | None:
-        """Wait until boot answers: the number of this platform start. None if it could not be started."""
+        """Wait for the boot process and return the number of this platform start, or None if it failed to start."""
         start, self._start = self._start, None
         with suppress(Error):
             return int(start.wait()["platform_start"]) if start else None
         return None
 
     def take_back(self) -> None:
-        """End it and remove what was made, unless another command has applied a configuration meanwhile."""
+        """Stop boot and remove the new directories, unless another command has since applied a configuration."""
         from headworks.host.boot_process import stop_boot
 
         self.join()
@@ -148,48 +148,48 @@ class EarlyBoot:
             return
         stop_boot(self._home)
         shutil.rmtree(self._home / Layout.RUNTIME, ignore_errors=True)
-        for folder in self._made:
+        for directory in self._made:
             try:
-                folder.rmdir()
+                directory.rmdir()
             except OSError:
                 return  # there are other files
 
 
 @contextmanager
 def nothing_left(home: Path, early: EarlyBoot | None) -> Iterator[None]:
-    """Whatever fails in this block leaves no platform running that was down before and has nothing to run."""
+    """If this block fails, stop the platform again, provided that it was down before and has no configuration."""
     was_down = pid_of(home) is None
     try:
         yield
     except BaseException as error:
         from headworks.host.boot_process import stop_boot
 
-        with suppress(Error, OSError):  # what failed first is told
+        with suppress(Error, OSError):  # report the original error
             if early is not None:
                 early.take_back()
             elif was_down and _has_units(home) is False:
                 stop_boot(home)
         if isinstance(error, Error):
-            _name_no_lost_file(error, home / Layout.RUNTIME)
+            _drop_removed_paths(error, home / Layout.RUNTIME)
         raise
 
 
-def _name_no_lost_file(error: Error, folder: Path) -> None:
-    """When `folder` was taken back, no file in it is named, and a hint to one gives way to what stood there."""
-    if folder.exists():
+def _drop_removed_paths(error: Error, directory: Path) -> None:
+    """If `directory` was removed, drop its paths from the error, and quote the log instead of pointing to it."""
+    if directory.exists():
         return
-    error.message = re.sub(re.escape(str(folder.absolute())) + "/[^:]*: ", "", error.message)
-    if str(folder) not in error.hint:
+    error.message = re.sub(re.escape(str(directory.absolute())) + "/[^:]*: ", "", error.message)
+    if str(directory) not in error.hint:
         return
-    words = str(error.detail.get("log", "")).strip().splitlines()[-WORDS_MAX:]
-    if len(words) > 1:  # of one line the message has all
-        error.hint = "\n".join(["last output:", *words])
+    lines = str(error.detail.get("log", "")).strip().splitlines()[-WORDS_MAX:]
+    if len(lines) > 1:  # a single line is already in the message
+        error.hint = "\n".join(["last output:", *lines])
     else:
-        error.hint = "" if words else "no error was logged; check the resource limits with `ulimit -a`"
+        error.hint = "" if lines else "no error was logged; check the resource limits with `ulimit -a`"
 
 
 def _has_units(home: Path) -> bool | None:
-    """Whether a configuration is applied; None when the system process does not say."""
+    """Whether a configuration is applied; None if the system process does not respond."""
     try:
         return bool(Client(home).call("GET", "/v1/config")["spec"])
     except Error:
@@ -197,7 +197,7 @@ def _has_units(home: Path) -> bool | None:
 
 
 def _launcher_argv(home: Path) -> list[str]:
-    """Few homes have versions of their own, so the module is loaded only for these: each start waits for it."""
+    """The launcher of a home with pinned versions. Few have any, so the import is deferred to keep startup fast."""
     if not (home / Layout.PLATFORM_VERSIONS).exists():
         return []
     from headworks.host.platform_versions import launcher_argv
@@ -206,34 +206,34 @@ def _launcher_argv(home: Path) -> list[str]:
 
 
 def system_argv(home: Path) -> list[str]:
-    """How boot starts the system process of a home. `hw upgrade` has decided that for a home with its own versions."""
+    """The command line of the system process. In a home with pinned versions, `hw self-update` has determined it."""
     return _launcher_argv(home) or [sys.executable, "-X", "utf8", "-m", "headworks.system", str(home.absolute())]
 
 
 def wait_for_system(client: Client, platform_start: int) -> Answer:
-    """The answer of a system process that has seen this platform start; before that it tells of the last one.
+    """Wait until the system process has seen this platform start; earlier responses describe the previous one.
 
-    Raises Unavailable with its last words when it keeps dying.
+    Raises Unavailable with the tail of its stderr if it keeps crashing.
     """
     deadline = time.monotonic() + SYSTEM_S
-    before: int | None = None  # how often it had died before we came
+    before: int | None = None  # its restart count when we began to wait
     while True:
         try:
-            answer = client.call("GET", "/v1/platform")
-            if answer["platform_start"] >= platform_start:
-                return answer
+            response = client.call("GET", "/v1/platform")
+            if response["platform_start"] >= platform_start:
+                return response
         except Unavailable:
             pass
         with connect_to_boot(client.home) as boot:
             system = boot.call("hello")["system"]
         before = system["restarts"] if before is None else before
         if time.monotonic() > deadline or (system["why"] and system["restarts"] - before >= DEATHS_MAX):
-            raise _not_started(client.home, str(system["why"]))
+            raise _start_error(client.home, str(system["why"]))
         time.sleep(0.01)
 
 
-def _not_started(home: Path, why: str) -> Unavailable:
-    """What to tell of a system process that boot cannot start, or that keeps dying with these last words."""
+def _start_error(home: Path, why: str) -> Unavailable:
+    """The error for a system process that cannot be spawned or keeps crashing. `why` is the tail of its stderr."""
     why = _BOOT_SAYS.sub("", why.strip())
     last = why.rpartition("\n")[2]
     hint = f"the boot process keeps retrying; run `hw doctor`, or see {home}/{Layout.SYSTEM_LOG}"

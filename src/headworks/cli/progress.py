@@ -1,8 +1,8 @@
-"""Waits until a request is over, and shows its progress.
+"""Waits for a request to complete, and shows its progress.
 
-The platform records a request before it acts on it. So when the system process dies, the next one continues the
-request, and the command continues waiting. On a terminal the progress stands in one line; elsewhere there is one line
-for each change of a state.
+The platform records a request before acting on it, so if the system process crashes, its successor resumes the request
+and the command keeps waiting. On a terminal, progress is one line that is updated in place; elsewhere, each state
+change is printed on its own line.
 """
 
 from __future__ import annotations
@@ -28,27 +28,27 @@ from headworks.operations.listener import WORD_MAX, Listener, print_output_of
 
 REQUEST = "hw.request/1"  # one request, as `hw.requests/1` lists many
 SETTLED = ("ready", "done", "inactive")
-PENDING_MAX = 10  # instances whose reason is told
+PENDING_MAX = 10  # instances whose reason is printed
 POLL_S, POLL_S_MAX = 0.5, 10.0
-REST_SHARE = 4  # the rest after an answer is so many times longer than the answer took
-SHOW_AFTER_S = 1.0  # what is over sooner needs no progress
-TELL_WHY_S = 3.0  # who waits for longer says for what
+REST_SHARE = 4  # the pause between polls, as a multiple of the response time
+SHOW_AFTER_S = 1.0  # faster requests show no progress
+TELL_WHY_S = 3.0  # an instance that waits longer has its reason printed
 
 
 class Progress:
-    """States of some instances, told while they change."""
+    """Reports the state changes of some instances."""
 
     def __init__(self, cli: CliContext, names: Iterable[str], *, at_once: bool = False) -> None:
         self._cli = cli
         self._names = set(names)
         self._seen: dict[str, str] = {}
-        self._told: set[str] = set()  # who waits, and for what
+        self._told: set[str] = set()  # instances whose reason for waiting has been printed
         self._began = time.monotonic() - (SHOW_AFTER_S if at_once else 0)
         self._display = cli.display(sys.stderr)
         self._shown = False
 
     def update(self, units: Iterable[Answer]) -> None:
-        """Tell what changed since the last time."""
+        """Report the changes since the last call."""
         chosen = {name_of(unit): unit for unit in units if not self._names or name_of(unit) in self._names}
         states = {name: unit["found"] for name, unit in chosen.items()}
         if self._display.width is not None:
@@ -76,45 +76,47 @@ class Progress:
         self._shown = True
 
     def moving(self) -> list[str]:
-        """Those that were on their way when last seen."""
+        """The instances that had not settled at the last update."""
         return [name for name, state in self._seen.items() if state not in SETTLED]
 
     def clear(self) -> None:
-        """Remove the line in place."""
+        """Erase the progress line."""
         if self._shown:
             sys.stderr.write("\r\x1b[K")
             sys.stderr.flush()
 
 
 def print_pending(cli: CliContext, client: Client, names: Sequence[str]) -> None:
-    """When patience is over: why these instances are not there yet, a line each."""
+    """After a timeout, print why each of these instances is still pending."""
     for name in names[:PENDING_MAX]:
         try:
             cli.message(f"  {pending(client.why(name))}")
-        except Error:  # it is gone, or nothing answers
+        except Error:  # it was removed, or the platform is unavailable
             cli.message(f"  {short(name)}")
     if len(names) > PENDING_MAX:
         cli.message(f"  … and {len(names) - PENDING_MAX} more")
 
 
 def pending(why: Answer) -> str:
-    """`web is starting: not ready yet: …`: what its run says of itself, else the reason of its state. Pure."""
+    """Format `web is starting: not ready yet: …` from the run's own status or else the state's reason. Pure."""
     first, *more = why["because"]
     run = re.compile(re.escape(why["instance"]) + r"#\d+ (?:reports|says): (.*)", re.DOTALL)
-    says = next((found[1] for line in more if (found := run.match(line))), "")
+    reported = next((match[1] for line in more if (match := run.match(line))), "")
     reason = first.partition(": ")[2].removeprefix(f"{why['found']}: ")
-    return f"{short(why['instance'])} {state_phrase(why['found'])}: {one_line(says) or short(one_line(reason))}"
+    return f"{short(why['instance'])} {state_phrase(why['found'])}: {one_line(reported) or short(one_line(reason))}"
 
 
 def print_last_output(cli: CliContext, client: Client, names: Sequence[str]) -> None:
-    """What the last runs of these instances wrote before they ended."""
+    """Print the final output of the last run of each instance."""
     for name in names[:PENDING_MAX]:
         try:
-            (last,) = [one["last"] for one in client.unit(name)["instances"] if name_of(one["unit"]) == name]
-            if last is None:  # what there is was written before it was taken out of the configuration
+            (last,) = [
+                instance["last"] for instance in client.unit(name)["instances"] if name_of(instance["unit"]) == name
+            ]
+            if last is None:  # any output predates its removal from the configuration
                 continue
             print_output_of(Listener(cli.message), client, last["id"])
-        except (Error, ValueError):  # it is gone, never wrote anything, or nothing answers
+        except (Error, ValueError):  # it was removed or has no output, or the platform is unavailable
             continue
 
 
@@ -122,7 +124,7 @@ def print_output_of_cause(cli: CliContext, client: Client, name: str) -> None:
     """The last output of the run that keeps this unit from starting, if one failed."""
     try:
         why = client.why(name)
-    except Error:  # it is gone, or nothing answers
+    except Error:  # it was removed, or the platform is unavailable
         return
     if why.get("output") and instance_of(why["output_of"]) != why["instance"]:
         cli.message(f"recent output of {short(why['output_of'])}:")
@@ -131,12 +133,15 @@ def print_output_of_cause(cli: CliContext, client: Client, name: str) -> None:
 
 
 def rest_s(asked_at: float, least_s: float) -> float:
-    """How long to wait before asking for all units again: to list thousands of them is work for the system process."""
+    """The delay before polling all units again. Listing thousands of them is expensive for the system process."""
     return min(max(least_s, REST_SHARE * (time.monotonic() - asked_at)), POLL_S_MAX)
 
 
 def until_closed(cli: CliContext, client: Client, request: Answer, *, timeout_s: float | None) -> Answer:
-    """The request once it is over. Exit 124 when that takes longer than `timeout_s`; programs get it as it is then."""
+    """Wait for a request to complete, and return it.
+
+    After `timeout_s`, exits with status 124; machine-readable formats print the open request first.
+    """
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     progress, poll_s = Progress(cli, request.get("targets") or ()), POLL_S
     client = client.with_nodes_of(request.get("targets") or ())
@@ -157,7 +162,7 @@ def until_closed(cli: CliContext, client: Client, request: Answer, *, timeout_s:
                 check_writable(
                     units, f"free disk space; request {request['id']} is recorded and then resumes automatically"
                 )
-                if "stale" not in units:  # else the system process is too busy to answer, and nothing new is known
+                if "stale" not in units:  # a stale response means that the system process is too busy to report
                     progress.update(units["units"])
     finally:
         progress.clear()

@@ -1,4 +1,4 @@
-"""The reference pages of the command line, made from the commands themselves.
+"""Generates the command-line reference pages from the commands themselves.
 
 `python -m headworks.cli.reference DIRECTORY` writes them into a checkout; a test compares them.
 """
@@ -16,7 +16,7 @@ from headworks.cli.main import ALIASES, COMMANDS, hw
 from headworks.exit_codes import Exit
 
 COMMANDS_FILE, EXITS_FILE = "docs/reference/command-line.md", "docs/reference/exit-codes.md"
-EVERYWHERE = {"--home", "--output", "--json"}  # told once, at the top
+EVERYWHERE = {"--home", "--output", "--json"}  # documented once, at the top
 _WRITTEN = "<!-- Written by `python -m headworks.cli.reference .`; edit the commands instead. -->"
 _HEAD = """\
 `hw --help` lists the common commands, `hw help --all` lists all of them, and `hw help COMMAND` describes one.
@@ -55,21 +55,23 @@ def command_page() -> str:
 
 
 def _sections(command: click.Command, context: click.Context) -> Iterator[str]:
-    words = [_argument(one) for one in command.params if isinstance(one, click.Argument)]
+    words = [_argument(param) for param in command.params if isinstance(param, click.Argument)]
     yield f"### `{' '.join([context.command_path, *words])}`"
     yield _text(command)
-    options = [one for one in command.params if isinstance(one, click.Option) and not EVERYWHERE & set(one.opts)]
+    options = [
+        param for param in command.params if isinstance(param, click.Option) and not EVERYWHERE & set(param.opts)
+    ]
     if options:
         yield "\n".join(["| option | description |", "|---|---|", *map(_row, options)])
     if isinstance(command, click.Group):
         for name in command.list_commands(context):
-            below = command.get_command(context, name)
-            assert below is not None
-            yield from _sections(below, click.Context(below, parent=context, info_name=name))
+            subcommand = command.get_command(context, name)
+            assert subcommand is not None
+            yield from _sections(subcommand, click.Context(subcommand, parent=context, info_name=name))
 
 
 def _argument(argument: click.Argument) -> str:
-    """As `--help` calls it, and the text below: by its metavar, when it has one."""
+    """An argument as `--help` and the help text spell it: by its metavar, if it has one."""
     if argument.metavar:
         return argument.metavar.replace("...", "…")
     name = str(argument.name).upper()
@@ -77,7 +79,7 @@ def _argument(argument: click.Argument) -> str:
 
 
 def _row(option: click.Option) -> str:
-    """Made here and not by click, whose releases differ in how they write it."""
+    """The table row of an option. Formatted here because click's own format varies between releases."""
     takes = "" if option.is_flag else f" {option.metavar or _takes(option)}"
     default = f" Default: {option.default}." if option.show_default else ""
     return f"| `{'`, `'.join(option.opts)}{takes}` | {option.help}{default} |"
@@ -95,7 +97,7 @@ def _takes(option: click.Option) -> str:
 
 
 def _text(command: click.Command) -> str:
-    """The help of a command; what stands after `\\b` is printed as it is."""
+    """The help text of a command, with `\\b` paragraphs as code blocks."""
     blocks = []
     for block in inspect.cleandoc(command.help or "").split("\n\n"):
         if block.startswith("\b"):

@@ -1,7 +1,7 @@
-"""The terminal's connection to its session: it sends the lines that were typed, and prints what comes back.
+"""The terminal's connection to its session: sends input lines and receives their output.
 
-The session is a process of its own. If it crashes, the connection has it started again and repeats the requests that
-were not over; the same id is the same request, so nothing is done twice. The messages: `headworks/session/frontend.py`.
+The session is a separate process. If it crashes, the connection has it restarted and resends the pending requests.
+Requests are deduplicated by ID, so nothing runs twice. For the protocol, see `headworks/session/frontend.py`.
 """
 
 from __future__ import annotations
@@ -34,41 +34,41 @@ Message = dict[str, Any]
 
 
 class SessionConnection:
-    """One session, for as long as this process lives. `hear` is called with everything that is printed."""
+    """One session, for the lifetime of this process. `hear` is called with each output message."""
 
     def __init__(self, client: Client, hear: Callable[[Message], None], tell: Callable[[str], None]) -> None:
         self.id = ""
         self.ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._client, self._hear, self._tell = client, hear, tell
         self._token, self._folder = "", current_folder()
-        self._asked: dict[str, tuple[str, asyncio.Future[int]]] = {}  # by id: what was typed, its exit code
+        self._asked: dict[str, tuple[str, asyncio.Future[int]]] = {}  # by ID: input line and exit status
         self._number = 0
         self._names: asyncio.Future[Message] | None = None
         self._writer: asyncio.StreamWriter
         self._reading: asyncio.Task[None]
 
     async def open(self) -> None:
-        """Have a session, and a connection to it."""
+        """Start a session and connect to it."""
         reader = await self._connect()
         self._reading = asyncio.create_task(self._read(reader))
 
     async def _connect(self) -> asyncio.StreamReader:
-        """Ask for the session until it listens: right after a crash we may be told of the process that is ending."""
+        """Request the session until it accepts a connection. Just after a crash, we may be given the dying process."""
         deadline = time.monotonic() + START_S
         while True:
             opened = await asyncio.to_thread(self._ask) if self.id else self._ask()
             self.id, self._token = opened["id"], opened["token"]
-            again = time.monotonic() + AGAIN_S
-            while time.monotonic() < again:
+            retry_at = time.monotonic() + AGAIN_S
+            while time.monotonic() < retry_at:
                 with suppress(Error, OSError):
                     return await self._greet(opened["socket"])
                 await asyncio.sleep(0.02)
-            if again > deadline:
+            if retry_at > deadline:
                 log = Path(opened["socket"]).with_name("log")
                 raise Unavailable(f"cannot reach the session {self.id}: it is not responding", hint=f"see {log}")
 
     def _ask(self) -> Message:
-        """Have a session started, or again the one that we have; that it runs already is no harm."""
+        """Start a session, or restart ours. Harmless if it is already running."""
         body: Message = {"pid": os.getpid(), "start": stat(os.getpid()).start_ticks, "terminal": _terminal()}
         if self.id:
             body.update(id=self.id, token=self._token)
@@ -81,7 +81,7 @@ class SessionConnection:
         colour = wants_colour(sys.stdout)
         hello = {"token": self._token, "folder": self._folder, "columns": terminal_width(sys.stdout), "colour": colour}
         writer.write(json.dumps(hello).encode() + b"\n")
-        if not await reader.readline():  # it was just ending
+        if not await reader.readline():  # it was shutting down
             writer.close()
             raise Unavailable("cannot reach the session: connection closed")
         self._writer = writer
@@ -93,7 +93,7 @@ class SessionConnection:
         self._writer.write(json.dumps(message).encode() + b"\n")
 
     async def _read(self, reader: asyncio.StreamReader) -> None:
-        """Hear the session, and the next one when it crashes, until it says good-bye."""
+        """Receive messages until the session sends `bye`, and reconnect if it crashes."""
         reason = ""
         try:
             while not self.ended.done():
@@ -112,17 +112,17 @@ class SessionConnection:
         finally:
             if not self.ended.done():
                 self.ended.set_result(reason)
-            for _, over in self._asked.values():
-                if not over.done():
-                    over.set_result(Unavailable.exit_code)
+            for _, result in self._asked.values():
+                if not result.done():
+                    result.set_result(Unavailable.exit_code)
 
     def _receive(self, message: Message) -> None:
         if "bye" in message:
             self.ended.set_result(message["bye"])
         elif "over" in message:
-            _, over = self._asked.pop(message["of"], ("", None))
-            if over is not None and not over.done():
-                over.set_result(message["over"])
+            _, result = self._asked.pop(message["of"], ("", None))
+            if result is not None and not result.done():
+                result.set_result(message["over"])
         elif "names" in message:
             if self._names is not None and not self._names.done():
                 self._names.set_result(message)
@@ -130,19 +130,19 @@ class SessionConnection:
             self._hear(message)
 
     async def do(self, text: str) -> int:
-        """Do what a line says; its exit code, once it is over."""
+        """Execute a line and return its exit status."""
         self._number, text = self._number + 1, text.strip()
-        id, over = f"{self.id}-{self._number}", asyncio.get_running_loop().create_future()
-        self._asked[id] = (text, over)
+        id, result = f"{self.id}-{self._number}", asyncio.get_running_loop().create_future()
+        self._asked[id] = (text, result)
         self._send({"do": text, "id": id})
-        return int(await over)
+        return int(await result)
 
     def cancel(self) -> None:
-        """End what was asked for last."""
+        """Cancel the latest request."""
         self._send({"cancel": True})
 
     async def names(self) -> Message:
-        """What can be completed; nothing when the session is busy."""
+        """The candidates for completion; empty if the session is busy."""
         self._names = asyncio.get_running_loop().create_future()
         self._send({"names": True})
         try:

@@ -1,7 +1,6 @@
-"""The prompt of `hw session`: completion of commands and living names, a history for each platform.
+"""The prompt of `hw session`, with completion of commands and live names, and a history for each platform.
 
-prompt_toolkit draws it, and keeps it below whatever timers and triggers print meanwhile. Who calls this:
-`commands/sessions.py`.
+prompt_toolkit draws it and keeps it below the output of timers and triggers. Called by `commands/sessions.py`.
 """
 
 from __future__ import annotations
@@ -23,49 +22,48 @@ from headworks.cli.context import CliContext
 from headworks.cli.session_connection import SessionConnection
 from headworks.home import Layout
 
-STARTERS = (":", "every", "in", "at")  # behind these a command begins
+STARTERS = (":", "every", "in", "at")  # words that are followed by a command
 
 
 class LineDropped(Exception):
-    """Ctrl-C at the prompt: forget what was typed. A KeyboardInterrupt would go through asyncio and end everything."""
+    """Ctrl-C at the prompt discards the line. KeyboardInterrupt would propagate through asyncio and end the session."""
 
 
 class Names(Completer):
-    """Commands at the beginning, names of units, plans and variables behind them, as they are now."""
+    """Completes a command first, and then the current names of units, plans and variables."""
 
     def __init__(self, line: SessionConnection) -> None:
         self._line = line
 
     def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterable[Completion]:
-        """Only the other form is of use: the names come over a connection."""
+        """Unused: the names come over a connection, so only the async variant works."""
         return ()
 
     async def get_completions_async(
         self, document: Document, complete_event: CompleteEvent
     ) -> AsyncGenerator[Completion, None]:
-        """What fits the word before the cursor."""
+        """Complete the word before the cursor."""
         known = await self._line.names()
         for text in fitting(document.text_before_cursor, known["words"], known["names"]):
             yield Completion(text, start_position=-len(last_word(document.text_before_cursor)))
 
 
 def last_word(text: str) -> str:
-    """The word that is being typed; empty after a blank."""
+    """The word that is being typed; empty after a space."""
     return text.rpartition(" ")[2]
 
 
 def fitting(text: str, words: Iterable[str], names: Iterable[str]) -> list[str]:
-    """What continues the last word: commands, at the beginning of a line or of what is planned; behind one that has
-    commands of its own those; else names."""
+    """Complete the last word: a command at the start of a line or action, a subcommand after a group, else a name."""
     before, _, word = text.rpartition(" ")
     typed = f"{before} ".rpartition(": ")[2].split()
     typed = typed[1:] if typed[:1] == ["hw"] else typed
-    known = words if not typed else (len(typed) == 1 and commands_of(typed[0])) or names
-    return [one for one in known if one.startswith(word) and one != word]
+    candidates = words if not typed else (len(typed) == 1 and commands_of(typed[0])) or names
+    return [candidate for candidate in candidates if candidate.startswith(word) and candidate != word]
 
 
 def commands_of(command: str) -> list[str]:
-    """`get`, `set` and so on of `values`; nothing for a command that has none."""
+    """The subcommands of a command, such as `get` and `set` for `values`."""
     from headworks.cli.main import hw
 
     context = click.Context(hw)
@@ -84,22 +82,22 @@ def _keys() -> KeyBindings:
 
 
 async def prompt(cli: CliContext, line: SessionConnection) -> int:
-    """Read and do lines until the person, or the session, has enough. The exit code is that of the last line."""
-    typed = cli.home / Layout.SESSION_HISTORY
-    typed.touch(mode=0o600)
-    asking: PromptSession[str] = PromptSession(
-        f"{cli.platform.partition(' ')[0]}> ", history=FileHistory(str(typed)), completer=Names(line),
+    """Read and execute lines until the user quits or the session ends. Returns the exit status of the last line."""
+    history_file = cli.home / Layout.SESSION_HISTORY
+    history_file.touch(mode=0o600)
+    prompt_session: PromptSession[str] = PromptSession(
+        f"{cli.platform.partition(' ')[0]}> ", history=FileHistory(str(history_file)), completer=Names(line),
         auto_suggest=AutoSuggestFromHistory(), complete_while_typing=False, key_bindings=_keys(),
     )  # fmt: skip
     code = 0
-    asyncio.get_running_loop().add_signal_handler(signal.SIGINT, line.cancel)  # at the prompt Ctrl-C is a key instead
+    asyncio.get_running_loop().add_signal_handler(signal.SIGINT, line.cancel)  # at the prompt, Ctrl-C is a key instead
     cli.message(f"session {line.id}; enter `help` for commands, Ctrl-D to exit", "dim")
     with patch_stdout(raw=True):
         while not line.ended.done():
-            typing = asyncio.ensure_future(asking.prompt_async(handle_sigint=False))
+            typing = asyncio.ensure_future(prompt_session.prompt_async(handle_sigint=False))
             await asyncio.wait([typing, line.ended], return_when=asyncio.FIRST_COMPLETED)
             if not typing.done():
-                asking.app.exit(result="")
+                prompt_session.app.exit(result="")
                 await typing
                 break
             try:

@@ -1,4 +1,4 @@
-"""The terminal of `hw session`: it takes lines from the prompt, the command line or stdin, and prints what comes back.
+"""The front end of `hw session`: reads lines from the prompt, the arguments or stdin, and prints their output.
 
 Read next: `session_connection.py`, `session_prompt.py`.
 """
@@ -22,7 +22,7 @@ STDIN_LINE_CHARS_MAX = 64 * 1024
 
 
 def run(cli: CliContext, lines: Sequence[str], for_s: float | None) -> int:
-    """`hw session`: a prompt on a terminal, else `lines`, or each line of stdin, one after the other."""
+    """Run `hw session`: prompt on a terminal, otherwise execute `lines` or stdin line by line."""
     code = asyncio.run(_run(cli, lines, for_s))
     sys.stdout.flush()
     sys.stderr.flush()
@@ -30,41 +30,43 @@ def run(cli: CliContext, lines: Sequence[str], for_s: float | None) -> int:
 
 
 async def _run(cli: CliContext, lines: Sequence[str], for_s: float | None) -> int:
-    line = SessionConnection(cli.client(), lambda message: _print(cli, message), lambda text: cli.message(text, "dim"))
-    await line.open()
+    connection = SessionConnection(
+        cli.client(), lambda message: _print(cli, message), lambda text: cli.message(text, "dim")
+    )
+    await connection.open()
     loop = asyncio.get_running_loop()
-    loop.add_signal_handler(signal.SIGTERM, line.ended.cancel)
+    loop.add_signal_handler(signal.SIGTERM, connection.ended.cancel)
     try:
         if not lines and for_s is None and sys.stdin.isatty() and sys.stdout.isatty():
             from headworks.cli.session_prompt import prompt
 
-            return await prompt(cli, line)
-        loop.add_signal_handler(signal.SIGINT, line.ended.cancel)
-        code = await _batch(line, lines, for_s)
-        if line.ended.cancelled():
+            return await prompt(cli, connection)
+        loop.add_signal_handler(signal.SIGINT, connection.ended.cancel)
+        code = await _batch(connection, lines, for_s)
+        if connection.ended.cancelled():
             return Exit.INTERRUPTED
-        if line.ended.done():
-            raise Unavailable(f"cannot continue: the session has ended ({line.ended.result()})")
+        if connection.ended.done():
+            raise Unavailable(f"cannot continue: the session has ended ({connection.ended.result()})")
         return code
     finally:
-        await line.end()
+        await connection.end()
 
 
-async def _batch(line: SessionConnection, lines: Sequence[str], for_s: float | None) -> int:
-    """Do all lines; the exit code of the first that failed."""
+async def _batch(connection: SessionConnection, lines: Sequence[str], for_s: float | None) -> int:
+    """Execute all lines, and return the exit status of the first that failed."""
     codes = [0]
-    source = _given(lines) if lines or for_s is not None else _typed(line.ended)
+    source = _given(lines) if lines or for_s is not None else _typed(connection.ended)
     async for text in source:
         if text.strip() in ("exit", "quit"):
             break
         if text.strip() and not text.lstrip().startswith("#"):
-            over = asyncio.ensure_future(line.do(text))
-            await asyncio.wait({over, _any(line.ended)}, return_when=asyncio.FIRST_COMPLETED)
-            codes.append(over.result() if over.done() else Exit.UNREACHABLE)
-        if line.ended.done():
+            result = asyncio.ensure_future(connection.do(text))
+            await asyncio.wait({result, _any(connection.ended)}, return_when=asyncio.FIRST_COMPLETED)
+            codes.append(result.result() if result.done() else Exit.UNREACHABLE)
+        if connection.ended.done():
             break
     if for_s is not None:
-        await asyncio.wait([line.ended], timeout=for_s)
+        await asyncio.wait([connection.ended], timeout=for_s)
     return next((code for code in codes if code), 0)
 
 
@@ -78,7 +80,7 @@ async def _given(lines: Sequence[str]) -> AsyncIterator[str]:
 
 
 async def _typed(ended: asyncio.Future[str]) -> AsyncIterator[str]:
-    """The lines of stdin, read by a thread that dies with the process: it may wait for one for ever."""
+    """The lines of stdin. A daemon thread reads them, because a read may block forever."""
     loop, queue = asyncio.get_running_loop(), asyncio.Queue[str]()
     consumed = threading.Semaphore(0)
 
@@ -90,10 +92,10 @@ async def _typed(ended: asyncio.Future[str]) -> AsyncIterator[str]:
 
     threading.Thread(target=read, daemon=True).start()
     while True:
-        coming = asyncio.ensure_future(queue.get())
-        await asyncio.wait([coming, ended], return_when=asyncio.FIRST_COMPLETED)
-        if not coming.done() or not (text := coming.result()):
-            coming.cancel()
+        next_line = asyncio.ensure_future(queue.get())
+        await asyncio.wait([next_line, ended], return_when=asyncio.FIRST_COMPLETED)
+        if not next_line.done() or not (text := next_line.result()):
+            next_line.cancel()
             return
         if len(text) > STDIN_LINE_CHARS_MAX:
             message = f"cannot read stdin: a line is longer than {STDIN_LINE_CHARS_MAX} characters"
@@ -103,7 +105,7 @@ async def _typed(ended: asyncio.Future[str]) -> AsyncIterator[str]:
 
 
 def _print(cli: CliContext, message: dict[str, Any]) -> None:
-    """What a request prints. On a terminal, timers and triggers say who they are."""
+    """Print the output of a request. On a terminal, output from timers and triggers is labelled with its origin."""
     if message["by"] != "front" and os.isatty(sys.stdout.fileno()):
         display = cli.display()
         sys.stdout.write(display.paint(f"{message['by']}: {message['do']}", "dim") + "\n")

@@ -1,8 +1,7 @@
-"""Words, columns and colours for terminals. Pure: the clock, the width and whether colours are wanted come as a
-`Look`.
+"""Text, table and colour formatting for terminals. Pure: the time, width and colour setting come in a `Display`.
 
-Nothing is cut unless a person looks (`Look.width` is None in a pipe). rich would do all this and more, but takes
-longer to import than the whole of `hw ps` may take; tables that move (`commands/values.py`) use it.
+Piped output is never truncated (`Display.width` is None). rich could do all this, but takes longer to import than the
+whole of `hw ps` may take, so only live tables (`commands/values.py`) use it.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from headworks.control_characters import (
 from headworks.durations import span
 from headworks.regexes import regex
 
-CELL_MIN, LAST_MIN = 20, 30  # characters that a column keeps on a narrow terminal
+CELL_MIN, LAST_MIN = 20, 30  # minimum column widths on a narrow terminal
 _COLOURS = {"red": 31, "green": 32, "yellow": 33, "blue": 34, "magenta": 35, "cyan": 36, "dim": 2, "bold": 1}
 _BEYOND_ASCII = regex(r"[^\x00-\x7f]")
 _LABEL = regex(r" *\S{1,20} {2,}(?=\S)")  # as in `  next    it runs on`
@@ -37,15 +36,15 @@ STATE_COLOURS = {
 
 @dataclass(frozen=True, slots=True)
 class Display:
-    """What the output depends on: the time, the width of the terminal, and whether colours are wanted."""
+    """The inputs of formatting: the current time, the terminal width and whether to use colours."""
 
     now: float
-    width: int | None = None  # of the terminal; None: there is none, nothing is cut
+    width: int | None = None  # None if there is no terminal, which disables truncation
     colour: bool = False
     wide: bool = False
 
     def paint(self, text: str, colour: str) -> str:
-        """The text in a colour, when colours are wanted."""
+        """Colour the text, if colours are enabled."""
         code = _COLOURS.get(colour)
         return f"\x1b[{code}m{text}\x1b[0m" if self.colour and code and text else text
 
@@ -55,53 +54,55 @@ class Display:
 
 
 def cells(text: str) -> int:
-    """How many characters wide a terminal shows a text: signs of East Asia and emoji take two, accents none."""
+    """The display width of a string. East Asian characters and emoji take two cells, combining marks none."""
     text = plain(text)
     if text.isascii():
         return len(text)
     from unicodedata import category, east_asian_width
 
     return len(text) + sum(
-        -1 if category(sign) in ("Mn", "Me", "Cf") else east_asian_width(sign) in "WF"
-        for sign in _BEYOND_ASCII.findall(text)
+        -1 if category(char) in ("Mn", "Me", "Cf") else east_asian_width(char) in "WF"
+        for char in _BEYOND_ASCII.findall(text)
     )
 
 
 def columns(
     head: Sequence[str], rows: Iterable[Sequence[str]], display: Display, spare: Sequence[str] = ()
 ) -> list[str]:
-    """Aligned columns under a headline. Where a terminal is too narrow, the columns in `spare` are left out, one after
-    the other, then the widest ones are shortened, and the last one is cut at the edge.
+    """Format a table with a header.
+
+    On a narrow terminal, the `spare` columns are dropped in order, then the widest ones are shortened, and the last one
+    is truncated at the edge.
     """
     table = [
         [display.paint(word, "dim") for word in head],
         *([cell.replace("\n", "\\n") for cell in row] for row in rows),
     ]
-    widths = [max(cells(row[at]) for row in table) for at in range(len(head))]
+    widths = [max(cells(row[index]) for row in table) for index in range(len(head))]
     if display.width is not None:
         shown = list(range(len(head)))
-        for at in map(head.index, spare):
-            if _lacks([widths[one] for one in shown], display.width) > 0:
-                shown.remove(at)
-        table, widths = [[row[at] for at in shown] for row in table], [widths[at] for at in shown]
-        while (lack := _lacks(widths, display.width)) > 0 and max(widths[:-1], default=0) > CELL_MIN:
+        for index in map(head.index, spare):
+            if _overflow([widths[column] for column in shown], display.width) > 0:
+                shown.remove(index)
+        table, widths = [[row[index] for index in shown] for row in table], [widths[index] for index in shown]
+        while (excess := _overflow(widths, display.width)) > 0 and max(widths[:-1], default=0) > CELL_MIN:
             widest = widths.index(max(widths[:-1]))
-            widths[widest] = max(CELL_MIN, widths[widest] - lack)
+            widths[widest] = max(CELL_MIN, widths[widest] - excess)
         table = [[*map(shortened, row, widths[:-1]), row[-1]] for row in table]
     lines = []
     for row in table:
-        padded = [cell + " " * (widths[at] - cells(cell)) for at, cell in enumerate(row[:-1])]
+        padded = [cell + " " * (widths[index] - cells(cell)) for index, cell in enumerate(row[:-1])]
         lines.append(cut("  ".join([*padded, row[-1]]).rstrip(), display.width))
     return lines
 
 
-def _lacks(widths: Sequence[int], width: int) -> int:
-    """How many characters are missing for these columns, of which the last one may be cut to a part."""
+def _overflow(widths: Sequence[int], width: int) -> int:
+    """The number of characters by which these columns exceed `width`, if the last is truncated to its minimum."""
     return sum(widths[:-1]) + 2 * len(widths[:-1]) + min(widths[-1], LAST_MIN) - width
 
 
 def shortened(cell: str, width: int) -> str:
-    """A cell without its middle: names often differ at their ends."""
+    """Shorten a cell by eliding its middle, because names often differ at the end."""
     if cells(cell) <= width:
         return cell
     return (
@@ -112,7 +113,7 @@ def shortened(cell: str, width: int) -> str:
 
 
 def cut(line: str, width: int | None) -> str:
-    """At most `width` visible characters, with `…` where something is missing."""
+    """Truncate a line to `width` visible characters, ending in `…`."""
     if width is None or cells(line) <= width:
         return line
     kept, seen, at = [], 0, 0
@@ -128,8 +129,10 @@ def cut(line: str, width: int | None) -> str:
 
 
 def wrapped(line: str, width: int | None, hang: int | None = None) -> list[str]:
-    """A line in as many as a terminal needs, broken between words. Further lines begin at column `hang`, or below the
-    text behind a label of this line. A single word that is too long stays whole, so that it can be copied.
+    """Wrap a line between words.
+
+    Continuation lines start at column `hang`, or align with the text after the line's label. A long word is never
+    split, so that it can be copied.
     """
     if width is None or cells(line) <= width:
         return [line]
@@ -151,7 +154,7 @@ def age(at: float | None, display: Display) -> str:
 
 
 def clock(at: float | None, *, now: float | None = None) -> str:
-    """An instant on the wall clock of this machine: the time of day, with the date when it is another one."""
+    """Format an instant in local time, with the date unless it is today."""
     if at is None:
         return "-"
     moment = datetime.fromtimestamp(at)
@@ -160,7 +163,7 @@ def clock(at: float | None, *, now: float | None = None) -> str:
 
 
 def times(count: int | None) -> str:
-    """How often something happened: `none`, `1 time`, `3 times`. A bare number beside a pid looks like one."""
+    """Format a count as `none`, `1 time` or `3 times`. A bare number next to a PID would look like one."""
     return "-" if count is None else many(count, "time") if count else "none"
 
 
@@ -178,7 +181,7 @@ def many(count: int, word: str) -> str:
 
 
 def scalar(text: str) -> Any:
-    """What the user typed: a number, a word of JSON, or a text. In quotes it is a text in any case."""
+    """Parse user input as a JSON scalar, falling back to a string. Quoted input is always a string."""
     try:
         value = json.loads(text, parse_constant=str)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Times as people type them: `10m`, `14:05`, `2026-12-24 18:00`. Pure but for the time zone of the machine."""
+"""Parses times such as `10m`, `14:05` and `2026-12-24 18:00`. Pure, except for the local time zone."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from headworks.durations import duration
 from headworks.errors import Refused
 
 _DATE = re.compile(r"\d{4}-?\d\d-?\d\d")
-# `21` is an hour. No zone is 21 hours behind, so `20:00-21:00` is a range and no time.
+# `21` is an hour. No UTC offset is -21:00, so `20:00-21:00` is a range rather than a time.
 _TIME = re.compile(r"\d\d(:\d\d(?!-(1[3-9]|2\d):\d\d$)|$)")
 _DAYS = {"yesterday": -1, "today": 0, "tomorrow": 1}
 _ONE_DIGIT = re.compile(r"(^|[T ])(?=\d:)")
 
 
 def seconds_of(text: str) -> float | None:
-    """`2h30m` or `2 hours` in seconds; None when the text is no duration."""
+    """Parse `2h30m` or `2 hours` into seconds; None if the string is not a duration."""
     try:
         return duration(text.strip())
     except ValueError:
@@ -26,21 +26,21 @@ def seconds_of(text: str) -> float | None:
 
 
 def instant(text: str, now: float) -> float:
-    """`10m` ago, a time of today, or a date: seconds since the epoch. Pure but for the machine's time zone."""
+    """Parse a duration ago (`10m`), a time of today or a date into seconds since the epoch."""
     span_s = seconds_of(text.removesuffix(" ago"))
     if span_s is not None:
         return now - span_s
     typed = _ONE_DIGIT.sub(r"\g<1>0", _dated(text, now))  # 9:00
     if _TIME.match(typed):
         typed = f"{datetime.fromtimestamp(now):%Y-%m-%d} {typed}"
-    if _DATE.match(typed):  # or `12-20`, `2027` and `2026-12` would be times of today
+    if _DATE.match(typed):  # otherwise `12-20`, `2027` and `2026-12` would parse as times of today
         with suppress(ValueError):
             return datetime.fromisoformat(typed).timestamp()
     raise Refused(f"cannot parse {text!r} as a time", hint="use `10m`, `2h30m`, `14:05` or `2026-05-01 08:00`")
 
 
 def _dated(text: str, now: float) -> str:
-    """`yesterday 18:00` with a date."""
+    """Replace the day in a string such as `yesterday 18:00` with its date."""
     day, _, time = text.strip().partition(" ")
     if day not in _DAYS:
         return text.strip()
@@ -48,7 +48,7 @@ def _dated(text: str, now: float) -> str:
 
 
 def ahead(text: str, now: float) -> float:
-    """A coming instant: `10m` from now, the next `14:05`, or a date with or without a time."""
+    """Parse a future instant: `10m` from now, the next `14:05`, or a date with or without a time."""
     span_s = seconds_of(text)
     if span_s is not None:
         return now + span_s
@@ -61,7 +61,7 @@ def ahead(text: str, now: float) -> float:
 
 
 def is_time(text: str) -> bool:
-    """Whether this is a time of any day: `14:05`."""
+    """Whether this is a time without a date, such as `14:05`."""
     return ":" in text and "-" not in text
 
 
@@ -77,6 +77,6 @@ def end(text: str, begin: float, now: float) -> float:
 
 
 def last_moment(text: str, now: float) -> float:
-    """The end of a range that has gone by; a date alone is the whole day."""
+    """The end of a past range; a date alone includes the whole day."""
     text = _dated(text, now)
     return instant(f"{text} 23:59:59" if len(text) == 10 and text.count("-") == 2 else text, now)

@@ -1,9 +1,8 @@
-"""Answers as YAML, in the form of `yaml.safe_dump(answer, sort_keys=False, allow_unicode=True)`.
+"""A fast equivalent of `yaml.safe_dump(answer, sort_keys=False, allow_unicode=True)` for API responses.
 
-PyYAML needs a minute for the answer about 10,000 units: it asks of each word whether it could be read as a number, a
-date or a switch. Nearly all words of an answer clearly cannot, and are written here. What is left, such as text in
-quotes or over several lines, still goes through PyYAML, once for each text and depth. Objects that occur in an answer
-twice are written twice, not as aliases.
+PyYAML takes a minute for a response with 10,000 units, because it tests whether each string could be read as a number,
+date or boolean. Nearly all strings clearly cannot, and are written directly. The rest, such as quoted or multi-line
+strings, still go through PyYAML, cached by value and depth. Repeated objects are written out in full, not as aliases.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from typing import Any
 WIDTH = 80  # PyYAML folds text that is longer than the line
 _KEY_LENGTH_MAX = 100  # beyond it PyYAML writes some keys over two lines
 
-# One or several words that can only be text. Within a word `#` and `:` mean nothing to YAML.
+# One or more words that can only parse as a string. Within a word, `#` and `:` have no meaning in YAML.
 _WORD = r"(?:[\w./@+#,=%-]|:(?=[\w./@+#,=%-]))"
 _TEXT = re.compile(rf"[A-Za-z/_]{_WORD}*(?: [A-Za-z0-9_./]{_WORD}*)*", re.ASCII)
 _SWITCHES = frozenset(
@@ -26,7 +25,7 @@ _FLOAT = re.compile(r"-?[0-9]+\.[0-9]+")
 
 
 def yaml_lines(answer: Mapping[str, Any]) -> list[str]:
-    """The lines of an answer: dicts, lists and scalars, as JSON has them."""
+    """Serialize a response that consists of JSON types."""
     return list(_map(answer, 0)) if answer else ["{}"]
 
 
@@ -49,7 +48,7 @@ def _map(entries: Mapping[str, Any], indent: int) -> Iterator[str]:
 
 
 def _list(items: list[Any] | tuple[Any, ...], indent: int) -> Iterator[str]:
-    """The lines of a list that is not empty. What an item holds stands behind its dash."""
+    """The lines of a non-empty list. Each item starts on the line of its dash."""
     margin = " " * indent
     for item in items:
         if isinstance(item, (dict, list, tuple)) and item:
@@ -67,7 +66,7 @@ def _is_text(value: object) -> bool:
 
 
 def _scalar(value: object, width: int) -> str | None:
-    """How a scalar or an empty list or map is written; None where only PyYAML knows."""
+    """Serialize a scalar or an empty collection; None if it needs PyYAML."""
     if isinstance(value, str):
         return value if _is_text(value) and (len(value) <= width or " " not in value) else None if value else "''"
     if value is None:
@@ -92,7 +91,7 @@ def _item(value: str | float, indent: int) -> list[str]:
 
 
 def _by_pyyaml(part: Mapping[str, Any], indent: int) -> list[str]:
-    """The lines of a map, at their depth: where PyYAML folds a text depends on it."""
+    """Serialize a map with PyYAML at its real depth, which determines where strings are folded."""
     import yaml
 
     for _ in range(indent // 2):
