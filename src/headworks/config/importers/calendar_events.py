@@ -1,7 +1,7 @@
-"""systemd's calendar events (`OnCalendar=Mon..Fri *-*-1..7 02:30`) → our `cron` triggers.
+"""Converts systemd calendar events (`OnCalendar=Mon..Fri *-*-1..7 02:30`) to `cron` triggers.
 
-A cron expression with a day of the month and a weekday means either of them; systemd means both. So weekdays beside
-other days become the trigger's `days:`.
+Given both a day of the month and a weekday, cron matches either, while systemd requires both. In that case the weekdays
+become the trigger's `days:`.
 
 Read next: `schedules/cron_expression.py`.
 """
@@ -33,7 +33,7 @@ _ITEM = re.compile(r"(?:(?P<low>\d+)(?:\.\.(?P<high>\d+))?|\*)(?:/(?P<step>\d+))
 
 
 def cron_trigger(text: str) -> dict[str, str]:
-    """The keys `cron`, `days` and `zone` of a trigger that fires at these times. ValueError with the reason."""
+    """The `cron`, `days` and `zone` keys of the equivalent trigger. Raises ValueError if there is none."""
     rest = text.split()
     zone = rest.pop() if len(rest) > 1 and _is_zone(rest[-1]) else ""
     if len(rest) == 1 and rest[0].lower() in _SHORT:
@@ -41,16 +41,16 @@ def cron_trigger(text: str) -> dict[str, str]:
     weekdays = _weekdays(rest.pop(0)) if rest and _WEEKDAY.match(rest[0]) else ""
     date = rest.pop(0) if rest and ":" not in rest[0] else "*-*-*"
     time = rest.pop(0) if rest else "00:00:00"
-    if rest or not (found := _DATE.fullmatch(date)):
+    if rest or not (match := _DATE.fullmatch(date)):
         raise ValueError(f"invalid calendar event `{text}`")
     hour, minute, second, *more = [*time.split(":"), "00"] if time.count(":") == 1 else time.split(":")
     if more or "." in second.replace("..", ""):
         raise ValueError(
             f"fractional seconds in `{time}` are not supported" if not more else f"invalid time of day `{time}`"
         )
-    day = _field(found["day"]) if found["from"] == "-" else _from_end(found["day"])
-    year = _field(found["year"] or "*", _whole_year)
-    fields = [_field(minute), _field(hour), day, _field(found["month"]), "*"]
+    day = _field(match["day"]) if match["from"] == "-" else _from_end(match["day"])
+    year = _field(match["year"] or "*", _full_year)
+    fields = [_field(minute), _field(hour), day, _field(match["month"]), "*"]
     trigger = {}
     if weekdays and day == "*":
         fields[4] = weekdays
@@ -72,22 +72,22 @@ def _is_zone(word: str) -> bool:
 
 def _weekdays(text: str) -> str:
     """`Mon..Wed,saturday` → `Mon-Wed,Sat`."""
-    short = _WEEKDAY.sub(lambda found: found[1].capitalize(), text.strip(","))
+    short = _WEEKDAY.sub(lambda match: match[1].capitalize(), text.strip(","))
     return short.replace("..", "-")
 
 
-def _field(text: str, whole: Callable[[int], int] = int) -> str:
-    """A field of a date or time as cron writes it."""
+def _field(text: str, normalize: Callable[[int], int] = int) -> str:
+    """Convert a date or time field to cron syntax."""
     items = []
     for item in text.split(","):
         low, high, step = _parts(item)
-        written = "*" if low is None else str(whole(low)) if high is None else f"{whole(low)}-{whole(high)}"
-        items.append(f"{written}/{step}" if step else written)
+        span = "*" if low is None else str(normalize(low)) if high is None else f"{normalize(low)}-{normalize(high)}"
+        items.append(f"{span}/{step}" if step else span)
     return ",".join(items)
 
 
 def _from_end(text: str) -> str:
-    """Days that are counted from the end of the month: `~1` is the last one."""
+    """Convert days counted from the end of the month, where `~1` is the last day."""
     days: set[int] = set()
     for item in text.split(","):
         low, high, step = _parts(item)
@@ -98,12 +98,12 @@ def _from_end(text: str) -> str:
 
 
 def _parts(item: str) -> tuple[int | None, int | None, int]:
-    found = _ITEM.fullmatch(item)
-    if not found:
+    match = _ITEM.fullmatch(item)
+    if not match:
         raise ValueError(f"invalid calendar event component `{item}`")
-    low, high = (int(found[name]) if found[name] else None for name in ("low", "high"))
-    return low, high, int(found["step"] or 0)
+    low, high = (int(match[name]) if match[name] else None for name in ("low", "high"))
+    return low, high, int(match["step"] or 0)
 
 
-def _whole_year(year: int) -> int:
+def _full_year(year: int) -> int:
     return year if year > 99 else 2000 + year if year < 70 else 1900 + year

@@ -1,7 +1,7 @@
-"""Copo's `copo.toml` → our settings.
+"""Imports Copo's `copo.toml`.
 
-Copo starts each process once for each trigger and never again by itself: that is a task. What people run under it for
-ever belongs under `services:`, but nothing in the file tells which these are; the new file says so in a comment.
+Copo runs a process once per trigger and never restarts it, so each becomes a task. Long-running processes belong under
+`services:`, but the file does not identify them; a comment in the output points this out.
 
 Read next: `source.py`.
 """
@@ -40,7 +40,7 @@ TRIGGERS = {"onstart": "OnStart", "manual": "Manual", "cron": "Cron", "dependenc
 
 
 def read(files: Sequence[ForeignFile], draft: Draft) -> None:
-    """Each process is a task."""
+    """Add a task for each process."""
     for file in files:
         if table := toml.read(file.text, file.path, draft.report):
             _read_file(SourceMapping(draft, table), draft)
@@ -49,8 +49,8 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
 def _read_file(top: SourceMapping, draft: Draft) -> None:
     application, context = (_section(top, name) for name in ("application", "context"))
     draft.platform = application.text("name", needed=True)
-    processes = [SourceMapping(draft, one, "processes") for one in top.maps("processes")]
-    known = {one.text("name") for one in processes}
+    processes = [SourceMapping(draft, item, "processes") for item in top.maps("processes")]
+    known = {item.text("name") for item in processes}
     for process in processes:
         name = process.text("name", needed=True)
         draft.task(name, _task(process, known), process.location("name"))
@@ -65,14 +65,14 @@ def _section(top: SourceMapping, name: str) -> SourceMapping:
 
 def _task(process: SourceMapping, known: set[str]) -> dict[str, Any]:
     words = [process.text("executable_path", needed=True), process.text("file_path")]
-    command = [word for word in words if word] + [one.text for one in process.texts("args")]
+    command = [word for word in words if word] + [arg.text for arg in process.texts("args")]
     needs = {}
-    for other in process.texts("depends_on"):
-        if other.text in known:
-            needs[other.text] = "succeeded"
+    for dependency in process.texts("depends_on"):
+        if dependency.text in known:
+            needs[dependency.text] = "succeeded"
         else:
-            hint = did_you_mean(other.text, known, "processes")
-            process.draft.report.add(other.location, f"unknown process `{other.text}`", hint)
+            hint = did_you_mean(dependency.text, known, "processes")
+            process.draft.report.add(dependency.location, f"unknown process `{dependency.text}`", hint)
     return {"command": [_literal(word) for word in command], **_trigger(process, needs)}
 
 
@@ -98,7 +98,7 @@ def _trigger(process: SourceMapping, needs: dict[str, str]) -> dict[str, Any]:
 
 
 def _five_fields(cron: str) -> str:
-    """The expression without a second and a year that say nothing: Copo's examples have seven fields."""
+    """Drop redundant second and year fields. Copo's examples have seven fields."""
     fields = cron.split()
     if len(fields) == 7 and fields[6] in ("*", "?"):
         fields.pop()
@@ -108,7 +108,7 @@ def _five_fields(cron: str) -> str:
 
 
 def _literal(text: str) -> str:
-    """Copo has no variables: a `${` is meant as it stands."""
+    """Escape `${`, because Copo has no variables."""
     return escape(text)
 
 

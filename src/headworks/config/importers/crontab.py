@@ -1,8 +1,7 @@
-"""A crontab → tasks: of a user (`crontab -l`), or of the system, with the user in a column of its own.
+"""Imports a user crontab (`crontab -l`) or a system crontab, which has an extra user column.
 
-Each job is a task with the times as they are, in the zone of the machine. What cron sets up for a job stands in a
-class: its folder (the user's home), PATH and the variables of the file. Cron starts no run for times at which it did
-not run, so neither do these tasks.
+Each job becomes a task with the same schedule, in the machine's time zone. Cron's execution context (home directory,
+PATH and the file's variables) becomes a class. Like cron, the tasks skip missed runs.
 
 Read next: `program_names.py`, which names the tasks.
 """
@@ -44,21 +43,21 @@ KEYS = (
     Key("CONTENT_TYPE", "", "no mail is sent"),
     Key("CONTENT_TRANSFER_ENCODING", "", "no mail is sent"),
 )
-SYSTEM_PATH = "/usr/bin:/bin"  # what cron gives a job
+SYSTEM_PATH = "/usr/bin:/bin"  # cron's default PATH
 _MAIL = {"MAILTO", "MAILFROM", "CONTENT_TYPE", "CONTENT_TRANSFER_ENCODING"}
-_OF_CRON = {*_MAIL, "CRON_TZ", "RANDOM_DELAY", "LOGNAME"}  # no variables of the jobs
-_SHELLS = ("sh", "bash", "dash", "zsh", "ksh", "ash", "mksh")  # any other program gets every command
+_OF_CRON = {*_MAIL, "CRON_TZ", "RANDOM_DELAY", "LOGNAME"}  # not passed to jobs
+_SHELLS = ("sh", "bash", "dash", "zsh", "ksh", "ash", "mksh")  # any other SHELL runs every command, however simple
 _FIELD = r"(?:[\d*~]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec|mon|tue|wed|thu|fri|sat|sun))[\w*,/~-]*"
 _JOB = re.compile(rf"-?(?P<times>@\w+|{_FIELD}(?:\s+{_FIELD}){{4}})\s+(?P<rest>\S.*)")
-# Comments that describe no job: one that is switched off, the names of the fields, the text that cron itself writes.
+# Comments that are not descriptions: disabled jobs, column headings and cron's boilerplate.
 _NO_DESCRIPTION = re.compile(
     rf"{_JOB.pattern}|m(in|inute)?\s+h(our)?\s|[^\w\s(]|(Edit|DO NOT EDIT) this file|For more info"
 )
 _VARIABLE = re.compile(r"""(?P<name>"[^"]+"|'[^']+'|[A-Za-z_][^\s=]*)\s*=\s*(?P<value>.*)""")
-# The crontab of another user, as cron keeps it or shows it.
+# Another user's crontab, as a spool path or a `crontab -l` command.
 _OF_USER = re.compile(r"(?:/var/spool/cron/(?:crontabs/|tabs/)?|crontab -l -u )([^/ ]+)")
 _OF_MACHINE = re.compile(r"run-parts.*/etc/cron\.|/etc/cron\.(?:hourly|daily|weekly|monthly)")
-# Users that many machines have, though not always this one.
+# Common accounts, which may not exist on this machine.
 _ACCOUNTS = (
     "root",
     "www-data",
@@ -76,27 +75,27 @@ _ACCOUNTS = (
 
 @dataclass(slots=True)
 class _Job:
-    """One line that starts a program, and the variables that stand above it."""
+    """A job line and the variables defined above it."""
 
     location: Location
     times: str
     rest: str
     variables: dict[str, str]
-    comment: str = ""  # that stands right above it
+    comment: str = ""  # directly above the job
     user: str = ""
-    context: dict[str, Any] = field(default_factory=dict)  # what cron sets up around the command
+    context: dict[str, Any] = field(default_factory=dict)  # directory, environment and user
 
 
 def read(files: Sequence[ForeignFile], draft: Draft) -> None:
-    """Each line with a command is a task."""
+    """Add a task for each job."""
     jobs = [job for file in files for job in _jobs_of_users(file, draft)]
     for job in jobs:
         job.context = _context(job)
     _add(jobs, draft)
     for file in files:
         if lines := [job.location.line for job in jobs if job.location.file == file.path]:
-            owner = f" -u {found[1]}" if (found := _OF_USER.fullmatch(file.path)) else ""
-            where = f"from {file.path}" if _is_of_system(file) else f"with `crontab -e{owner}`"
+            owner = f" -u {match[1]}" if (match := _OF_USER.fullmatch(file.path)) else ""
+            where = f"from {file.path}" if _is_system_crontab(file) else f"with `crontab -e{owner}`"
             rows = f"line{'s' if len(lines) > 1 else ''} {', '.join(map(str, lines))}"
             draft.runs_twice(Location(file.path, lines[0]), file.name, f"remove {rows} {where}")
     if timed := [job.location for job in jobs if not job.times.startswith("@reboot")]:
@@ -105,10 +104,10 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
 
 
 def _jobs_of_users(file: ForeignFile, draft: Draft) -> list[_Job]:
-    """The jobs of a file, each with its user if the file names users."""
+    """The jobs in a file, with their users if it specifies any."""
     jobs = list(_jobs(file, draft))
-    if found := _OF_USER.fullmatch(file.path):
-        return [replace(job, user=found[1]) for job in jobs]
+    if match := _OF_USER.fullmatch(file.path):
+        return [replace(job, user=match[1]) for job in jobs]
     if not _has_users(file, jobs):
         return jobs
     for job in jobs:
@@ -118,15 +117,15 @@ def _jobs_of_users(file: ForeignFile, draft: Draft) -> list[_Job]:
             hint = "in a system crontab, write the user followed by the command"
             draft.report.add(job.location, f"missing command after the user `{job.user}`", hint)
     if file.installed:
-        jobs = [job if os.geteuid() == 0 else replace(job, user="") for job in jobs if _is_wanted(job, draft)]
+        jobs = [job if os.geteuid() == 0 else replace(job, user="") for job in jobs if _should_import(job, draft)]
     if any(job.user for job in jobs):
-        said = "" if _is_of_system(file) else f"`{jobs[0].user}` is interpreted as the user, as in /etc/cron.d; "
-        draft.to_check(jobs[0].location, "user", f"{said}start the platform as root, or remove `user:`")
+        prefix = "" if _is_system_crontab(file) else f"`{jobs[0].user}` is interpreted as the user, as in /etc/cron.d; "
+        draft.to_check(jobs[0].location, "user", f"{prefix}start the platform as root, or remove `user:`")
     return jobs
 
 
-def _is_wanted(job: _Job, draft: Draft) -> bool:
-    """Whether a job of this machine can be taken over: not if it maintains the system, or belongs to another user."""
+def _should_import(job: _Job, draft: Draft) -> bool:
+    """Whether to import an installed job: never system maintenance, and the jobs of other users only as root."""
     if _OF_MACHINE.search(job.rest):
         draft.left_out(job.location, "run-parts", "the operating system's jobs remain in cron")
     elif os.geteuid() and home_of(job.user) != os.path.expanduser("~"):
@@ -138,19 +137,19 @@ def _is_wanted(job: _Job, draft: Draft) -> bool:
 
 def _jobs(file: ForeignFile, draft: Draft) -> Iterator[_Job]:
     variables: dict[str, str] = {}
-    comment: list[str] = []  # the lines of it since the last job or empty line
+    comment: list[str] = []  # comment lines since the last job or blank line
     for number, line in enumerate(file.text.splitlines(), 1):
         text, location = line.strip(), Location(file.path, number, len(line) - len(line.lstrip()) + 1)
         if not text:
             comment = []
         elif text.startswith("#"):
             comment.append(text.lstrip("# ").strip())
-        elif found := _JOB.fullmatch(text):
-            said = "" if any(map(_NO_DESCRIPTION.match, comment)) else " ".join(comment)
-            yield _Job(location, found["times"], found["rest"], dict(variables), said)
+        elif match := _JOB.fullmatch(text):
+            description = "" if any(map(_NO_DESCRIPTION.match, comment)) else " ".join(comment)
+            yield _Job(location, match["times"], match["rest"], dict(variables), description)
             comment = []
-        elif found := _VARIABLE.fullmatch(text):
-            name, value = _unquoted(found["name"]), _unquoted(found["value"])
+        elif match := _VARIABLE.fullmatch(text):
+            name, value = _unquoted(match["name"]), _unquoted(match["value"])
             variables[name] = value
             if name == "MAILTO" and value:
                 text = f"output is not mailed to `{value}`; add a task that runs `hw alert mail` to report failures"
@@ -166,47 +165,47 @@ def _unquoted(text: str) -> str:
     return text[1:-1] if len(text) > 1 and text[0] in "\"'" and text[0] == text[-1] else text
 
 
-# -- whose jobs they are
+# -- job owners
 
 
-def _is_of_system(file: ForeignFile) -> bool:
+def _is_system_crontab(file: ForeignFile) -> bool:
     path = PurePath(file.path)
     return path.parent.name == "cron.d" or (path.name == "crontab" and path.parent.name == "etc")
 
 
 def _has_users(file: ForeignFile, jobs: Sequence[_Job]) -> bool:
-    """Whether a column of users stands before the commands: the folder says so, or the commands look like it."""
+    """Whether the file has a user column, judging by its path or its commands."""
     return (
-        _is_of_system(file)
+        _is_system_crontab(file)
         or any(job.rest.startswith(("root ", "root\t")) for job in jobs)
         or (bool(jobs) and all(_begins_with_user(job.rest) for job in jobs))
     )
 
 
 def _begins_with_user(text: str) -> bool:
-    """A name of an account, which is no program, stands before something that can be run."""
+    """Whether the text is an account name that is not also a program, followed by a command."""
     name, program, *_ = [*text.split(maxsplit=2), ""]
     if which(name) or not (name in _ACCOUNTS or home_of(name)):
         return False
     return program.startswith(("/", "[", "(", "{")) or program == "cd" or bool(which(program))
 
 
-# -- what becomes of them
+# -- conversion to tasks
 
 
 def _context(job: _Job) -> dict[str, Any]:
-    """The settings that jobs of one user have in common."""
-    own = {
+    """The job's directory, environment and user."""
+    env = {
         name: escape(value)
         for name, value in job.variables.items()
         if name not in _OF_CRON or f"${name}" in job.rest.replace("{", "")
     }
-    home = own.get("HOME") or (home_of(job.user) or f"/home/{job.user}" if job.user else "${env:HOME}")
-    return {"directory": home, "env": {"PATH": SYSTEM_PATH, **own}, **({"user": job.user} if job.user else {})}
+    home = env.get("HOME") or (home_of(job.user) or f"/home/{job.user}" if job.user else "${env:HOME}")
+    return {"directory": home, "env": {"PATH": SYSTEM_PATH, **env}, **({"user": job.user} if job.user else {})}
 
 
 def _add(jobs: Sequence[_Job], draft: Draft) -> None:
-    """Add the tasks; a context that several of them have is a class."""
+    """Add the tasks. A context shared by several of them becomes a class."""
     counts = Counter(repr(job.context) for job in jobs)
     classes: dict[str, str] = {}
     for job, name in zip(jobs, program_names([_with_variables(job) for job in jobs]), strict=True):
@@ -215,7 +214,7 @@ def _add(jobs: Sequence[_Job], draft: Draft) -> None:
             alike = sum(draft.classes[name].get("user", "") == job.user for name in classes.values())
             classes[key] = "-".join(filter(None, ("cron", job.user, str(alike + 1) if alike else "")))
             draft.classes[classes[key]] = job.context
-        if _is_cut_in_quotes(job.rest):
+        if _is_truncated_in_quotes(job.rest):
             hint = (
                 "cron truncates the command at this character, so the job has always failed; Headworks runs the "
                 "whole command"
@@ -232,12 +231,12 @@ def _add(jobs: Sequence[_Job], draft: Draft) -> None:
 
 
 def _with_variables(job: _Job) -> str:
-    """The line without its input; a shell would see the values of these variables."""
+    """The command without its stdin, with crontab variables expanded."""
     line = re.split(r"(?<!\\)%", job.rest)[0]
-    return re.sub(r"\$\{?(\w+)\}?", lambda found: job.variables.get(found[1], found[0]), line)
+    return re.sub(r"\$\{?(\w+)\}?", lambda match: job.variables.get(match[1], match[0]), line)
 
 
-def _is_cut_in_quotes(line: str) -> bool:
+def _is_truncated_in_quotes(line: str) -> bool:
     """Whether a `%` that should be `\\%` leaves a quote open, as in `date "+%F"`."""
     return _is_closed(line) and not _is_closed(re.split(r"(?<!\\)%", line)[0])
 
@@ -251,7 +250,7 @@ def _is_closed(line: str) -> bool:
 
 
 def _command(job: _Job) -> list[str]:
-    """The command; a shell runs it only if it has to. What stands behind a `%` is its input, `\\%` is a `%`."""
+    """Build the command, using a shell only if necessary. Text after `%` is stdin, and `\\%` is a literal `%`."""
     line, *rows = (part.replace("\\%", "%") for part in re.split(r"(?<!\\)%", job.rest))
     line = line.strip()
     if any(rows):
@@ -287,12 +286,12 @@ def _trigger(job: _Job, draft: Draft) -> Any:
 
 
 def _looks(file: ForeignFile) -> bool:
-    """Every line is one of a crontab, and one of them starts something."""
+    """Whether every line is valid crontab syntax and at least one is a job."""
     lines = [line.strip() for line in file.text.splitlines()]
     lines = [line for line in lines if line and not line.startswith("#")]
-    jobs = [found["rest"] for line in lines if (found := _JOB.fullmatch(line))]
-    others = sum(1 for line in lines if not _JOB.fullmatch(line) and _VARIABLE.fullmatch(line))
-    return bool(jobs) and len(jobs) + others == len(lines) and not any(rest[0].isdigit() for rest in jobs)
+    jobs = [match["rest"] for line in lines if (match := _JOB.fullmatch(line))]
+    assignments = sum(1 for line in lines if not _JOB.fullmatch(line) and _VARIABLE.fullmatch(line))
+    return bool(jobs) and len(jobs) + assignments == len(lines) and not any(rest[0].isdigit() for rest in jobs)
 
 
 FORMAT = Format(

@@ -1,15 +1,15 @@
-"""What the importers of all formats read and fill: the old files, and the draft of the new one.
+"""The input and output of every importer: foreign files, and the draft of the new configuration.
 
-An importer gets the files of its format and a `Draft`. It adds units in the order of the old file, with settings as
-plain data, spelled as in `platform.yaml`. It calls units and classes as the old file does, also in `depends_on`,
-`after` and `class`: `merging.py` makes valid names of these and lists what was renamed.
+An importer receives the files in its format and a `Draft`. It adds units in source order, with settings as plain data
+in `platform.yaml` syntax. It keeps the original unit and class names, including in `depends_on`, `after` and `class`;
+`merging.py` makes them valid and reports renames.
 
     draft.service("api", {"command": ["gunicorn", "app:app"]}, location)
-    draft.left_out(location, "stdout_logfile")                     the words are those of the format's keys
+    draft.left_out(location, "stdout_logfile")                     uses the remark from the key table
     draft.to_check(location, "numprocs", "instances begin with 1 here, not with 0")
-    draft.report.add(location, "this is no duration", "write `10s`")    a mistake: nothing is imported
+    draft.report.add(location, "this is no duration", "write `10s`")    an error: nothing is imported
 
-Read next: `formats.py`, which tells the formats apart.
+Read next: `formats.py`, which detects the format.
 """
 
 from __future__ import annotations
@@ -35,8 +35,10 @@ LEFT_OUT, TO_CHECK, RENAMED, RUNS_TWICE = "left out", "to check", "renamed", "ru
 
 @dataclass(frozen=True, slots=True)
 class ForeignFile:
-    """A file of another tool: its path as the user gave it, and its text. `installed`: it was looked up on this
-    machine, so it may hold jobs of the system itself and of other users, which stay where they are.
+    """Another tool's file, with its path as the user gave it.
+
+    An `installed` file was discovered on this machine. It may contain system jobs and other users' jobs, which are not
+    imported.
     """
 
     path: str
@@ -45,16 +47,16 @@ class ForeignFile:
 
     @property
     def name(self) -> str:
-        """The last part of the path."""
+        """The base name."""
         return PurePath(self.path).name
 
 
 @dataclass(frozen=True, slots=True)
 class Format:
-    """One format. `named` are patterns of file names that only it has; `looks` recognises it by its content."""
+    """An import format. `named` lists file name patterns unique to it; `looks` recognises its content."""
 
     name: str
-    files: str  # for people: which files these are
+    files: str  # human-readable description of the files
     named: tuple[str, ...]
     looks: Callable[[ForeignFile], bool]
     read: Callable[[Sequence[ForeignFile], Draft], None]
@@ -63,7 +65,7 @@ class Format:
 
 @dataclass(frozen=True, slots=True)
 class Remark:
-    """Something of the old file that the new one does not say, or says in another way."""
+    """A note about a setting that was dropped or converted inexactly."""
 
     location: Location
     key: str  # as documented: `processes.name`
@@ -77,7 +79,7 @@ class Remark:
 
 @dataclass(frozen=True, slots=True)
 class DraftUnit:
-    """A service or a task. `made`: the old file gives it no name, so the one that it has here may change."""
+    """A service or task. `made` means that its name was generated, so it may be changed silently."""
 
     section: str
     name: str
@@ -88,72 +90,72 @@ class DraftUnit:
 
 @dataclass(slots=True)
 class Draft:
-    """What an importer found out about the files of its format."""
+    """An importer's result for all files in its format."""
 
     format: Format
     report: Report
-    folder: str  # of the new file
-    environment: str = ""  # which of several environments of the old file is meant
-    platform: str = ""  # only if the old file has a name for the whole
+    folder: str  # output directory
+    environment: str = ""  # the selected environment, if the input defines several
+    platform: str = ""  # set only if the input names the whole project
     vars: dict[str, str] = field(default_factory=dict)
     shared: dict[str, dict[str, Any]] = field(default_factory=dict)  # by file: `env`, `env_file` of all its units
     classes: dict[str, dict[str, Any]] = field(default_factory=dict)
     units: list[DraftUnit] = field(default_factory=list)
     remarks: list[Remark] = field(default_factory=list)
-    taken: set[str] = field(default_factory=set)  # documented keys that went into the new file
-    named: set[tuple[str, str]] = field(default_factory=set)  # the files and names of the units
+    taken: set[str] = field(default_factory=set)  # documented keys that were converted
+    named: set[tuple[str, str]] = field(default_factory=set)  # (file, name) of each unit
 
     def service(self, name: str, settings: dict[str, Any], location: Location, *, made: bool = False) -> None:
-        """Add what is meant to keep running."""
+        """Add a long-running unit."""
         self._add(DraftUnit("services", name, settings, location, made))
 
     def task(self, name: str, settings: dict[str, Any], location: Location, *, made: bool = False) -> None:
-        """Add what is meant to finish."""
+        """Add a unit that runs to completion."""
         self._add(DraftUnit("tasks", name, settings, location, made))
 
     def folder_of(self, file: str) -> str:
-        """The folder of an old file, as the new one writes it."""
-        folder = os.path.dirname(os.path.abspath(file))
-        inside = os.path.relpath(folder, self.folder)
-        if inside.startswith(".."):
-            return folder
-        return "${root_dir}" if inside == "." else f"${{root_dir}}/{inside}"
+        """The directory of an input file, relative to `${root_dir}` if it is inside the output directory."""
+        directory = os.path.dirname(os.path.abspath(file))
+        relative = os.path.relpath(directory, self.folder)
+        if relative.startswith(".."):
+            return directory
+        return "${root_dir}" if relative == "." else f"${{root_dir}}/{relative}"
 
     def directory(self, written: str, file: str) -> str:
-        """The folder in which a unit runs; a relative one, or none, is meant from that of its file."""
-        folder = self.folder_of(file)
-        if folder == "${root_dir}" or written.startswith(("/", "${")):
+        """A unit's working directory. A relative or empty path is resolved against the input file's directory."""
+        base = self.folder_of(file)
+        if base == "${root_dir}" or written.startswith(("/", "${")):
             return written
-        return f"{folder}/{written.removeprefix('./')}" if written else folder
+        return f"{base}/{written.removeprefix('./')}" if written else base
 
     def left_out(self, location: Location, key: str, text: str = "") -> None:
-        """List a key that has no equivalent; without a text, in the words of the format's keys."""
+        """Report an unsupported key. `text` defaults to the remark in the key table."""
         documented = self.documented(key)
         fallback = documented.remark if documented else f"not a documented {self.format.name} key; ignored"
         self._remark(Remark(location, documented.path if documented else key, text or fallback))
 
     def to_check(self, location: Location, key: str, text: str) -> None:
-        """List what the new file says in another way, so that the user looks at it."""
+        """Report an inexact conversion for the user to review."""
         self._remark(Remark(location, key, text, TO_CHECK))
 
     def knows(self, location: Location, key: str, word: str, known: Collection[str]) -> bool:
-        """Whether a key can have this word, or none. If not, list that the key has no effect in the new file."""
+        """Whether `word` is empty or a valid value for the key. If not, report that it is ignored."""
         if word and word not in known:
-            near = did_you_mean(word, known, "allowed").replace("\n", " ")
-            self.to_check(location, key, f"unknown value `{word}` is ignored; {near}")
+            hint = did_you_mean(word, known, "allowed").replace("\n", " ")
+            self.to_check(location, key, f"unknown value `{word}` is ignored; {hint}")
         return not word or word in known
 
     def runs_twice(self, location: Location, key: str, text: str) -> None:
-        """Say how to end something in the old scheduler, so that it does not run there too."""
+        """Report how to disable a job in the old scheduler, so that it does not run twice."""
         self._remark(Remark(location, key, text, RUNS_TWICE))
 
     def documented(self, path: str) -> Key | None:
-        """The row of the format's keys for a path of the old file; a process may override what its class says."""
+        """Look up a path in the key table. `processes.*` falls back to `classes.*`, whose keys it can override."""
         rows = {folded(key.path): key for key in self.format.keys}
         return rows.get(folded(path)) or rows.get(folded(path.replace("processes.", "classes.", 1)))
 
     def _add(self, unit: DraftUnit) -> None:
-        """Two units of one name in one file are a mistake there."""
+        """Add a unit, reporting an error if its file already defines the name."""
         key = (unit.location.file, normalize("NFC", unit.name))
         if unit.name and not unit.made and key in self.named:
             self.report.add(unit.location, f"duplicate name `{unit.name}`", "use unique names")
@@ -161,18 +163,18 @@ class Draft:
         self.units.append(unit)
 
     def _remark(self, remark: Remark) -> None:
-        """Say the same about a key only once."""
-        if all((one.key, one.text) != (remark.key, remark.text) for one in self.remarks):
+        """Add a remark unless it is a duplicate."""
+        if all((other.key, other.text) != (remark.key, remark.text) for other in self.remarks):
             self.remarks.append(remark)
 
 
 def filled(settings: dict[str, Any]) -> dict[str, Any]:
-    """Without the settings that say nothing."""
+    """Drop settings with falsy values."""
     return {key: value for key, value in settings.items() if value}
 
 
 def home_of(user: str) -> str:
-    """The home folder of a user of this machine; empty when there is no such user."""
+    """A local user's home directory, or an empty string if the user does not exist."""
     try:
         return pwd.getpwnam(user).pw_dir
     except (KeyError, ValueError):
@@ -180,7 +182,7 @@ def home_of(user: str) -> str:
 
 
 def read_file(path: str) -> ForeignFile:
-    """The text of a file; of `worker@1.service` that of its template, systemd's way. Raises NotFound or Refused."""
+    """Read a file. Like systemd, `worker@1.service` falls back to its template. Raises NotFound or Refused."""
     template = template_of(path)
     try:
         with open(template if template and not os.path.exists(path) else path, "rb") as opened:

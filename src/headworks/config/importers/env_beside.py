@@ -1,4 +1,4 @@
-"""The `.env` beside the file of another tool, which that tool reads by itself → `env_file:`.
+"""Converts the `.env` file that another tool loads implicitly to `env_file:`.
 
 Read next: `procfile.py`.
 """
@@ -15,13 +15,15 @@ ENV_FILE = ".env"
 
 
 def variables_beside(file: ForeignFile, draft: Draft) -> dict[str, str]:
-    """Its variables; none when there is no such file. All units of the file get them."""
+    """Return the variables of the adjacent `.env`, if any, and apply it to all units from `file`."""
     path = os.path.join(os.path.dirname(file.path), ENV_FILE)
     try:
         env = read_file(path)
     except NotFound:
         return {}
-    folder = draft.folder_of(file.path)
-    draft.shared.setdefault(file.path, {})["env_file"] = ENV_FILE if folder == "${root_dir}" else f"{folder}/{ENV_FILE}"
+    directory = draft.folder_of(file.path)
+    draft.shared.setdefault(file.path, {})["env_file"] = (
+        ENV_FILE if directory == "${root_dir}" else f"{directory}/{ENV_FILE}"
+    )
     draft.taken.add(ENV_FILE)
     return parse_env(env.text, path, os.environ)

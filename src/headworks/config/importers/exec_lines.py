@@ -1,8 +1,8 @@
-"""systemd's command lines (`ExecStart=` and its relatives) → our commands.
+"""Converts systemd command lines (`ExecStart=` and related directives).
 
-systemd starts programs without a shell, but replaces variables: `${NAME}` is one argument, `$NAME` as a word of its own
-is as many as it has words. A shell does the same, so a command gets one if it has variables, or if several commands
-make up a run. The last one replaces the shell.
+systemd uses no shell but expands variables: `${NAME}` stays one argument, while a standalone `$NAME` is split into
+words. A command is therefore wrapped in a shell if it has variables, or if a run consists of several commands. The last
+command is run with `exec`.
 
 Read next: `systemd_units.py`.
 """
@@ -25,7 +25,7 @@ _WORD = re.compile(r"\$[A-Za-z_]\w*")
 
 @dataclass(frozen=True, slots=True)
 class ExecLine:
-    """One command: its words, and the signs in front of the first."""
+    """A command's arguments and its prefix characters, such as `-` or `+`."""
 
     prefixes: str
     words: tuple[str, ...]
@@ -41,52 +41,53 @@ class ExecLine:
 
     @property
     def has_variables(self) -> bool:
-        """Whether something has to replace variables in it."""
-        return ":" not in self.prefixes and any(_names(one) or _WORD.fullmatch(one) for one in self.words)
+        """Whether the command needs variable expansion."""
+        return ":" not in self.prefixes and any(_names(word) or _WORD.fullmatch(word) for word in self.words)
 
     def shell(self) -> str:
-        """The line for a shell."""
-        return " ".join(shlex.quote(one) if ":" in self.prefixes else _quoted(one) for one in self.words)
+        """The command in shell syntax."""
+        return " ".join(shlex.quote(word) if ":" in self.prefixes else _quoted(word) for word in self.words)
 
 
 def exec_lines(settings: Sequence[Directive], report: Report) -> list[ExecLine]:
-    """The commands of a setting; one line may hold several, with a `;` between them."""
-    found = []
-    for one in settings:
+    """Parse the directives' commands. A line may contain several, separated by `;`."""
+    lines = []
+    for directive in settings:
         try:
-            rest = words(re.sub(r"(?<=\s)\\;(?=\s|$)", "\\\\\\\\;", one.value))
+            rest = words(re.sub(r"(?<=\s)\\;(?=\s|$)", "\\\\\\\\;", directive.value))
         except ValueError as error:
-            report.add(one.location, str(error), "add the closing quote", width=len(one.name))
+            report.add(directive.location, str(error), "add the closing quote", width=len(directive.name))
             continue
         while rest:
             end = rest.index(";") if ";" in rest else len(rest)
             command, rest = [";" if word == "\\;" else word for word in rest[:end]], rest[end + 1 :]
-            signs = _PREFIXES.match(command[0] if command else "")
-            prefixes = signs[0] if signs else ""
+            match = _PREFIXES.match(command[0] if command else "")
+            prefixes = match[0] if match else ""
             if command:
                 command[0] = command[0][len(prefixes) :] or "".join(command.pop(1) if len(command) > 1 else "")
-            if "@" in prefixes and len(command) > 1:  # what the program is told as its own name
+            if "@" in prefixes and len(command) > 1:  # the argv[0] override
                 del command[1]
             if command and command[0]:
-                found.append(ExecLine(prefixes, tuple(command), one.location))
+                lines.append(ExecLine(prefixes, tuple(command), directive.location))
             else:
                 report.add(
-                    one.location, "no program is specified", "add one, such as /usr/bin/date", width=len(one.name)
+                    directive.location,
+                    "no program is specified",
+                    "add one, such as /usr/bin/date",
+                    width=len(directive.name),
                 )
-    return found
+    return lines
 
 
 def command(
     lines: Sequence[ExecLine], *, before: Sequence[ExecLine] = (), conditions: Sequence[ExecLine] = ()
 ) -> list[str]:
-    """One command for all of them, one after the other. `conditions`: if one of these fails, nothing else runs, and
-    that is a success.
-    """
+    """Combine the lines into one sequential command. If one of `conditions` fails, it stops with exit status 0."""
     *first, last = lines
     if not (first or before or conditions or last.has_variables or last.may_fail):
-        return [escape(one.replace("$$", "$") if ":" not in last.prefixes else one) for one in last.words]
-    steps = [f"{{ {one.shell()} || exit 0; }}" for one in conditions]
-    steps += [f"{{ {one.shell()} || true; }}" if one.may_fail else one.shell() for one in (*before, *first)]
+        return [escape(item.replace("$$", "$") if ":" not in last.prefixes else item) for item in last.words]
+    steps = [f"{{ {item.shell()} || exit 0; }}" for item in conditions]
+    steps += [f"{{ {item.shell()} || true; }}" if item.may_fail else item.shell() for item in (*before, *first)]
     steps.append(f"exec {last.shell()}" if not last.may_fail else f"{{ {last.shell()} || true; }}")
     if len(steps) == 1:
         steps = [steps[0].removeprefix("{ ").removesuffix("; }")]
@@ -94,25 +95,25 @@ def command(
 
 
 def _names(word: str) -> list[str]:
-    """The variables inside of a word."""
-    return [found[1] for found in _VARIABLE.finditer(word) if found[1]]
+    """The variables referenced in a word."""
+    return [match[1] for match in _VARIABLE.finditer(word) if match[1]]
 
 
 def _quoted(word: str) -> str:
-    """A word for a shell, with its variables."""
+    """Quote a word for the shell, preserving variable expansion."""
     if _WORD.fullmatch(word):
         return word
     if not _names(word):
         return shlex.quote(word.replace("$$", "$"))
-    text, at = "", 0
-    for found in _VARIABLE.finditer(word):
-        followed = word[found.end() : found.end() + 1]
-        name = f"${{{found[1]}}}" if re.match(r"\w", followed) else f"${found[1]}"
-        text += _inside(word[at : found.start()]) + (name if found[1] else r"\$")
-        at = found.end()
-    return f'"{text}{_inside(word[at:])}"'
+    text, offset = "", 0
+    for match in _VARIABLE.finditer(word):
+        next_char = word[match.end() : match.end() + 1]
+        name = f"${{{match[1]}}}" if re.match(r"\w", next_char) else f"${match[1]}"
+        text += _inside(word[offset : match.start()]) + (name if match[1] else r"\$")
+        offset = match.end()
+    return f'"{text}{_inside(word[offset:])}"'
 
 
 def _inside(text: str) -> str:
-    """A text within double quotes."""
+    """Escape text for use inside double quotes."""
     return re.sub(r'(["\\$`])', r"\\\1", text)

@@ -1,4 +1,4 @@
-"""YAML of other tools → nodes, with the maps that `<<` merges into others in their places.
+"""Parses other tools' YAML into nodes, resolving `<<` merge keys.
 
 Read next: `process_compose.py`.
 """
@@ -11,7 +11,7 @@ from headworks.config.reading.yaml_nodes import MappingNode, Node, SequenceNode
 
 
 def read(text: str, file: str, report: Report) -> Node | None:
-    """The one document in `text`; None when it is empty or cannot be parsed."""
+    """Parse a single document. Returns None if it is empty or invalid."""
     node = yaml_nodes.read(text, file, report, merge_keys=True)
     return None if node is None else _merged(node)
 
@@ -21,13 +21,13 @@ def _merged(node: Node) -> Node:
         return SequenceNode(node.location, [_merged(item) for item in node.items])
     if not isinstance(node, MappingNode):
         return node
-    new = MappingNode(node.location)
-    below = node.get("<<")
-    for one in reversed(below.items) if isinstance(below, SequenceNode) else [below]:  # an earlier one wins
-        if isinstance(one, MappingNode) and isinstance(flat := _merged(one), MappingNode):
-            new.entries |= flat.entries
-            new.keys |= flat.keys
+    result = MappingNode(node.location)
+    bases = node.get("<<")
+    for base in reversed(bases.items) if isinstance(bases, SequenceNode) else [bases]:  # earlier entries win
+        if isinstance(base, MappingNode) and isinstance(flat := _merged(base), MappingNode):
+            result.entries |= flat.entries
+            result.keys |= flat.keys
     for key, value in node.entries.items():
         if key != "<<":
-            new.put(key, node.keys[key], _merged(value))
-    return new
+            result.put(key, node.keys[key], _merged(value))
+    return result

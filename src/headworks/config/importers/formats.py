@@ -1,10 +1,10 @@
-"""All formats that `hw import` reads, and how a file's format is found.
+"""The formats that `hw import` supports, and format detection.
 
-The content decides: for TOML, JSON and HOCON the parsed keys, since these have many ways to write one key; else the
-look of the text. A file whose content fits none, because of a mistake in it or because it is empty, is read as the
-format to which its name belongs, so that its reader can say what is wrong. All other files are refused.
+Detection is by content: parsed keys for TOML, JSON and HOCON, where a key has many spellings, and text patterns
+otherwise. If nothing matches, as with an empty or invalid file, the file name selects the format so that its parser can
+report the error. Any other file is rejected.
 
-Read next: `crontab.py`, a whole importer.
+Read next: `crontab.py`, a complete importer.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ _CONTAINERS = re.compile(r"^services:(?:\n(?:[ \t#].*)?)*\n[ \t]+.*\b(?:image|bu
 
 
 def format_of(file: ForeignFile) -> Format:
-    """The format of a file. Raises Refused when it is none of them, or fits several."""
-    if found := _by_keys(file):
-        return found
+    """Detect a file's format. Raises Refused if it is unknown or ambiguous."""
+    if by_keys := _by_keys(file):
+        return by_keys
     if fnmatchcase(file.name, "docker-compose*.y*ml") or _CONTAINERS.search(file.text):
         raise Refused(
             f"cannot import {file.path}: Docker Compose files are not supported; declare each container as a service "
@@ -47,28 +47,30 @@ def format_of(file: ForeignFile) -> Format:
         )
     if re.search(r"^platform:", file.text, re.MULTILINE) and file.name.endswith((".yaml", ".yml")):
         raise Refused(f"cannot import {file.path}: it is already a Headworks configuration", hint=f"hw up {file.path}")
-    fitting = [one for one in FORMATS if one.looks(file)]
-    if not fitting:
-        fitting = [one for one in FORMATS if any(fnmatchcase(file.name, pattern) for pattern in one.named)]
-    if len(fitting) == 1:
-        return fitting[0]
-    if fitting:
-        names = " and ".join(one.name for one in fitting)
+    matches = [candidate for candidate in FORMATS if candidate.looks(file)]
+    if not matches:
+        matches = [
+            candidate for candidate in FORMATS if any(fnmatchcase(file.name, pattern) for pattern in candidate.named)
+        ]
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
+        names = " and ".join(candidate.name for candidate in matches)
         raise Refused(f"cannot import {file.path}: it matches several formats ({names})", hint=_known())
     raise Refused(f"cannot import {file.path}: unrecognized format", hint=_known())
 
 
 def _by_keys(file: ForeignFile) -> Format | None:
-    """The format whose parser reads the file and finds one of that format's top-level keys."""
-    for one, suffixes, parse, keys in (
+    """The format whose parser accepts the file and finds one of its top-level keys."""
+    for candidate, suffixes, parse, keys in (
         (copo.FORMAT, copo.SUFFIXES, toml.read, copo.TOP),
         (murmur.FORMAT, murmur.SUFFIXES, hocon.read, murmur.TOP),
     ):
         top = parse(file.text, file.path, Report()) if file.name.lower().endswith(suffixes) else None
         if top is not None and set(map(folded, keys)) & set(map(folded, top.entries)):
-            return one
+            return candidate
     return None
 
 
 def _known() -> str:
-    return "\n".join(["supported formats:", *(f"  {one.name}: {one.files}" for one in FORMATS)])
+    return "\n".join(["supported formats:", *(f"  {supported.name}: {supported.files}" for supported in FORMATS)])

@@ -1,10 +1,9 @@
-"""HOCON and JSON text → nodes with locations.
+"""Parses HOCON and JSON into nodes with source locations.
 
-This is the part of HOCON in which configurations of services are written, not all of it: comments, keys without
-quotes, `:` or `=` or neither before a `{`, dotted keys, line ends for commas, text without quotes, text in three
-quotes. Maps under one key are merged, other values replace. A `${name}` stays as it is written, because the format
-that is read here expands its variables itself, when a process starts. `include` and `+=` are refused. JSON is a
-part of this part. Why no library reads it: docs/contributors/decisions/configuration.md.
+This supports the subset of HOCON used in service configurations, which includes JSON: comments, unquoted and dotted
+keys, `:` or `=` (optional before `{`), newlines as commas, and unquoted and triple-quoted strings. Duplicate keys merge
+maps and replace other values. `${name}` is preserved, because murmur expands variables itself when a process starts.
+`include` and `+=` are rejected. See docs/contributors/decisions/configuration.md for why no library is used.
 
 Read next: `murmur.py`.
 """
@@ -20,17 +19,17 @@ from headworks.config.reading.diagnostics import Location, Report
 from headworks.config.reading.yaml_nodes import DEPTH_MAX, MappingNode, Node, ScalarNode, SequenceNode, core_value
 
 _SPACE = re.compile(r"(?:[ \t\r\f\v\u00a0\ufeff]|//[^\n]*|#[^\n]*)*")
-_WIDE_SPACE = re.compile(r"(?:[\s\u00a0\ufeff,]|//[^\n]*|#[^\n]*)*")  # between entries, where a line end is a comma
+_WIDE_SPACE = re.compile(r"(?:[\s\u00a0\ufeff,]|//[^\n]*|#[^\n]*)*")  # between entries, where a newline acts as a comma
 _THREE_QUOTES = re.compile(r'"""(.*?)("{3,})', re.DOTALL)
 _QUOTED = re.compile(r'"(?:[^"\\\n]|\\.)*"')
-_MORE = re.compile(r"[ \t]+(?=[^\s,}\]#:=/]|/(?!/))")  # spaces inside of a text without quotes
+_MORE = re.compile(r"[ \t]+(?=[^\s,}\]#:=/]|/(?!/))")  # spaces within an unquoted string
 _REFERENCE = re.compile(r"\$\{\??([^}\n]*)\}")
 _INCLUDE = re.compile(r"include\s+(?:\"|\w+\()")
 _WORD = re.compile(r"(?:(?!//)[^\s$\"{}\[\]:=,+#`^?!@*&\\])+")
 
 
 def read(text: str, file: str, report: Report) -> MappingNode | None:
-    """The file's outermost map; None when it cannot be read, which is noted in the report."""
+    """Parse the root map. On a syntax error, report it and return None."""
     report.lines[file] = text.split("\n")
     try:
         return _Reader(text, file, report).document()
@@ -39,11 +38,11 @@ def read(text: str, file: str, report: Report) -> MappingNode | None:
 
 
 class _Stop(Exception):
-    """The rest cannot be read; the mistake is in the report."""
+    """Aborts parsing after an error has been reported."""
 
 
 class _Reader:
-    """Recursive descent over the text; `at` is where it stands."""
+    """A recursive descent parser. `at` is the current offset."""
 
     def __init__(self, text: str, file: str, report: Report) -> None:
         self.text, self.lines, self.report = text, LineIndex(text, file), report
@@ -51,7 +50,7 @@ class _Reader:
         self.depth = 0
 
     def document(self) -> MappingNode:
-        """The outermost map, whose braces may be left out."""
+        """Parse the root map, whose braces are optional."""
         self._skip(_WIDE_SPACE)
         mapping = MappingNode(self._location())
         if self._next() == "{":
@@ -91,15 +90,15 @@ class _Reader:
             hint = "lists of values are not supported here" if self.text.startswith("+=", self.at) else ""
             self._stop(f"expected `:` after the key `{'.'.join(names)}`", hint or "write `key : value`")
         for name in names[:-1]:
-            below = mapping.get(name)
-            if not isinstance(below, MappingNode):
-                below = MappingNode(location)
-                mapping.put(name, location, below)
-            mapping = below
+            child = mapping.get(name)
+            if not isinstance(child, MappingNode):
+                child = MappingNode(location)
+                mapping.put(name, location, child)
+            mapping = child
         _put(mapping, names[-1], location, self._value())
 
     def _key(self) -> list[str]:
-        """One key; dots outside of quotes divide it. Words with spaces between them are one name."""
+        """Parse a key, splitting it at unquoted dots. Space-separated words form one name."""
         names = [""]
         while True:
             if quoted := _QUOTED.match(self.text, self.at):
@@ -156,17 +155,17 @@ class _Reader:
             items.items.append(self._value())
 
     def _scalar(self, location: Location) -> ScalarNode:
-        """Quoted text, words and references that follow each other in one line are one text."""
+        """Concatenate adjacent quoted strings, words and references on one line."""
         text, quoted = "", False
         while True:
-            if three := _THREE_QUOTES.match(self.text, self.at):
-                text, quoted = text + three[1] + three[2][3:], True
-                self.at = three.end()
+            if triple := _THREE_QUOTES.match(self.text, self.at):
+                text, quoted = text + triple[1] + triple[2][3:], True
+                self.at = triple.end()
             elif self.text.startswith('"""', self.at):
                 self._stop("unterminated triple-quoted string", 'write "" for an empty string, or [] for an empty list')
-            elif one := _QUOTED.match(self.text, self.at):
-                text, quoted = text + self._unquoted(one[0]), True
-                self.at = one.end()
+            elif string := _QUOTED.match(self.text, self.at):
+                text, quoted = text + self._unquoted(string[0]), True
+                self.at = string.end()
             elif part := _REFERENCE.match(self.text, self.at) or _WORD.match(self.text, self.at):
                 text += f"${{{part[1]}}}" if part.re is _REFERENCE else part[0]
                 self.at = part.end()
@@ -188,7 +187,7 @@ class _Reader:
             self._stop("invalid escape sequence", "write \\\\ for a backslash")
 
     def _unexpected(self, node: Node) -> NoReturn:
-        """What stands behind a value: usually a missing pair of quotes, or a map in a list's brackets."""
+        """Report text that follows a value, usually caused by missing quotes or a map in square brackets."""
         line = self.text[self.at :].partition("\n")[0]
         if isinstance(node, ScalarNode) and self._next() in ":=":
             if line.lstrip(":= ").startswith("{"):
@@ -198,14 +197,14 @@ class _Reader:
             self._stop(f"a string that contains `{self._next()}` must be quoted", f'write "{node.text}{rest}"')
         self._stop(f"unexpected `{self._next()}`", "end each value with a comma or a newline")
 
-    # -- the text
+    # -- scanning
 
     def _next(self) -> str:
         return self.text[self.at : self.at + 1]
 
     def _skip(self, pattern: re.Pattern[str]) -> None:
-        found = pattern.match(self.text, self.at)
-        self.at = found.end() if found else self.at
+        match = pattern.match(self.text, self.at)
+        self.at = match.end() if match else self.at
 
     def _location(self) -> Location:
         return self.lines.at(self.at)
@@ -216,10 +215,10 @@ class _Reader:
 
 
 def _put(mapping: MappingNode, name: str, location: Location, node: Node) -> None:
-    """Maps under one key are merged, anything else replaces."""
-    before = mapping.get(name)
-    if isinstance(before, MappingNode) and isinstance(node, MappingNode):
+    """Set a key, merging if both values are maps."""
+    existing = mapping.get(name)
+    if isinstance(existing, MappingNode) and isinstance(node, MappingNode):
         for key, value in node.entries.items():
-            _put(before, key, node.keys[key], value)
+            _put(existing, key, node.keys[key], value)
     else:
         mapping.put(name, location, node)

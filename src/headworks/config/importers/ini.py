@@ -1,7 +1,7 @@
-"""INI text, as Python's `configparser` reads it, → nodes with locations.
+"""Parses INI files in `configparser` syntax into nodes with source locations.
 
-`configparser` reads the values, but does not say where they stood. It does hand each key to `optionxform` as soon as
-it has read it, and by then has taken no line after the key's own.
+`configparser` does not report locations. However, it calls `optionxform` for each key before it consumes the next line,
+which reveals the line number.
 
 Read next: `supervisord.py`.
 """
@@ -16,13 +16,13 @@ from itertools import takewhile
 from headworks.config.reading.diagnostics import Location, Report
 from headworks.config.reading.yaml_nodes import MappingNode, ScalarNode
 
-COMMENTS = (";", "#")  # also behind a value
+COMMENTS = (";", "#")  # also inline, after a value
 _COMMENT = re.compile(r"(?<=\S)\s[;#]")
 _HEADER = re.compile(r"\[(.+)\]")
 
 
 def read(text: str, file: str, report: Report) -> MappingNode:
-    """A map of sections, each a map of texts. What cannot be read is noted in the report."""
+    """Parse into a map of sections, each a map of strings. Syntax errors are added to the report."""
     lines = text.splitlines()
     report.lines[file] = lines
     parser, top = _Parser(), MappingNode(Location(file, 1))
@@ -37,29 +37,31 @@ def read(text: str, file: str, report: Report) -> MappingNode:
         for line, _ in error.errors:
             report.add(Location(file, line), "this line has no `=`", "write `key=value`")
         return top
-    places = {found[1]: number for number, line in reversed([*enumerate(lines, 1)]) if (found := _HEADER.match(line))}
+    header_lines = {
+        match[1]: number for number, line in reversed([*enumerate(lines, 1)]) if (match := _HEADER.match(line))
+    }
     for name in parser.sections():
-        at = Location(file, places.get(name, 1))
-        section = MappingNode(at)
+        location = Location(file, header_lines.get(name, 1))
+        section = MappingNode(location)
         for key, value in parser.items(name, raw=True):
             number, _, short = key.partition(" ")
-            place = Location(file, int(number))
-            section.put(short, place, ScalarNode(place, value, value))
-        top.put(name, at, section)
+            key_location = Location(file, int(number))
+            section.put(short, key_location, ScalarNode(key_location, value, value))
+        top.put(name, location, section)
     return top
 
 
 def comment_hint(node: ScalarNode, report: Report) -> str:
-    """A hint for a value that a comment may have cut short; else empty."""
-    first, *further = report.lines[node.location.file][node.location.line - 1 :]
-    for line in (first, *takewhile(lambda line: line[:1].isspace(), further)):
-        if found := _COMMENT.search(line):
-            return f"`{found[0]}` starts a comment, even inside quotes; remove the space before it"
+    """A hint if an inline comment may have truncated the value, otherwise an empty string."""
+    first, *rest = report.lines[node.location.file][node.location.line - 1 :]
+    for line in (first, *takewhile(lambda line: line[:1].isspace(), rest)):
+        if match := _COMMENT.search(line):
+            return f"`{match[0]}` starts a comment, even inside quotes; remove the space before it"
     return ""
 
 
 class _Parser(RawConfigParser):
-    """A parser that writes the number of the line before each key."""
+    """A parser that prefixes each key with its line number."""
 
     def __init__(self) -> None:
         super().__init__(strict=False, inline_comment_prefixes=COMMENTS)

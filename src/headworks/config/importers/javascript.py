@@ -1,14 +1,14 @@
-"""JavaScript and JSON text that holds data → nodes with locations. Nothing is run.
+"""Parses JSON and data-only JavaScript into nodes with source locations, without executing it.
 
-Files such as PM2's are programs, but nearly all only assign an object. This reads objects, lists, texts, numbers,
-constants of the file, `...spread`, and the few expressions that describe a place or the environment:
+Files such as PM2's are programs, but nearly all of them just export an object. This parser supports objects, arrays,
+strings, numbers, constants, `...spread`, and a few expressions for paths and the environment:
 
     __dirname, process.cwd(), path.join(…)           → `${root_dir}/…`
     process.env.PORT || 3000                         → `${env:PORT:-3000}`
-    os.cpus().length                                 → the text `max`
+    os.cpus().length                                 → the string `max`
 
-Texts come in our spelling: a `${` that belongs to the text itself is written `$${`. Any other expression becomes an
-`ExpressionNode`, so that the reader of the nodes can list it.
+Strings use Headworks syntax, so a literal `${` is escaped as `$${`. Any other expression becomes an `ExpressionNode`,
+which the caller can report.
 
 Read next: `pm2.py`.
 """
@@ -47,20 +47,20 @@ class ExpressionNode(ScalarNode):
 
 
 def read(text: str, file: str, report: Report) -> Node | None:
-    """What the file exports, or the value that is all of it; None when there is none, which is noted in the report."""
+    """Parse the file's export, or its only value. If there is none, report an error and return None."""
     reader = _Reader(text, file)
     try:
-        found = reader.program()
+        exported = reader.program()
     except _Unreadable as error:
         report.add(reader.lines.at(error.at), error.message)
         return None
-    if found is None:
+    if exported is None:
         report.add(Location(file, 1), "this file exports nothing", "write `module.exports = { apps: [ … ] }`")
-    return found
+    return exported
 
 
 class _Unreadable(Exception):
-    """The rest of the file cannot be read."""
+    """A syntax error that aborts parsing."""
 
     def __init__(self, at: int, message: str) -> None:
         super().__init__(message)
@@ -68,11 +68,11 @@ class _Unreadable(Exception):
 
 
 class _Unknown(Exception):
-    """This expression is none of those that are understood."""
+    """The expression is not supported."""
 
 
 class _Reader:
-    """Recursive descent over the text; `at` is where it stands."""
+    """A recursive descent parser. `at` is the current offset."""
 
     def __init__(self, text: str, file: str) -> None:
         self.text, self.lines = text, LineIndex(text, file)
@@ -100,7 +100,7 @@ class _Reader:
     # -- values
 
     def _value(self) -> Node:
-        """A value, or the expression as it is written when it is not understood."""
+        """Parse a value. An unsupported expression becomes an `ExpressionNode`."""
         self._next()
         start, depth = self.at, self.depth
         try:
@@ -109,33 +109,33 @@ class _Reader:
                 raise _Unknown
         except _Unknown:
             self.at, self.depth = start, depth
-            self._skip(lambda sign: sign in ",;" or (sign == "\n" and not self.depth))
+            self._skip(lambda token: token in ",;" or (token == "\n" and not self.depth))
             source = self.text[start : self.at].strip()
             node = ExpressionNode(self.lines.at(start), source, source)
         return node
 
     def _ends(self) -> bool:
-        """Whether the value ends here: at a sign that ends one, or at a line end before the next statement."""
+        """Whether the value ends here, at a delimiter or at a newline before the next statement."""
         before = self.at
-        sign = self._next()
-        return not sign or sign in ",;)]}:" or ("\n" in self.text[before : self.at] and sign not in "+-*/%.?|&=<>([`")
+        char = self._next()
+        return not char or char in ",;)]}:" or ("\n" in self.text[before : self.at] and char not in "+-*/%.?|&=<>([`")
 
     def _operators(self, left: Node) -> Node:
         """`a + b`, `a || b` and `a ?? b`, from left to right."""
         while True:
             before = self.at
             self._next()
-            sign = next((one for one in ("||", "??", "+") if self.text.startswith(one, self.at)), "")
-            if not sign:
+            operator = next((symbol for symbol in ("||", "??", "+") if self.text.startswith(symbol, self.at)), "")
+            if not operator:
                 self.at = before
                 return left
-            self.at += len(sign)
+            self.at += len(operator)
             right = self._single()
             if not isinstance(left, ScalarNode) or not isinstance(right, ScalarNode):
                 raise _Unknown
-            if sign == "+":
+            if operator == "+":
                 if not left.quoted and not right.quoted:
-                    raise _Unknown  # a sum
+                    raise _Unknown  # numeric addition
                 left = _text(left.location, joined([left.text, right.text]))
             elif left.text.startswith("${env:") and left.text.endswith("}") and ":-" not in left.text:
                 left = _text(left.location, f"{left.text[:-1]}:-{right.text}}}", right)
@@ -143,18 +143,18 @@ class _Reader:
                 raise _Unknown
 
     def _single(self) -> Node:
-        """One value without operators around it."""
-        sign, location = self._next(), self.lines.at(self.at)
-        if sign == "{":
+        """Parse a single operand."""
+        char, location = self._next(), self.lines.at(self.at)
+        if char == "{":
             return self._inside(self._object)
-        if sign == "[":
+        if char == "[":
             return self._inside(self._list)
-        if sign == "(" or self._take(_CAST):
+        if char == "(" or self._take(_CAST):
             return self._inside(self._brackets)
         if string := self._take(_STRING):
             return self._string(string[0], location)
-        if found := self._take(_ENVIRONMENT):
-            return _text(location, f"${{env:{found[1] or found[2]}}}")
+        if match := self._take(_ENVIRONMENT):
+            return _text(location, f"${{env:{match[1] or match[2]}}}")
         if self._take(_FOLDER):
             return _text(location, "${root_dir}")
         if self._take(_PROCESSORS):
@@ -179,16 +179,16 @@ class _Reader:
                 return node
         raise _Unknown
 
-    def _inside(self, read_on: Callable[[], Node]) -> Node:
+    def _inside(self, parse: Callable[[], Node]) -> Node:
         self.depth += 1
         if self.depth > DEPTH_MAX:
             raise _Unreadable(self.at, f"the value is nested deeper than {DEPTH_MAX} levels")
-        node = read_on()
+        node = parse()
         self.depth -= 1
         return node
 
     def _brackets(self) -> Node:
-        """`(value)`, or the first argument of a function that only changes its type."""
+        """Parse `(value)`, or the first argument of a type conversion."""
         self.at += self.text.startswith("(", self.at)
         node = self._value()
         if self._next() == ",":
@@ -202,7 +202,7 @@ class _Reader:
         return node
 
     def _list(self) -> Node:
-        """`[one, two]`, or the arguments of a function."""
+        """Parse an array or an argument list."""
         node = SequenceNode(self.lines.at(self.at))
         end = "]" if self.text[self.at] == "[" else ")"
         self.at += 1
@@ -224,8 +224,8 @@ class _Reader:
             if self._spread():
                 value = self._value()
                 if isinstance(value, MappingNode):
-                    for key, one in value.entries.items():
-                        node.put(key, value.keys[key], one)
+                    for key, item in value.entries.items():
+                        node.put(key, value.keys[key], item)
                 else:
                     node.put(f"...{value.text if isinstance(value, ScalarNode) else ''}", location, value)
             else:
@@ -251,22 +251,22 @@ class _Reader:
             raise _Unreadable(self.at, f"expected `:` after the key `{key}`")
 
     def _comma(self, end: str) -> None:
-        sign = self._next()
-        if sign == ",":
+        char = self._next()
+        if char == ",":
             self.at += 1
-        elif sign != end:
+        elif char != end:
             raise _Unreadable(self.at, f"expected `,` or `{end}`")
 
     def _spread(self) -> bool:
-        found = self.text.startswith("...", self.at)
-        self.at += 3 * found
-        return found
+        is_spread = self.text.startswith("...", self.at)
+        self.at += 3 * is_spread
+        return is_spread
 
-    def _string(self, written: str, location: Location) -> ScalarNode:
-        if written[0] != "`" or "${" not in written:
-            return _text(location, escape(self._plain(written[1:-1])))
+    def _string(self, literal: str, location: Location) -> ScalarNode:
+        if literal[0] != "`" or "${" not in literal:
+            return _text(location, escape(self._plain(literal[1:-1])))
         parts: list[str] = []
-        inner = _Reader(written[1:-1], "")
+        inner = _Reader(literal[1:-1], "")
         inner.constants = self.constants
         while (begin := inner.text.find("${", inner.at)) >= 0:
             parts.append(escape(self._plain(inner.text[inner.at : begin])))
@@ -278,51 +278,51 @@ class _Reader:
             inner.at += 1
         return _text(location, joined([*parts, escape(self._plain(inner.text[inner.at :]))]))
 
-    def _number(self, written: str, location: Location) -> ScalarNode:
-        value = int(written, 16) if "x" in written.lower() else float(written)
-        whole = int(value) if value == value // 1 else value
-        return ScalarNode(location, str(whole), whole)
+    def _number(self, literal: str, location: Location) -> ScalarNode:
+        value = int(literal, 16) if "x" in literal.lower() else float(literal)
+        number = int(value) if value == value // 1 else value
+        return ScalarNode(location, str(number), number)
 
     @staticmethod
     def _plain(inside: str) -> str:
-        """The text that stands between quotes."""
+        """Decode the escape sequences in the body of a string literal."""
 
-        def one(found: re.Match[str]) -> str:
-            if code := found[1] or found[2] or found[3]:
+        def decode(match: re.Match[str]) -> str:
+            if code := match[1] or match[2] or match[3]:
                 return chr(min(int(code, 16), 0x10FFFF))
-            return _ESCAPES.get(found[4], found[4])
+            return _ESCAPES.get(match[4], match[4])
 
-        text = _ESCAPE.sub(one, inside)
+        text = _ESCAPE.sub(decode, inside)
         return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")  # \ud83d\udea8 is one character
 
-    # -- places
+    # -- scanning
 
     def _next(self) -> str:
-        """Go to the next sign that is neither space nor comment; empty at the end."""
-        found = _SPACE.match(self.text, self.at)
-        self.at = found.end() if found else self.at
+        """Skip whitespace and comments, and peek at the next character. Empty at the end of the input."""
+        match = _SPACE.match(self.text, self.at)
+        self.at = match.end() if match else self.at
         return self.text[self.at : self.at + 1]
 
     def _take(self, pattern: re.Pattern[str]) -> re.Match[str] | None:
-        found = pattern.match(self.text, self.at)
-        self.at = found.end() if found else self.at
-        return found
+        match = pattern.match(self.text, self.at)
+        self.at = match.end() if match else self.at
+        return match
 
     def _skip_statement(self) -> None:
-        """Skip what is no data: imports, functions, calls."""
+        """Skip a statement that is not data, such as an import, a function or a call."""
         start = self.at
-        self._skip(lambda sign: sign in ";\n")
+        self._skip(lambda token: token in ";\n")
         self.at = max(self.at, start) + 1
 
     def _skip(self, ends: Callable[[str], bool]) -> None:
-        """Go to the bracket that closes this place, or to a sign for which `ends`, outside of inner brackets."""
+        """Advance to the enclosing closing bracket, or to a token outside nested brackets that satisfies `ends`."""
         depth = 0
         for piece in _PIECE.finditer(self.text, self.at):
-            sign = piece[0]
-            if depth == 0 and (sign in tuple(")]}") or ends(sign)):
+            token = piece[0]
+            if depth == 0 and (token in tuple(")]}") or ends(token)):
                 self.at = piece.start()
                 return
-            depth += (sign in tuple("([{")) - (sign in tuple(")]}"))
+            depth += (token in tuple("([{")) - (token in tuple(")]}"))
         self.at = len(self.text)
 
 

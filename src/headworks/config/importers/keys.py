@@ -1,9 +1,8 @@
-"""A documented key of another format and what becomes of it.
+"""A documented key of a foreign format, and its Headworks equivalent.
 
-Each importer has a table of these. A key with a `becomes` is mapped; its `remark`, if any, explains how. A key without
-one has no equivalent in this version, and its `remark` says what to do instead: these are the words that `hw import`
-prints. When a release learns something new, it is one row there and a few lines beside it.
-docs/reference/import-keys.md is written from the tables by `page.py`.
+Each importer has a table of these. A key with `becomes` is converted, and its optional `remark` explains how. Any other
+key is unsupported, and `hw import` prints its `remark`, which suggests an alternative. `page.py` generates
+docs/reference/import-keys.md from the tables.
 
 Read next: `draft.py`.
 """
@@ -17,7 +16,7 @@ NO_MEMORY_LIMIT = "use `limits: {memory: 2GiB}`, which requires cgroup v2"
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """`path` as the format documents it, `becomes` as `hw explain` takes it."""
+    """`path` is spelled as in the format's documentation, and `becomes` as for `hw explain`."""
 
     path: str
     becomes: str = ""
@@ -25,6 +24,6 @@ class Key:
 
 
 def folded(path: str) -> str:
-    """A path in the one spelling in which keys are compared."""
-    small = "".join(sign for sign in path.lower() if sign.isalnum() or sign == ".")
-    return small.replace("trygger", "trigger")
+    """Normalize a path for comparison."""
+    normalized = "".join(char for char in path.lower() if char.isalnum() or char == ".")
+    return normalized.replace("trygger", "trigger")

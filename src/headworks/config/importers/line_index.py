@@ -1,4 +1,4 @@
-"""Offsets in a text → locations with line and column.
+"""Maps text offsets to line and column numbers.
 
 Read next: `toml.py`, `hocon.py`.
 """
@@ -12,13 +12,13 @@ from headworks.config.reading.diagnostics import Location
 
 
 class LineIndex:
-    """The lines of one text."""
+    """The line start offsets of a text."""
 
     def __init__(self, text: str, file: str) -> None:
         self.file = file
-        self._starts = [0, *(found.end() for found in re.finditer("\n", text))]
+        self._starts = [0, *(match.end() for match in re.finditer("\n", text))]
 
     def at(self, offset: int) -> Location:
-        """Where the character with this offset stands."""
+        """The location of the character at `offset`."""
         line = bisect_right(self._starts, offset)
         return Location(self.file, line, offset - self._starts[line - 1] + 1)

@@ -1,4 +1,4 @@
-"""Several drafts → the content of one `platform.yaml`: names are valid, and each is there once.
+"""Merges drafts into the content of one `platform.yaml`, with valid and unique names.
 
 Read next: `writing.py`.
 """
@@ -27,30 +27,30 @@ _LETTERS = {pair[0]: pair[2:] for pair in _ALPHABETS.split()}
 
 
 def merged(drafts: Sequence[Draft], report: Report) -> tuple[dict[str, Any], list[Remark]]:
-    """The keys of the new file, and the remarks about names that changed."""
-    new: dict[str, Any] = {**_shared_settings(drafts), "vars": {}, "classes": {}, "services": {}, "tasks": {}}
+    """Return the merged content, and remarks about renamed units."""
+    content: dict[str, Any] = {**_shared_settings(drafts), "vars": {}, "classes": {}, "services": {}, "tasks": {}}
     renamed: list[Remark] = []
     for draft in drafts:
         for name, value in draft.vars.items():
-            if new["vars"].setdefault(name, value) != value:
-                where = draft.units[0].location if draft.units else Location("", 0)
+            if content["vars"].setdefault(name, value) != value:
+                location = draft.units[0].location if draft.units else Location("", 0)
                 report.add(
-                    where,
+                    location,
                     f"another file defines the variable `{name}` with a different value",
                     "import the files separately",
                 )
-        names = _NewNames(draft, new)
+        names = _NewNames(draft, content)
         for unit, name in names.units:
-            new[unit.section][name] = names.applied(unit.settings, unit.location.file)
+            content[unit.section][name] = names.applied(unit.settings, unit.location.file)
             if name != unit.name and not unit.made:
                 renamed.append(Remark(unit.location, unit.name, f"renamed to `{name}`", RENAMED))
         for old, name in names.classes.items():
-            new["classes"][name] = names.applied(draft.classes[old], "")
-    return new, renamed
+            content["classes"][name] = names.applied(draft.classes[old], "")
+    return content, renamed
 
 
 def _shared_settings(drafts: Sequence[Draft]) -> dict[str, Any]:
-    """What all units have in shared: keys of the new file if that means all its units, else a class for each file."""
+    """Return shared settings as top-level keys if they apply to all units. Otherwise add a class per file."""
     files = {unit.location.file for draft in drafts for unit in draft.units}
     shared = [(draft, file, settings) for draft in drafts for file, settings in draft.shared.items() if settings]
     if len(files) == 1 and len(shared) == 1:
@@ -60,8 +60,8 @@ def _shared_settings(drafts: Sequence[Draft]) -> dict[str, Any]:
         draft.classes[name] = settings
         for unit in draft.units:
             if unit.location.file == file:
-                own = draft.classes[unit.settings["class"]] if "class" in unit.settings else unit.settings
-                own.setdefault("class", name)
+                target = draft.classes[unit.settings["class"]] if "class" in unit.settings else unit.settings
+                target.setdefault("class", name)
     return {}
 
 
@@ -78,14 +78,14 @@ class _NewNames:
             self.by_file.setdefault(("", unit.name), name)
 
     def applied(self, settings: dict[str, Any], file: str) -> dict[str, Any]:
-        """The settings with the new names of the units and the class that they refer to."""
+        """Sort the settings and update their references to renamed units and classes."""
         settings = {key: settings[key] for key in sorted(settings, key=KEY_ORDER.index)}
         if "class" in settings:
             settings["class"] = self.classes.get(settings["class"], settings["class"])
         if "depends_on" in settings:
             settings["depends_on"] = self._renamed(settings["depends_on"], file)
         if isinstance(trigger := settings.get("trigger"), list):
-            settings["trigger"] = [self._trigger(one, file) for one in trigger]
+            settings["trigger"] = [self._trigger(item, file) for item in trigger]
         elif trigger:
             settings["trigger"] = self._trigger(trigger, file)
         return settings
@@ -96,7 +96,7 @@ class _NewNames:
         return trigger
 
     def _renamed(self, conditions: Mapping[str, Any], file: str) -> dict[str, Any]:
-        """A unit of the same file is meant before one of another file."""
+        """Rename references, preferring a unit from the same file."""
         return {
             self.by_file.get((file, name)) or self.by_file.get(("", name), name): condition
             for name, condition in conditions.items()
@@ -104,7 +104,7 @@ class _NewNames:
 
 
 def free_name(text: str, taken: set[str]) -> str:
-    """The text as a name that is not taken yet; now it is."""
+    """Derive a unique name from `text` and add it to `taken`."""
     name = first = plain_name(text) or "unit"
     number = 1
     while name in taken:
@@ -115,13 +115,13 @@ def free_name(text: str, taken: set[str]) -> str:
 
 
 def plain_name(text: str) -> str:
-    """The text as the name of a unit: in Latin letters without accents; spaces, dots and the like become `-`."""
-    letters = (one for one in unicodedata.normalize("NFKD", text) if not unicodedata.combining(one))
+    """Convert text to a valid unit name: transliterate it to ASCII, and replace other characters with `-`."""
+    letters = (char for char in unicodedata.normalize("NFKD", text) if not unicodedata.combining(char))
     latin = "".join(map(_latin, letters))
     return re.sub(r"[^A-Za-z0-9_-]+", "-", latin).strip("-_")[:NAME_CHARS_MAX].rstrip("-_")
 
 
 def _latin(letter: str) -> str:
-    small = letter.lower()
-    new = _LETTERS.get(small, small)
-    return new if letter == small else new.capitalize()
+    lower = letter.lower()
+    latin = _LETTERS.get(lower, lower)
+    return latin if letter == lower else latin.capitalize()

@@ -1,7 +1,7 @@
-"""murmur's model, in JSON or HOCON → our settings.
+"""Imports a murmur model in JSON or HOCON.
 
-Its classes are our classes and its processes our services. Its magic variables become `vars`: names with `-` and `.`
-are written with `_`, and the five that murmur itself provides have the same names here.
+Classes become classes, and processes become services. Magic variables become `vars`, with `_` for `-` and `.` in their
+names. Murmur's five built-in variables have the same names in Headworks.
 
 Read next: `source.py`.
 """
@@ -49,7 +49,7 @@ _REFERENCE = re.compile(r"\$\{([^}]+)\}|\$(root-dir|app-dir|run-date|version-dir
 
 
 def read(files: Sequence[ForeignFile], draft: Draft) -> None:
-    """Each process is a service."""
+    """Add a service for each process."""
     for file in files:
         if table := hocon.read(file.text, file.path, draft.report):
             _read_file(SourceMapping(draft, table), draft, file)
@@ -59,13 +59,13 @@ def _read_file(top: SourceMapping, draft: Draft, file: ForeignFile) -> None:
     if not any(top.node(key) for key in TOP):
         hint = "a model must have `processes`, `classes` or `magic-variables`"
         draft.report.add(Location(file.path, 1), "the file is not a murmur model", hint)
-    given = top.node("magic-variables")
-    if given is not None and not isinstance(given, MappingNode):
-        draft.report.add(given.location, "`magic-variables` must be a map", "example: { site : north }")
-    variables = {_name(key): node for key, node in _mapping(given).entries.items()}
+    variables_node = top.node("magic-variables")
+    if variables_node is not None and not isinstance(variables_node, MappingNode):
+        draft.report.add(variables_node.location, "`magic-variables` must be a map", "example: { site : north }")
+    variables = {_name(key): node for key, node in _mapping(variables_node).entries.items()}
     known = {*variables, *BUILT_IN}
-    classes = {name: _unit(one, known) for name, one in _classes(top)}
-    for process in (SourceMapping(draft, one, "processes") for one in top.maps("processes")):
+    classes = {name: _unit(item, known) for name, item in _classes(top)}
+    for process in (SourceMapping(draft, item, "processes") for item in top.maps("processes")):
         name = process.text("name", needed=True)
         draft.service(name, _service(process, classes, known), process.location("name"))
     top.report_unread()
@@ -79,7 +79,7 @@ def _read_file(top: SourceMapping, draft: Draft, file: ForeignFile) -> None:
 
 
 def _classes(top: SourceMapping) -> Iterator[tuple[str, SourceMapping]]:
-    """By name: from a map, or from a list whose maps have a `name` or are named by their only key."""
+    """Yield (name, class) from a map, or from a list of maps that are named by `name` or by their only key."""
     node = top.node("classes")
     for item in node.items if isinstance(node, SequenceNode) else [node]:
         if isinstance(item, MappingNode) and isinstance(item.get("name"), ScalarNode):
@@ -88,26 +88,26 @@ def _classes(top: SourceMapping) -> Iterator[tuple[str, SourceMapping]]:
             continue
         if item is not None and not isinstance(item, MappingNode):
             top.draft.report.add(item.location, "`classes` must be a map", "example: { ems : { script : run.sh } }")
-        for name, one in _mapping(item).entries.items():
-            if isinstance(one, MappingNode):
-                yield name, SourceMapping(top.draft, one, "classes")
+        for name, body in _mapping(item).entries.items():
+            if isinstance(body, MappingNode):
+                yield name, SourceMapping(top.draft, body, "classes")
             else:
                 top.draft.report.add(
-                    one.location, f"the class `{name}` is not a map", "enclose its keys in `{` and `}`"
+                    body.location, f"the class `{name}` is not a map", "enclose its keys in `{` and `}`"
                 )
 
 
 def _service(process: SourceMapping, classes: dict[str, Any], known: set[str]) -> dict[str, Any]:
-    kind = process.text("type")
+    class_name = process.text("type")
     unit: dict[str, Any] = {}
-    if kind:
-        alike = (name for name in classes if plain_name(name) and plain_name(name) == plain_name(kind))
-        unit["class"] = kind if kind in classes else next(alike, kind)  # `ems a` and `ems.a` are both `ems-a` here
+    if class_name:
+        similar = (name for name in classes if plain_name(name) and plain_name(name) == plain_name(class_name))
+        unit["class"] = class_name if class_name in classes else next(similar, class_name)  # `ems a` matches `ems.a`
         if unit["class"] not in classes:
-            hint = did_you_mean(kind, classes, "classes")
-            process.draft.report.add(process.location("type"), f"unknown class `{kind}`", hint)
+            hint = did_you_mean(class_name, classes, "classes")
+            process.draft.report.add(process.location("type"), f"unknown class `{class_name}`", hint)
     unit |= _unit(process, known)
-    if "command" not in unit | classes.get(unit.get("class", ""), {"command": "not known"} if kind else {}):
+    if "command" not in unit | classes.get(unit.get("class", ""), {"command": "not known"} if class_name else {}):
         process.draft.report.add(
             process.location("name"), "neither the process nor its class has a `script`", "add one"
         )
@@ -115,7 +115,7 @@ def _service(process: SourceMapping, classes: dict[str, Any], known: set[str]) -
 
 
 def _unit(entry: SourceMapping, known: set[str]) -> dict[str, Any]:
-    """What a class or a process says; a process may override anything of its class."""
+    """The settings of a class or a process. A process may override any setting of its class."""
     unit: dict[str, Any] = {}
     script = entry.node("script")
     if isinstance(script, ScalarNode) and script.text:
@@ -133,11 +133,11 @@ def _unit(entry: SourceMapping, known: set[str]) -> dict[str, Any]:
 
 
 def _hours(entry: SourceMapping) -> dict[str, Any]:
-    """When it runs; whether these are times and days is checked with the whole new file."""
+    """The `calendar:` settings. Times and days are validated later, with the whole output."""
     hours: dict[str, Any] = {"days": entry.text("days")}
     for name in ("start", "stop", "restart"):
         times = entry.texts(f"{name}-times")
-        for time in (one for one in times if "\n" in one.text):
+        for time in (node for node in times if "\n" in node.text):
             hint = 'write a time such as "06:30", or [] for none'
             entry.draft.report.add(time.location, "this triple-quoted string extends to the next triple quote", hint)
         hours[name] = [time.text for time in times]
@@ -145,20 +145,20 @@ def _hours(entry: SourceMapping) -> dict[str, Any]:
 
 
 def _text(draft: Draft, node: ScalarNode, known: set[str]) -> str:
-    """The text with its variables in our spelling; an unknown one is a mistake."""
+    """Convert variable references to Headworks syntax, reporting undefined ones."""
 
-    def renamed(found: re.Match[str]) -> str:
-        name = _name(found[1] or found[2])
+    def renamed(match: re.Match[str]) -> str:
+        name = _name(match[1] or match[2])
         if name not in known:
             hint = did_you_mean(name, known, "variables")
-            draft.report.add(node.location, f"undefined variable `{found[1]}`", hint, width=len(node.text) + 2)
+            draft.report.add(node.location, f"undefined variable `{match[1]}`", hint, width=len(node.text) + 2)
         return f"${{{name}}}"
 
     return _REFERENCE.sub(renamed, node.text)
 
 
 def _name(key: str) -> str:
-    """A variable's name in letters, digits and `_`."""
+    """Normalize a variable name to letters, digits and `_`."""
     return re.sub(r"[^A-Za-z0-9]+", "_", key).strip("_")
 
 

@@ -1,8 +1,8 @@
-"""PM2's ecosystem file, in JavaScript, JSON or YAML → services, and tasks for what it starts by the clock alone.
+"""Imports a PM2 ecosystem file in JavaScript, JSON or YAML. Apps become services, or tasks if only cron restarts them.
 
-In cluster mode PM2 lets several processes share a port, and a program that is started by it may send messages such as
-`ready`. Node offers both only to its child processes. So such a program is started by `CLUSTER`, a few lines of
-JavaScript in `vars:` that do the same with node's own module `cluster`.
+In PM2's cluster mode, several processes share a port and can send messages such as `ready`. Node.js offers both only to
+its child processes, so such programs are started by `CLUSTER`, a short script in `vars:` that uses the Node.js
+`cluster` module.
 
 Read next: `javascript.py`.
 """
@@ -138,23 +138,23 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
 
 
 def _apps(node: Node | None, draft: Draft) -> Iterator[MappingNode]:
-    """The apps: a list, the list or the app under `apps`, or a single one."""
+    """Yield the apps from a top-level list, the `apps` key, or a single top-level app."""
     if isinstance(node, MappingNode):
         if "deploy" in node.entries:
             draft.left_out(node.keys["deploy"], "deploy")
         node = node.get("apps") or node.get("pm2") or (node if "script" in node.entries else None)
-    for one in node.items if isinstance(node, SequenceNode) else [node]:
-        if isinstance(one, MappingNode):
-            yield one
-        elif one is not None:
+    for app in node.items if isinstance(node, SequenceNode) else [node]:
+        if isinstance(app, MappingNode):
+            yield app
+        elif app is not None:
             message = "this expression can only be evaluated by Node.js"
             draft.report.add(
-                one.location, message, "use `--evaluate` to run the file with Node.js and import the result"
+                app.location, message, "use `--evaluate` to run the file with Node.js and import the result"
             )
 
 
 class _App:
-    """One app."""
+    """Converts one app."""
 
     def __init__(self, draft: Draft, node: MappingNode, dotenv: Mapping[str, str]) -> None:
         self.draft, self.location, self.dotenv = draft, node.location, dotenv
@@ -162,62 +162,62 @@ class _App:
         self.numbers = entry.text("instance_var") or "NODE_APP_INSTANCE", entry.text("increment_var")
 
     def add(self) -> None:
-        """Add it to the draft, as a task if only the clock starts it again."""
+        """Add the app to the draft, as a task if only `cron_restart` restarts it."""
         entry = self.entry
         script = entry.text("script", needed=True)
         name = entry.text("name") or (PurePath(script.split()[0]).stem if script.strip() else "")
         env, count, cron = self._env(), self._count(), entry.text("cron_restart")
-        own: dict[str, Any] = {"command": self._command(script, env, count)}
-        own |= {key: entry.text(old) for key, old in (("directory", "cwd"), ("user", "uid"), ("group", "gid"))}
-        own["directory"] = self.draft.directory(own["directory"], self.location.file)
-        own["env"] = env
-        if space := entry.text("namespace"):
-            own["labels"] = {"namespace": space}
-        own["stop"] = self._stop(own["command"])
-        starts: list[Any] = [] if self._is("autostart", "false") else ["on-start"]
+        settings: dict[str, Any] = {"command": self._command(script, env, count)}
+        settings |= {key: entry.text(old) for key, old in (("directory", "cwd"), ("user", "uid"), ("group", "gid"))}
+        settings["directory"] = self.draft.directory(settings["directory"], self.location.file)
+        settings["env"] = env
+        if namespace := entry.text("namespace"):
+            settings["labels"] = {"namespace": namespace}
+        settings["stop"] = self._stop(settings["command"])
+        triggers: list[Any] = [] if self._is("autostart", "false") else ["on-start"]
         if self._is("autorestart", "false") and cron not in ("", "0"):
             entry.report_unread()
-            self.draft.task(name, {**filled(own), "trigger": [*starts, {"cron": cron}]}, self.location)
+            self.draft.task(name, {**filled(settings), "trigger": [*triggers, {"cron": cron}]}, self.location)
             return
-        own |= {"trigger": "" if starts else "manual", "ready": self._ready(), "restart": self._restart()}
-        own["watch"] = self._watch(entry.text("cwd"))
+        settings |= {"trigger": "" if triggers else "manual", "ready": self._ready(), "restart": self._restart()}
+        settings["watch"] = self._watch(entry.text("cwd"))
         if cron not in ("", "0"):
             command = ["hw", "restart", plain_name(name)]
             self.draft.task(
                 f"{name}-restart", {"command": command, "trigger": {"cron": cron}}, self.location, made=True
             )
         entry.report_unread()
-        self._services(name, filled(own), 1 if CLUSTER_NAME in own["command"] else count)
+        self._services(name, filled(settings), 1 if CLUSTER_NAME in settings["command"] else count)
 
-    def _services(self, name: str, own: dict[str, Any], count: int) -> None:
-        """The service, or one for each number: PM2 hands the number over, counted from 0."""
-        variable, counted = self.numbers
+    def _services(self, name: str, settings: dict[str, Any], count: int) -> None:
+        """Add a service, or one per instance, since PM2 passes each its zero-based number."""
+        variable, incremented = self.numbers
         if count == 1:
-            self.draft.service(name, own, self.location)
+            self.draft.service(name, settings, self.location)
             return
-        self.draft.classes[name] = own
+        self.draft.classes[name] = settings
         for number in range(count or os.cpu_count() or 1):
             env: dict[str, Any] = {variable: number}
-            if (first := str(own.get("env", {}).get(counted, ""))).isdecimal():
-                env[counted] = int(first) + number
+            if (first := str(settings.get("env", {}).get(incremented, ""))).isdecimal():
+                env[incremented] = int(first) + number
             self.draft.service(f"{name}-{number}", {"class": name, "env": env}, self.location, made=True)
 
-    # -- what it starts
+    # -- command and environment
 
     def _command(self, script: str, env: dict[str, Any], count: int) -> list[str]:
         entry = self.entry
         args, options = self._words("args"), self._words("node_args")
         interpreter, mode = entry.text("interpreter"), entry.text("exec_mode")
-        here = os.path.join(os.path.dirname(self.location.file), entry.text("cwd"))
-        is_line = " " in script.strip() and not os.path.isfile(os.path.join(here, script))
-        if is_line:  # of a shell; PM2 does not look at `args` then
+        directory = os.path.join(os.path.dirname(self.location.file), entry.text("cwd"))
+        is_shell_line = " " in script.strip() and not os.path.isfile(os.path.join(directory, script))
+        if is_shell_line:  # PM2 ignores `args` in this case
             command = command_of(script, "bash")
             for name in outer_variables(command, {*env, *self.dotenv}):
                 self.draft.to_check(entry.location("script"), name, "read from the environment of `hw up`")
                 env[name] = f"${{env:{name}:-}}"
             return command
         if not interpreter:
-            interpreter = INTERPRETERS.get(PurePath(script).suffix) or self._found_interpreter(script)
+            interpreter = INTERPRETERS.get(PurePath(script).suffix) or self._detect_interpreter(script)
         if interpreter == "none":
             return [script, *args]
         if "python" in interpreter:
@@ -226,14 +226,14 @@ class _App:
             self.draft.to_check(entry.location("interpreter"), "apps.interpreter", "the `node` found in PATH is used")
             interpreter = "node"
         is_node = PurePath(interpreter).name == "node"
-        shares = count != 1 and not mode.startswith("fork")
-        if is_node and (shares or self._is("wait_ready", "true")):
+        is_cluster = count != 1 and not mode.startswith("fork")
+        if is_node and (is_cluster or self._is("wait_ready", "true")):
             self.draft.vars["cluster"] = escape(CLUSTER)
-            return [interpreter, "-e", CLUSTER_NAME, str(count if shares else 1), *options, script, *args]
+            return [interpreter, "-e", CLUSTER_NAME, str(count if is_cluster else 1), *options, script, *args]
         return [interpreter, *options, script, *args]
 
-    def _found_interpreter(self, script: str) -> str:
-        """What starts a script without an ending: node reads those that come with packages."""
+    def _detect_interpreter(self, script: str) -> str:
+        """Choose the interpreter for a script without a known extension. Package scripts run under Node.js."""
         path = os.path.join(os.path.dirname(self.location.file), self.entry.text("cwd"), script)
         try:
             with open(path, "rb") as file:
@@ -243,19 +243,19 @@ class _App:
         return "none" if first.startswith(b"\x7fELF") or (first.startswith(b"#!") and b"node" not in first) else "node"
 
     def _words(self, name: str) -> list[str]:
-        """Arguments: a list, or a text that is divided at its spaces."""
+        """Read arguments from a list, or split a string like a shell."""
         node = self.entry.node(name)
         if isinstance(node, ScalarNode):
             try:
                 return shlex.split(node.text) if node.value is not None else []
             except ValueError:
                 return node.text.split()
-        return [one.text for one in self.entry.texts(name)]
+        return [item.text for item in self.entry.texts(name)]
 
     def _env(self) -> dict[str, Any]:
-        """`env`, on top of it that of the environment that was asked for, and the port."""
+        """Merge `env`, the selected `env_NAME` and the port, in that order."""
         env: dict[str, Any] = {}
-        for key in sorted(self.entry.mapping.entries, key=lambda one: one != "env"):
+        for key in sorted(self.entry.mapping.entries, key=lambda name: name != "env"):
             if key == "env" or (key.startswith("env_") and key[4:] == self.draft.environment):
                 env |= self._variables(self.entry.node(key))
                 self.draft.taken.add("apps.env" if key == "env" else "apps.env_NAME")
@@ -268,33 +268,33 @@ class _App:
         return env
 
     def _variables(self, node: Node | None) -> dict[str, Any]:
-        found: dict[str, Any] = {}
+        env: dict[str, Any] = {}
         for name, value in node.entries.items() if isinstance(node, MappingNode) else ():
             if isinstance(value, ExpressionNode):
-                self._expression(value.location, f"apps.env.{name}")
+                self._report_expression(value.location, f"apps.env.{name}")
             elif not isinstance(value, ScalarNode):
-                found[name] = escape(json.dumps(_plain(value), separators=(",", ":"), ensure_ascii=False))
+                env[name] = escape(json.dumps(_plain(value), separators=(",", ":"), ensure_ascii=False))
             elif value.value is not None and not (value.text == f"${{env:{name}}}" and name in self.dotenv):
-                found[name] = value.value if isinstance(value.value, int | float) else self._known_text(value)
-        return found
+                env[name] = value.value if isinstance(value.value, int | float) else self._resolve_env(value)
+        return env
 
-    def _known_text(self, node: ScalarNode) -> str:
-        """The text of a variable; what the file takes from the environment may be missing, as in JavaScript."""
+    def _resolve_env(self, node: ScalarNode) -> str:
+        """Resolve environment references from `.env`, or make them optional, as they are in JavaScript."""
 
-        def one(found: re.Match[str]) -> str:
-            if found[1] in self.dotenv:
-                self.draft.to_check(node.location, found[1], f"its value was copied from {ENV_FILE} into the new file")
-                return escape(self.dotenv[found[1]])
-            if found[2] is None:
-                self.draft.to_check(node.location, found[1], "read from the environment of `hw up`")
-            return f"${{env:{found[1]}:-{found[2] or ''}}}"
+        def resolve(match: re.Match[str]) -> str:
+            if match[1] in self.dotenv:
+                self.draft.to_check(node.location, match[1], f"its value was copied from {ENV_FILE} into the new file")
+                return escape(self.dotenv[match[1]])
+            if match[2] is None:
+                self.draft.to_check(node.location, match[1], "read from the environment of `hw up`")
+            return f"${{env:{match[1]}:-{match[2] or ''}}}"
 
-        return _ENVIRONMENT.sub(one, node.text)
+        return _ENVIRONMENT.sub(resolve, node.text)
 
-    # -- how it is started again and stopped
+    # -- restarting and stopping
 
     def _count(self) -> int:
-        """The number of instances; 0 for one on each processor."""
+        """The number of instances, or 0 for one per CPU."""
         text = self.entry.text("instances") or "1"
         if text.startswith("-") and text[1:].isdecimal():
             return max(1, (os.cpu_count() or 1) - int(text[1:]))
@@ -324,79 +324,83 @@ class _App:
         wait_s, factor = growing_s or fixed_s, 1.5 if growing_s else 1
         restart: dict[str, Any] = {"backoff": duration_text(wait_s), "factor": factor} if wait_s else {}
         if (retries := entry.text("max_restarts")).isdecimal():
-            comes_up_s = self._seconds("min_uptime") or 1
-            restart |= restart_limit(int(retries), comes_up_s, *((wait_s, factor) if wait_s else ()))
-        if codes := [int(one.text) for one in entry.texts("stop_exit_codes") if one.text.isdecimal()]:
+            min_uptime_s = self._seconds("min_uptime") or 1
+            restart |= restart_limit(int(retries), min_uptime_s, *((wait_s, factor) if wait_s else ()))
+        if codes := [int(code.text) for code in entry.texts("stop_exit_codes") if code.text.isdecimal()]:
             restart["prevent"] = codes
         return restart
 
     def _stop(self, command: list[str]) -> dict[str, Any]:
-        """PM2 stops with SIGINT. `CLUSTER` passes it on to its processes."""
-        grace_s, alone = self._seconds("kill_timeout"), self._is("treekill", "false")
+        """PM2 stops programs with SIGINT, which `CLUSTER` forwards to its workers."""
+        grace_s, main_only = self._seconds("kill_timeout"), self._is("treekill", "false")
         grace = {"grace": duration_text(grace_s)} if grace_s else {}
-        return {"signal": "INT", **grace, **({"to": "main"} if alone or CLUSTER_NAME in command else {})}
+        return {"signal": "INT", **grace, **({"to": "main"} if main_only or CLUSTER_NAME in command else {})}
 
-    def _watch(self, folder: str) -> dict[str, Any]:
-        """The files whose changes restart it. A path without an ending is a folder."""
-        delay_s, paths = self._seconds("watch_delay"), [one.text for one in self.entry.texts("watch")]
+    def _watch(self, directory: str) -> dict[str, Any]:
+        """The `watch:` settings. A path without an extension is treated as a directory."""
+        delay_s, paths = self._seconds("watch_delay"), [item.text for item in self.entry.texts("watch")]
         if paths == ["true"]:
-            paths = self._all_files(os.path.join(os.path.dirname(self.location.file), folder))
+            paths = self._all_files(os.path.join(os.path.dirname(self.location.file), directory))
             text = "watches the file types and directories that exist now, except `node_modules`, logs and hidden files"
             if not paths:
                 text = "list the files, excluding logs and packages: `watch: {files: [src/**/*.js], action: restart}`"
-            told = self.draft.to_check if paths else self.draft.left_out
-            told(self.entry.location("watch"), "apps.watch", text)
-        files = [one if PurePath(one).suffix or "*" in one else f"{one.rstrip('/')}/**/*" for one in paths]
+            report = self.draft.to_check if paths else self.draft.left_out
+            report(self.entry.location("watch"), "apps.watch", text)
+        files = [item if PurePath(item).suffix or "*" in item else f"{item.rstrip('/')}/**/*" for item in paths]
         if not files or paths[0] == "false":
             return {}
         settle = {"settle": duration_text(delay_s)} if delay_s else {}
-        return {"files": [os.path.normpath(os.path.join(folder, one)) for one in files], "action": "restart", **settle}
+        return {
+            "files": [os.path.normpath(os.path.join(directory, item)) for item in files],
+            "action": "restart",
+            **settle,
+        }
 
-    def _all_files(self, folder: str) -> list[str]:
-        """Patterns for what PM2 watches in a folder. Logs and the like would restart the program all the time."""
+    def _all_files(self, directory: str) -> list[str]:
+        """Patterns for what PM2 watches in a directory, except logs and other files that change constantly."""
         ignored = [
             *_NEVER_WATCHED,
-            *(one.text.strip("./").removesuffix("/*") for one in self.entry.texts("ignore_watch")),
+            *(item.text.strip("./").removesuffix("/*") for item in self.entry.texts("ignore_watch")),
         ]
-        found: set[str] = set()
+        patterns: set[str] = set()
         try:
-            with os.scandir(folder or ".") as entries:
+            with os.scandir(directory or ".") as entries:
                 for entry in entries:
                     if not any(fnmatchcase(entry.name, pattern) for pattern in ignored):
-                        found.add(f"{entry.name}/**/*" if entry.is_dir() else f"*{PurePath(entry.name).suffix}")
+                        patterns.add(f"{entry.name}/**/*" if entry.is_dir() else f"*{PurePath(entry.name).suffix}")
         except OSError:
             return []
-        found.discard("*")  # a file without an ending; this would be all
-        return sorted(found) if len(found) <= WATCHED_MAX else []
+        patterns.discard("*")  # from a file without an extension; it would match everything
+        return sorted(patterns) if len(patterns) <= WATCHED_MAX else []
 
     def _seconds(self, name: str) -> float:
-        """A time: a number is in milliseconds; `10s`, `5m` and `1h` are known, too."""
+        """Parse a duration. A bare number is in milliseconds; `10s`, `5m` and `1h` are also accepted."""
         text = self.entry.text(name)
-        found = re.fullmatch(r"(\d+(?:\.\d+)?)(ms|s|m|h)?", text)
-        if text and not found:
+        match = re.fullmatch(r"(\d+(?:\.\d+)?)(ms|s|m|h)?", text)
+        if text and not match:
             self.draft.report.add(
                 self.entry.location(name), f"`{name}` must be a number of milliseconds", "example: 3000"
             )
         units = {None: 0.001, "ms": 0.001, "s": 1, "m": 60, "h": 3600}
-        return float(found[1]) * units[found[2]] if found else 0
+        return float(match[1]) * units[match[2]] if match else 0
 
     def _is(self, name: str, word: str) -> bool:
         return self.entry.text(name).lower() == word
 
-    # -- the file
+    # -- input normalization
 
     def _known(self, node: MappingNode) -> MappingNode:
-        """The app with its keys under their first names, without expressions."""
+        """Replace key aliases with canonical names, and report and drop expressions."""
         names = {folded(alias): name for name, aliases in ALIASES.items() for alias in aliases}
-        new = MappingNode(node.location)
+        normalized = MappingNode(node.location)
         for key, value in node.entries.items():
             if isinstance(value, ExpressionNode):
-                self._expression(node.keys[key], f"apps.{key}")
+                self._report_expression(node.keys[key], f"apps.{key}")
             else:
-                new.put(names.get(folded(key), key), node.keys[key], value)
-        return new
+                normalized.put(names.get(folded(key), key), node.keys[key], value)
+        return normalized
 
-    def _expression(self, location: Location, key: str) -> None:
+    def _report_expression(self, location: Location, key: str) -> None:
         self.draft.left_out(
             location, key, "this expression can only be evaluated by Node.js; use `hw import --evaluate`"
         )
@@ -404,8 +408,8 @@ class _App:
 
 def _plain(node: Node) -> Any:
     if isinstance(node, MappingNode):
-        return {key: _plain(one) for key, one in node.entries.items()}
-    return [_plain(one) for one in node.items] if isinstance(node, SequenceNode) else node.value
+        return {key: _plain(child) for key, child in node.entries.items()}
+    return [_plain(child) for child in node.items] if isinstance(node, SequenceNode) else node.value
 
 
 _EXPORTS = re.compile(r"""^\s*(?:module\.exports|export default|exports\.apps|["']?apps["']?\s*:)""", re.MULTILINE)

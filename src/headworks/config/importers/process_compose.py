@@ -1,8 +1,7 @@
-"""process-compose.yaml → services, and tasks for what has a schedule or is waited for until it ends.
+"""Imports process-compose.yaml. Processes become services, or tasks if they are scheduled or awaited to completion.
 
-process-compose hands over the environment in which it is started, and replaces `${NAME}` in its whole file. Here a
-unit gets only what its `env:` names. So the variables that a command uses are added there, and the shell that runs the
-command replaces them.
+process-compose passes on its own environment and expands `${NAME}` throughout the file. A unit receives only the
+variables in its `env:`, so those that a command uses are added there, and the command's shell expands them.
 
 Read next: `foreign_yaml.py`.
 """
@@ -97,7 +96,7 @@ KEYS = (
         "is_tui_disabled", "ordered_shutdown", "shell.elevated_shell_command", "shell.elevated_shell_argument")),
 )  # fmt: skip
 DEFAULTS = ("compose.yml", "compose.yaml", "process-compose.yml", "process-compose.yaml")
-OVERRIDES = tuple(name.replace(".y", ".override.y") for name in DEFAULTS)  # used if the file is not named
+OVERRIDES = tuple(name.replace(".y", ".override.y") for name in DEFAULTS)  # merged only into a file with a default name
 CONDITIONS = {
     "process_started": "started",
     "process_healthy": "ready",
@@ -113,8 +112,8 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
     """Add every process."""
     for file in files:
         node = _project(file, draft)
-        beside = [os.path.join(os.path.dirname(file.path), name) for name in OVERRIDES]
-        for path in [path for path in beside if file.name in DEFAULTS and os.path.isfile(path)][:1]:
+        overrides = [os.path.join(os.path.dirname(file.path), name) for name in OVERRIDES]
+        for path in [path for path in overrides if file.name in DEFAULTS and os.path.isfile(path)][:1]:
             node = merge(node, _project(read_file(path), draft))
             draft.to_check(Location(path, 1), "override", f"{path} was merged into the new file")
         if isinstance(node, MappingNode):
@@ -122,70 +121,72 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
             draft.runs_twice(Location(file.path, 1), "process-compose", "run `process-compose down`")
 
 
-def _project(file: ForeignFile, draft: Draft, above: tuple[str, ...] = ()) -> Node:
-    """The content of a file, on top of the file that it extends."""
+def _project(file: ForeignFile, draft: Draft, ancestors: tuple[str, ...] = ()) -> Node:
+    """Parse a file and merge it over the file that it extends."""
     node = foreign_yaml.read(file.text, file.path, draft.report)
     if not isinstance(node, MappingNode):
         return MappingNode(Location(file.path, 1))
     node = _with_maps(node)
-    if (base := _word(node, "extends")) and file.path not in above:
+    if (base := _child_text(node, "extends")) and file.path not in ancestors:
         path = os.path.join(os.path.dirname(file.path), base)
         try:
-            lower = _project(read_file(path), draft, (*above, file.path))
+            base_project = _project(read_file(path), draft, (*ancestors, file.path))
         except Error as error:
             draft.report.add(node.keys["extends"], error.message)
             return node
-        for process in _below(lower, "processes").entries.values():
-            if isinstance(process, MappingNode):  # it runs in the folder of its own file
-                folder = os.path.join(os.path.dirname(base), _word(process, "working_dir")) or "."
-                process.put("working_dir", process.location, ScalarNode(process.location, folder, folder))
-        node = merge(lower, node)
+        for process in _below(base_project, "processes").entries.values():
+            if isinstance(process, MappingNode):  # it runs relative to the base file
+                directory = os.path.join(os.path.dirname(base), _child_text(process, "working_dir")) or "."
+                process.put("working_dir", process.location, ScalarNode(process.location, directory, directory))
+        node = merge(base_project, node)
         draft.taken.add("extends")
     return node
 
 
 def _with_maps(node: MappingNode) -> MappingNode:
-    """The same with each `environment: [A=1]` as a map, so that files and processes can be put on top of each other."""
-    new = MappingNode(node.location)
+    """Convert each `environment: [A=1]` to a map, so that files and processes can be merged."""
+    converted = MappingNode(node.location)
     for key, value in node.entries.items():
         if key == "environment" and isinstance(value, SequenceNode):
-            new.put(key, node.keys[key], _as_map(value))
+            converted.put(key, node.keys[key], _as_map(value))
         else:
-            new.put(key, node.keys[key], _with_maps(value) if isinstance(value, MappingNode) else value)
-    return new
+            converted.put(key, node.keys[key], _with_maps(value) if isinstance(value, MappingNode) else value)
+    return converted
 
 
 def _as_map(variables: SequenceNode) -> MappingNode:
-    new = MappingNode(variables.location)
+    mapping = MappingNode(variables.location)
     for item in variables.items:
         name, equals, text = (item.text if isinstance(item, ScalarNode) else "").partition("=")
         text = text if equals else f"${{{name}}}"
-        new.put(name, item.location, ScalarNode(item.location, text, text))
-    return new
+        mapping.put(name, item.location, ScalarNode(item.location, text, text))
+    return mapping
 
 
 class _File:
-    """One file, with what its processes share."""
+    """Converts one file, and holds the state that its processes share."""
 
     def __init__(self, file: ForeignFile, node: MappingNode, draft: Draft) -> None:
         self.draft, self.path, self.top = draft, file.path, SourceMapping(draft, node)
-        found = _below(node, "processes").entries.items()
-        self.processes = {name: one for name, one in found if isinstance(one, MappingNode)}
-        names = {name for one in (node, *self.processes.values()) for name in _below(one, "vars").entries}
+        entries = _below(node, "processes").entries.items()
+        self.processes = {name: child for name, child in entries if isinstance(child, MappingNode)}
+        names = {name for child in (node, *self.processes.values()) for name in _below(child, "vars").entries}
         self.texts = Texts(draft, variables_beside(file, draft), {*names, REPLICA})
-        waits = [_below(one, "depends_on").entries.items() for one in self.processes.values()]
-        self.ends = {name for pairs in waits for name, one in pairs if "completed" in _word(one, "condition")}
-        self.numbered = {  # the names of those that know their number
-            name: [f"{name}-{number}" for number in range(int(count))]
-            for name, one in self.processes.items()
-            if (count := _word(one, "replicas")).isdecimal() and 1 < int(count[:9]) <= PROCESSES_MAX
-            if _mentions(one, REPLICA)
+        dependencies = [_below(child, "depends_on").entries.items() for child in self.processes.values()]
+        self.ends = {
+            name for pairs in dependencies for name, child in pairs if "completed" in _child_text(child, "condition")
         }
-        self.shell = _word(node.get("shell"), "shell_command") or "bash"
-        self.shell_argument = _word(node.get("shell"), "shell_argument") or "-c"
+        self.numbered = {  # replica names of the processes that use their replica number
+            name: [f"{name}-{number}" for number in range(int(count))]
+            for name, child in self.processes.items()
+            if (count := _child_text(child, "replicas")).isdecimal() and 1 < int(count[:9]) <= PROCESSES_MAX
+            if _mentions(child, REPLICA)
+        }
+        self.shell = _child_text(node.get("shell"), "shell_command") or "bash"
+        self.shell_argument = _child_text(node.get("shell"), "shell_argument") or "-c"
 
     def add(self) -> None:
-        """Add its variables and processes to the draft."""
+        """Add the file's variables and processes to the draft."""
         top, draft = self.top, self.draft
         draft.platform = top.text("name")
         draft.vars |= self.texts.variables(top.node("vars"))
@@ -202,8 +203,8 @@ class _File:
         top.report_unread()
 
     def with_base(self, process: MappingNode, depth: int = 0) -> MappingNode:
-        """The process on top of the one that it extends."""
-        base = self.processes.get(_word(process, "extends"))
+        """Merge a process over the process that it extends."""
+        base = self.processes.get(_child_text(process, "extends"))
         if base is None or depth > len(self.processes):
             return process
         merged = merge(self.with_base(base, depth + 1), process)
@@ -212,7 +213,7 @@ class _File:
 
 
 class _Process:
-    """One process."""
+    """Converts one process."""
 
     def __init__(self, file: _File, name: str, node: MappingNode) -> None:
         self.file, self.draft, self.texts, self.name = file, file.draft, file.texts, name
@@ -220,14 +221,14 @@ class _Process:
         self.entry = SourceMapping(file.draft, file.with_base(node), "processes")
 
     def add(self) -> None:
-        """Add it to the draft: as a task if it has a schedule, or if others wait for its end."""
+        """Add the process to the draft, as a task if it has a schedule or others wait for it to complete."""
         entry, draft = self.entry, self.draft
         count = entry.count("replicas")
-        own, restart = self._settings(), self._restart()
-        disabled, foreground = self._says("disabled"), self._says("is_foreground")
-        is_disabled = (self._says("is_disabled") or disabled) == "true"
+        unit, restart = self._settings(), self._restart()
+        disabled, foreground = self._lowercase("disabled"), self._lowercase("is_foreground")
+        is_disabled = (self._lowercase("is_disabled") or disabled) == "true"
         if is_disabled or foreground == "true":
-            own["trigger"] = "manual"
+            unit["trigger"] = "manual"
         if schedule := self._schedule():
             if is_disabled:
                 text = (
@@ -236,69 +237,71 @@ class _Process:
                 )
                 draft.to_check(self.entry.location("schedule"), "processes.schedule", text)
                 schedule["trigger"] = "manual"
-            draft.task(self.name, {**own, **schedule}, self.location)
+            draft.task(self.name, {**unit, **schedule}, self.location)
         elif self.name in self.file.ends and restart["policy"] == "never":
-            draft.task(self.name, {**own, "trigger": own.get("trigger", "on-start")}, self.location)
+            draft.task(self.name, {**unit, "trigger": unit.get("trigger", "on-start")}, self.location)
         else:
             if restart["policy"] == "never" and "availability" not in entry.mapping.entries:
                 text = (
                     "process-compose does not restart processes by default; remove `restart: never` to enable restarts"
                 )
                 draft.to_check(self.location, "processes.availability.restart", text)
-            own |= self._watch()
+            unit |= self._watch()
             probes = self._probes(again=restart["policy"] != "never")
-            own |= filled({"restart": restart["policy"] if len(restart) == 1 else restart, **probes})
+            unit |= filled({"restart": restart["policy"] if len(restart) == 1 else restart, **probes})
             if count > 1 and self.name in self.file.numbered:
-                draft.classes[self.name] = own
+                draft.classes[self.name] = unit
                 for number, name in enumerate(self.file.numbered[self.name]):
                     settings = {"class": self.name, "vars": {REPLICA: str(number)}}
                     draft.service(name, settings, self.location)
             else:
-                draft.service(self.name, {**own, **({"instances": count} if count > 1 else {})}, self.location)
+                draft.service(self.name, {**unit, **({"instances": count} if count > 1 else {})}, self.location)
         entry.report_unread()
 
     def _settings(self) -> dict[str, Any]:
-        """What services and tasks have in common."""
+        """The settings common to services and tasks."""
         entry, texts = self.entry, self.texts
         env = texts.variables(entry.node("environment"))
-        own: dict[str, Any] = {"command": self._command(env), "directory": self._directory()}
-        own |= {"env": env, "vars": texts.variables(entry.node("vars")), "labels": self._labels()}
+        settings: dict[str, Any] = {"command": self._command(env), "directory": self._directory()}
+        settings |= {"env": env, "vars": texts.variables(entry.node("vars")), "labels": self._labels()}
         if _mentions(entry.mapping, REPLICA) and self.name not in self.file.numbered:
-            own["vars"] |= {REPLICA: "0"}
-        own["env_file"] = texts.text(entry.node("env_file"))
-        own["description"] = " ".join(texts.text(entry.node("description")).split())
-        own["depends_on"] = self._waits()
-        own["success_exit"] = [int(one.text) for one in entry.texts("success_exit_codes") if one.text.isdecimal()]
-        own["stop"] = self._stop()
-        if self._says("is_interactive") == "true":
-            own |= {"tty": True, "stdin": "fifo"}
-        if self._says("is_tty") == "true":
-            own["tty"] = True
+            settings["vars"] |= {REPLICA: "0"}
+        settings["env_file"] = texts.text(entry.node("env_file"))
+        settings["description"] = " ".join(texts.text(entry.node("description")).split())
+        settings["depends_on"] = self._waits()
+        settings["success_exit"] = [
+            int(code.text) for code in entry.texts("success_exit_codes") if code.text.isdecimal()
+        ]
+        settings["stop"] = self._stop()
+        if self._lowercase("is_interactive") == "true":
+            settings |= {"tty": True, "stdin": "fifo"}
+        if self._lowercase("is_tty") == "true":
+            settings["tty"] = True
         entry.node("extends")
-        return filled(own)
+        return filled(settings)
 
     def _directory(self) -> str:
         return self.draft.directory(self.texts.text(self.entry.node("working_dir")), self.file.path)
 
     def _command(self, env: dict[str, str]) -> list[str]:
-        """The command, with the variables of the caller's shell that it uses added to `env`."""
+        """Build the command, and add the inherited variables that it uses to `env`."""
         entry, shell = self.entry, self.file.shell
         line, program = entry.node("command"), entry.texts("entrypoint")
         if not isinstance(line, ScalarNode) or not line.text.strip():
-            words = [self.texts.text(one, templates=False) for one in program]
+            words = [self.texts.text(word, templates=False) for word in program]
             if not words:
                 self.draft.report.add(self.location, f"`{self.name}` has no `command`", "add one")
             return words
-        words = self.texts.line(line, shell, templates=self._says("is_template_disabled") != "true")
-        if self._says("is_daemon") == "true":  # it ends, and leaves a process behind
-            whole = words[-1] if words[0] == shell else shlex.join(words)
-            words = [shell, "-c", f"{{ {whole.rstrip(';')}; }} && exec sleep infinity"]
+        words = self.texts.line(line, shell, templates=self._lowercase("is_template_disabled") != "true")
+        if self._lowercase("is_daemon") == "true":  # the command forks and exits
+            script = words[-1] if words[0] == shell else shlex.join(words)
+            words = [shell, "-c", f"{{ {script.rstrip(';')}; }} && exec sleep infinity"]
         if words[0] == shell and words[1] == "-c":
             words[1] = self.file.shell_argument
-            self._add_used(words, env)
+            self._add_inherited_env(words, env)
         return words
 
-    def _add_used(self, words: list[str], env: dict[str, str]) -> None:
+    def _add_inherited_env(self, words: list[str], env: dict[str, str]) -> None:
         common = self.draft.shared.get(self.file.path, {}).get("env", {})
         for name in outer_variables(words, {*env, *self.file.texts.dotenv, *common}):
             if name == REPLICA:
@@ -307,33 +310,35 @@ class _Process:
                 env[name] = self.name if name == PROCESS else f"${{env:{name}:-}}"
 
     def _labels(self) -> dict[str, str]:
-        """A namespace is a label; several are a label each."""
-        names = [one.text for one in self.entry.texts("namespace")]
+        """Convert namespaces to labels, one per namespace."""
+        names = [node.text for node in self.entry.texts("namespace")]
         return {"namespace": names[0]} if len(names) == 1 else dict.fromkeys(names, "namespace")
 
     def _waits(self) -> dict[str, str]:
-        waits: dict[str, str] = {}
+        conditions: dict[str, str] = {}
         node = self.entry.node("depends_on")
-        for name, one in node.entries.items() if isinstance(node, MappingNode) else ():
-            known = name if name in self.file.processes else re.sub(r"-\d+$", "", name)
-            if known not in self.file.processes:
-                self.draft.left_out(one.location, "processes.depends_on", f"unknown process `{name}`")
+        for name, dependency in node.entries.items() if isinstance(node, MappingNode) else ():
+            process = name if name in self.file.processes else re.sub(r"-\d+$", "", name)
+            if process not in self.file.processes:
+                self.draft.left_out(dependency.location, "processes.depends_on", f"unknown process `{name}`")
                 continue
-            self.draft.knows(one.location, "processes.depends_on.condition", _word(one, "condition"), CONDITIONS)
-            condition = CONDITIONS.get(_word(one, "condition"), "started")
+            self.draft.knows(
+                dependency.location, "processes.depends_on.condition", _child_text(dependency, "condition"), CONDITIONS
+            )
+            condition = CONDITIONS.get(_child_text(dependency, "condition"), "started")
             if (
-                "completed" in _word(one, "condition")
-                and _word(self.file.processes[known].get("availability"), "restart") == "always"
+                "completed" in _child_text(dependency, "condition")
+                and _child_text(self.file.processes[process].get("availability"), "restart") == "always"
             ):
-                text = f"`{known}` always restarts and never completes, so the condition was changed to `ready`"
-                self.draft.to_check(one.location, "processes.depends_on.condition", text)
+                text = f"`{process}` always restarts and never completes, so the condition was changed to `ready`"
+                self.draft.to_check(dependency.location, "processes.depends_on.condition", text)
                 condition = "ready"
             self.draft.taken.add("processes.depends_on.condition")
-            names = self.file.numbered.get(known, [known])
-            waits |= dict.fromkeys([name] if name in names else names, condition)
-        return waits
+            names = self.file.numbered.get(process, [process])
+            conditions |= dict.fromkeys([name] if name in names else names, condition)
+        return conditions
 
-    # -- when it starts, and how it ends
+    # -- scheduling, stopping and probes
 
     def _schedule(self) -> dict[str, Any]:
         section = self._section("schedule")
@@ -343,22 +348,22 @@ class _Process:
         triggers: list[Any] = [{"cron": cron, **({"zone": zone} if zone else {})} if cron else {"every": every}]
         if section.text("run_on_start") == "true":
             triggers.insert(0, "on-start")
-        more = self._number(section, "max_concurrent", 1)
+        concurrency = self._number(section, "max_concurrent", 1)
         section.report_unread()
-        if more > 1 and isinstance(triggers[-1], dict):
+        if concurrency > 1 and isinstance(triggers[-1], dict):
             triggers[-1]["overlap"] = "allow_all"
         return {
             "trigger": triggers if len(triggers) > 1 else triggers[0],
-            **({"concurrency": more} if more > 1 else {}),
+            **({"concurrency": concurrency} if concurrency > 1 else {}),
         }
 
     def _watch(self) -> dict[str, Any]:
-        """The files whose changes restart it."""
+        """The `watch:` settings."""
         section = self._section("watch")
-        files, folder = [], self.texts.text(self.entry.node("working_dir"))
-        for one in section.maps("paths"):
-            entry = SourceMapping(self.draft, one, "processes.watch.paths")
-            path = os.path.normpath(os.path.join(folder, entry.text("path")))
+        files, directory = [], self.texts.text(self.entry.node("working_dir"))
+        for item in section.maps("paths"):
+            entry = SourceMapping(self.draft, item, "processes.watch.paths")
+            path = os.path.normpath(os.path.join(directory, entry.text("path")))
             files += [f"{path}/**/{name.text}" for name in entry.texts("include")] or [f"{path}/**/*"]
             entry.report_unread()
         settle = section.text("debounce")
@@ -370,15 +375,19 @@ class _Process:
     def _restart(self) -> dict[str, Any]:
         section = self._section("availability")
         node = section.node("restart")
-        written = self.texts.constant(node) if isinstance(node, ScalarNode) else "no"
-        restart: dict[str, Any] = {"policy": {"always": "always", "on_failure": "on-failure"}.get(written, "never")}
-        self.draft.knows(section.location("restart"), "processes.availability.restart", written, RESTARTS)
-        wait_s, most = self._number(section, "backoff_seconds", 0), self._number(section, "max_restarts", 0)
-        if written == "exit_on_failure":
-            self.draft.left_out(section.location("restart"), "processes.availability.restart", f"`{written}`: {_ENDS}")
+        policy = self.texts.constant(node) if isinstance(node, ScalarNode) else "no"
+        restart: dict[str, Any] = {"policy": {"always": "always", "on_failure": "on-failure"}.get(policy, "never")}
+        self.draft.knows(section.location("restart"), "processes.availability.restart", policy, RESTARTS)
+        wait_s, max_restarts = self._number(section, "backoff_seconds", 0), self._number(section, "max_restarts", 0)
+        if policy == "exit_on_failure":
+            self.draft.left_out(section.location("restart"), "processes.availability.restart", f"`{policy}`: {_ENDS}")
         if restart["policy"] != "never":
             restart |= {"backoff": duration_text(wait_s), "factor": 1} if wait_s else {}
-            restart |= {"intensity": f"{most + 1} in 1d", "reset_after": "1d", "on_limit": "fail"} if most else {}
+            restart |= (
+                {"intensity": f"{max_restarts + 1} in 1d", "reset_after": "1d", "on_limit": "fail"}
+                if max_restarts
+                else {}
+            )
         section.report_unread()
         return restart
 
@@ -399,84 +408,84 @@ class _Process:
         return stop
 
     def _probes(self, *, again: bool) -> dict[str, Any]:
-        """`readiness_probe` says when it is ready, and later whether it has to start `again`."""
+        """Convert the probes. If the unit restarts (`again`), `readiness_probe` is also the fallback health check."""
         ready, ready_times = self._probe("readiness_probe")
         health, health_times = self._probe("liveness_probe")
         limit_s = ready_times["delay"] + ready_times["every"] * ready_times["failures"]
-        found: dict[str, Any] = {"ready": {**ready, **({"within": duration_text(limit_s)} if limit_s > 60 else {})}}
+        probes: dict[str, Any] = {"ready": {**ready, **({"within": duration_text(limit_s)} if limit_s > 60 else {})}}
         if pattern := self.entry.text("ready_log_line"):
-            found["ready"] = {"log": escape(pattern)}
+            probes["ready"] = {"log": escape(pattern)}
         times = health_times if health else ready_times
         if probe := health or (ready if again else {}):
-            found["health"] = {**probe, "every": duration_text(times["every"]), "failures": times["failures"]}
-        return found if ready or health or pattern else {}
+            probes["health"] = {**probe, "every": duration_text(times["every"]), "failures": times["failures"]}
+        return probes if ready or health or pattern else {}
 
     def _probe(self, name: str) -> tuple[dict[str, Any], dict[str, int]]:
-        """What is asked, and how often."""
+        """Return a probe's check and its timing."""
         section = self._section(name)
         names = {"delay": "initial_delay_seconds", "every": "period_seconds", "failures": "failure_threshold"}
         defaults = {"delay": 0, "every": 10, "failures": 3}
         times = {key: max(defaults[key] and 1, self._number(section, old, defaults[key])) for key, old in names.items()}
         timeout_s = self._number(section, "timeout_seconds", 1)
-        asked: dict[str, Any] = {}
+        check: dict[str, Any] = {}
         if isinstance(http := section.node("http_get"), MappingNode):
-            parts = {key: self.texts.text(one) for key, one in http.entries.items() if isinstance(one, ScalarNode)}
+            parts = {key: self.texts.text(node) for key, node in http.entries.items() if isinstance(node, ScalarNode)}
             port = f":{parts['port']}" if parts.get("port") else ""
             host, path = parts.get("host") or "127.0.0.1", parts.get("path", "/")
-            asked["http"] = f"{parts.get('scheme') or 'http'}://{host}{port}/{path.removeprefix('/')}"
+            check["http"] = f"{parts.get('scheme') or 'http'}://{host}{port}/{path.removeprefix('/')}"
             if status := parts.get("status_code"):
-                asked["status"] = status
+                check["status"] = status
             if "headers" in http.entries:
                 text = "request headers are not imported; add them to the check as `headers:`"
                 self.draft.left_out(http.keys["headers"], f"processes.{name}.http_get.headers", text)
         elif isinstance(program := section.node("exec"), MappingNode):
-            line, folder = program.get("command"), _word(program, "working_dir")
+            line, directory = program.get("command"), _child_text(program, "working_dir")
             if isinstance(line, ScalarNode):
-                asked["exec"] = self.texts.line(line, self.file.shell)
-                if folder:
-                    asked["exec"] = [self.file.shell, "-c", 'cd "$0" && exec "$@"', folder, *asked["exec"]]
-        if asked and timeout_s != 1:
-            asked["timeout"] = duration_text(timeout_s)
-        return asked, times
+                check["exec"] = self.texts.line(line, self.file.shell)
+                if directory:
+                    check["exec"] = [self.file.shell, "-c", 'cd "$0" && exec "$@"', directory, *check["exec"]]
+        if check and timeout_s != 1:
+            check["timeout"] = duration_text(timeout_s)
+        return check, times
 
-    # -- single values
+    # -- values
 
     def _section(self, name: str) -> SourceMapping:
-        """The map under a key, which is empty when there is none."""
+        """The map under a key, or an empty map."""
         node = self.entry.node(name)
         return SourceMapping(
             self.draft, node if isinstance(node, MappingNode) else MappingNode(self.location), f"processes.{name}"
         )
 
-    def _says(self, name: str) -> str:
+    def _lowercase(self, name: str) -> str:
         return self.entry.text(name).lower()
 
-    def _number(self, section: SourceMapping, name: str, otherwise: int) -> int:
+    def _number(self, section: SourceMapping, name: str, default: int) -> int:
         node = section.node(name)
         text = self.texts.constant(node) if isinstance(node, ScalarNode) else ""
         if text and not text.isdecimal():
             self.draft.report.add(section.location(name), f"`{name}` must be an integer", "example: 10")
-        return int(text) if text.isdecimal() else otherwise
+        return int(text) if text.isdecimal() else default
 
 
 def _below(node: Node | None, name: str) -> MappingNode:
-    """The map under a key, which is empty when there is none."""
-    found = node.get(name) if isinstance(node, MappingNode) else None
-    return found if isinstance(found, MappingNode) else MappingNode(Location("", 0))
+    """The map under a key, or an empty map."""
+    child = node.get(name) if isinstance(node, MappingNode) else None
+    return child if isinstance(child, MappingNode) else MappingNode(Location("", 0))
 
 
-def _word(node: Node | None, name: str) -> str:
-    """The text under a key."""
-    found = node.get(name) if isinstance(node, MappingNode) else None
-    return found.text if isinstance(found, ScalarNode) and found.value is not None else ""
+def _child_text(node: Node | None, name: str) -> str:
+    """The string under a key, or an empty string."""
+    child = node.get(name) if isinstance(node, MappingNode) else None
+    return child.text if isinstance(child, ScalarNode) and child.value is not None else ""
 
 
 def _mentions(node: Node, word: str) -> bool:
-    """Whether a text somewhere inside holds this word."""
+    """Whether any string in the tree contains `word`."""
     if isinstance(node, ScalarNode):
         return word in node.text
     return any(
-        _mentions(one, word) for one in (node.items if isinstance(node, SequenceNode) else node.entries.values())
+        _mentions(child, word) for child in (node.items if isinstance(node, SequenceNode) else node.entries.values())
     )
 
 

@@ -1,7 +1,7 @@
-"""Texts of a process-compose.yaml in our spelling.
+"""Converts the strings of a process-compose.yaml to Headworks syntax.
 
-While process-compose reads its file, it replaces `${NAME}` by what `.env` or its own environment says, `$$` by `$`, and
-`{{.NAME}}` by a variable of `vars:`.
+When process-compose loads its file, it expands `${NAME}` from `.env` or its own environment, `$$` to `$`, and
+`{{.NAME}}` from `vars:`.
 
 Read next: `process_compose.py`.
 """
@@ -24,49 +24,49 @@ _SPECIAL = re.compile(  # `$$`, `${NAME:-text}`, `{{.NAME}}`, another template, 
 
 
 class Texts:
-    """Texts of one file in our spelling. `dotenv`: the variables of `.env`; `names`: those of `vars:`."""
+    """Converts the strings of one file. `dotenv` holds the variables of `.env`, and `names` the keys of `vars:`."""
 
     def __init__(self, draft: Draft, dotenv: Mapping[str, str], names: Collection[str]) -> None:
         self.draft, self.dotenv, self.names = draft, dotenv, names
 
     def text(self, node: Node | None, *, templates: bool = True) -> str:
-        """A text that no shell reads; empty when there is none."""
+        """Convert a string that no shell will process. Empty if the value is missing."""
         if not isinstance(node, ScalarNode) or node.value is None:
             return ""
         return joined(self._parts(node, templates))
 
     def constant(self, node: ScalarNode) -> str:
-        """A text that must be known now."""
-        return _SPECIAL.sub(lambda found: self.dotenv.get(found[1] or found[4] or "", found[2] or ""), node.text)
+        """Expand variables immediately, for a value that is needed at import time."""
+        return _SPECIAL.sub(lambda match: self.dotenv.get(match[1] or match[4] or "", match[2] or ""), node.text)
 
     def line(self, node: ScalarNode, shell: str, *, templates: bool = True) -> list[str]:
-        """A line for a shell, which replaces `${NAME}` itself."""
+        """Convert a shell command, leaving `${NAME}` for the shell to expand."""
         hidden = Placeholders()
 
-        def one(found: re.Match[str]) -> str:
-            if found[0] == "$$":
+        def convert(match: re.Match[str]) -> str:
+            if match[0] == "$$":
                 return "$"
-            if found[1] or found[4] or not templates:
-                return found[0]
-            if not found[3]:
-                self._template(node, found[0])
-                return found[0]
-            return hidden.hide(self._variable(node, found[3]))
+            if match[1] or match[4] or not templates:
+                return match[0]
+            if not match[3]:
+                self._template(node, match[0])
+                return match[0]
+            return hidden.hide(self._variable(node, match[3]))
 
-        return [hidden.restored(word) for word in command_of(_SPECIAL.sub(one, node.text), shell)]
+        return [hidden.restored(word) for word in command_of(_SPECIAL.sub(convert, node.text), shell)]
 
     def variables(self, node: Node | None) -> dict[str, str]:
-        """A map of texts."""
+        """Convert a map of strings."""
         entries = node.entries if isinstance(node, MappingNode) else {}
-        return {_name(key): self.text(one) for key, one in entries.items()}
+        return {_name(key): self.text(value) for key, value in entries.items()}
 
     def _parts(self, node: ScalarNode, templates: bool) -> Iterator[str]:
-        at = 0
-        for found in _SPECIAL.finditer(node.text):
-            yield escape(node.text[at : found.start()])
-            at = found.end()
-            name = found[1] or found[4]
-            if found[0] == "$$":
+        offset = 0
+        for match in _SPECIAL.finditer(node.text):
+            yield escape(node.text[offset : match.start()])
+            offset = match.end()
+            name = match[1] or match[4]
+            if match[0] == "$$":
                 yield "$"
             elif name in self.dotenv:
                 text = (
@@ -76,15 +76,15 @@ class Texts:
                 self.draft.to_check(node.location, ENV_FILE, text)
                 yield escape(self.dotenv[name])
             elif name:
-                yield f"${{env:{name}:-{found[2] or ''}}}"
+                yield f"${{env:{name}:-{match[2] or ''}}}"
             elif not templates:
-                yield found[0]
-            elif found[3]:
-                yield self._variable(node, found[3])
+                yield match[0]
+            elif match[3]:
+                yield self._variable(node, match[3])
             else:
-                self._template(node, found[0])
-                yield found[0]
-        yield escape(node.text[at:])
+                self._template(node, match[0])
+                yield match[0]
+        yield escape(node.text[offset:])
 
     def _variable(self, node: ScalarNode, name: str) -> str:
         if name not in self.names:
@@ -95,6 +95,6 @@ class Texts:
         self.draft.to_check(node.location, text, "Go templates are not supported; replace the template with its value")
 
 
-def _name(written: str) -> str:
-    """The name of a variable; some belong to the platform."""
-    return f"{written}_" if written in (*EARLY, *LATE) else written
+def _name(name: str) -> str:
+    """A variable's name, with `_` appended if Headworks reserves it."""
+    return f"{name}_" if name in (*EARLY, *LATE) else name

@@ -1,7 +1,7 @@
-"""Procfile, with the `.env` beside it → services, as foreman, honcho and Heroku run them.
+"""Imports a Procfile and the adjacent `.env`, following the conventions of foreman, honcho and Heroku.
 
-foreman and honcho hand each process a port of its own in PORT: the first gets 5000, or what `.env` says, each further
-one 100 more. Heroku runs `release` before a new version starts, so that is a task.
+foreman and honcho give each process its own PORT, starting at 5000 (or the value in `.env`) in steps of 100. Heroku
+runs `release` before a new version starts, so it becomes a task.
 
 Read next: `shell_lines.py`.
 """
@@ -38,14 +38,14 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
         port = int(first) if first.isdecimal() else PORT
         for number, line in enumerate(file.text.splitlines(), 1):
             location = Location(file.path, number)
-            if found := _LINE.match(line):
-                settings = _settings(draft, location, found[2].strip(), env)
-                if found[1] in PHASES:
+            if match := _LINE.match(line):
+                settings = _settings(draft, location, match[2].strip(), env)
+                if match[1] in PHASES:
                     draft.taken.add("release")
-                    draft.task(found[1], {key: value for key, value in settings.items() if value}, location)
+                    draft.task(match[1], {key: value for key, value in settings.items() if value}, location)
                 else:
                     settings["env"] = {"PORT": port, **settings["env"]}
-                    draft.service(found[1], {key: value for key, value in settings.items() if value}, location)
+                    draft.service(match[1], {key: value for key, value in settings.items() if value}, location)
                 port += PORT_STEP
             elif line.strip() and not line.lstrip().startswith("#"):
                 draft.report.add(location, "invalid process declaration", "write `name: command`")
@@ -53,7 +53,7 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
 
 
 def _settings(draft: Draft, location: Location, line: str, known: Collection[str]) -> dict[str, Any]:
-    """What services and tasks have in common."""
+    """The settings common to services and tasks."""
     command = command_of(line)
     outer = outer_variables(command, {*known, "PORT"})
     for name in outer:

@@ -1,11 +1,11 @@
-"""A name for a command whose file gives it none: that of the program or script that does the work.
+"""Derives a name for an unnamed command from the program or script that does the work.
 
     cd /srv && ./collect.sh >> log      collect
     flock -n lock python3 -m jobs.x     jobs-x
     php artisan schedule:run            schedule-run
-    report --weekly                     report-weekly, if there are others of this program
+    report --weekly                     report-weekly, if other commands run the same program
 
-What only prepares the work (`cd`, tests) and programs that run others (`nice`, `sudo`, `python`) are skipped.
+Setup commands (`cd`, tests) and wrappers (`nice`, `sudo`, `python`) are skipped.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import PurePath
 
-ARGUMENTS_MAX = 3  # that a name may hold
+ARGUMENTS_MAX = 3  # per name
 _OPERATOR = re.compile(r"[();&|{}\n]+")
 _KEYWORDS = {"if", "then", "else", "elif", "fi", "do", "done", "while", "!"}
 _REDIRECTION = re.compile(r"\d?[<>]+&?|&>+")
-_FLAG = re.compile(r"--(?!quiet|silent|verbose|yes|force)[a-z][a-z-]+")  # it may say what the job does
+_FLAG = re.compile(r"--(?!quiet|silent|verbose|yes|force)[a-z][a-z-]+")  # may describe the job
 _ASSIGNMENT = re.compile(r"\w+=")
 _SCRIPT_END = re.compile(r"\.(?:sh|bash|py|pl|rb|js|mjs|ts|php|jar|exe|r|R)$")
 _PREPARING = {"cd", "test", "[", "[[", "source", ".", "export", "set", "umask", "sleep", "mkdir", "exit", "true", ":"}
 _PREPARING |= {"command", "type", "which"}
 
-# Programs that run another one: their options that have a value, and how many words stand before the other one.
+# Wrappers, with their options that take a value and the number of positional arguments before the wrapped command.
 _RUNNING: dict[str, tuple[str, int]] = {
     "env": ("uCS", 0),
     "exec": ("a", 0),
@@ -47,30 +47,30 @@ _RUNNING: dict[str, tuple[str, int]] = {
     "systemd-cat": ("tp", 0),
     "run-one": ("", 0),
 }
-# Programs that run a file; the options after which its name stands, and those that have a value.
+# Programs that run a script.
 _INTERPRETER = re.compile(r"(?:python|perl|ruby|node|php|bash|dash|zsh|ksh|sh|java|Rscript|run-parts)[\d.]*")
 _SUBCOMMAND = {"artisan", "manage", "console", "npm", "yarn", "pnpm", "rake", "make", "git", "composer", "docker"}
 
 
 def program_names(lines: Sequence[str]) -> list[str]:
-    """The names for lines of a shell. Those with the same program are told apart by its arguments."""
+    """Name each shell command. Commands that run the same program are distinguished by their arguments."""
     words = [_words(line) or ["job"] for line in lines]
     used = [1] * len(words)
     for _ in range(ARGUMENTS_MAX):
-        names = ["-".join(some[:count]) for some, count in zip(words, used, strict=True)]
+        names = ["-".join(parts[:count]) for parts, count in zip(words, used, strict=True)]
         counts = Counter(names)
         used = [count + (counts[name] > 1) for name, count in zip(names, used, strict=True)]
-    return ["-".join(some[:count]) for some, count in zip(words, used, strict=True)]
+    return ["-".join(parts[:count]) for parts, count in zip(words, used, strict=True)]
 
 
 def _words(line: str) -> list[str]:
-    """The program that does the work of a line, and its arguments, as parts of a name."""
+    """The name parts of a line: its main program and that program's arguments."""
     for command in _commands(line):
-        if found := _work(command):
-            program, *rest = found
+        if argv := _unwrap(command):
+            program, *rest = argv
             name = _plain(program)
-            arguments = [_plain(one) for one in rest if not one.startswith("-") and _plain(one)]
-            arguments += [_plain(one) for one in rest if _FLAG.fullmatch(one)]
+            arguments = [_plain(arg) for arg in rest if not arg.startswith("-") and _plain(arg)]
+            arguments += [_plain(arg) for arg in rest if _FLAG.fullmatch(arg)]
             if name in ("artisan", "manage", "console", "rake") and arguments:
                 return arguments
             if name in _SUBCOMMAND and arguments:
@@ -96,13 +96,13 @@ def _commands(line: str) -> Iterator[list[str]]:
                 skip = False
             else:
                 command.append(word)
-    except ValueError:  # a quote is never closed
+    except ValueError:  # unterminated quote
         pass
     yield command
 
 
-def _work(words: list[str]) -> list[str]:
-    """The program and its arguments, without those that only start it; nothing if it only prepares the work."""
+def _unwrap(words: list[str]) -> list[str]:
+    """Strip wrappers from a command. Returns an empty list for a setup command."""
     while words and _ASSIGNMENT.match(words[0]):
         words = words[1:]
     if not words or words[0] in _PREPARING:
@@ -112,17 +112,17 @@ def _work(words: list[str]) -> list[str]:
         with_value, skipped = _RUNNING[program]
         rest = _options(rest, with_value)[1][skipped:]
         line = next((rest[at + 1] for at, word in enumerate(rest[:-1]) if word in ("-c", "--command")), "")
-        return _words(line) if line else _work(rest) or [program]
+        return _words(line) if line else _unwrap(rest) or [program]
     if _INTERPRETER.fullmatch(program):
         options, rest = _options(rest, "")
-        if options and options[-1][-1] in "ce":  # the program itself stands in the line
+        if options and options[-1][-1] in "ce":  # inline code
             return _words(rest[0]) if rest and program.endswith("sh") else []
         return rest or [program]
     return words
 
 
 def _options(words: list[str], with_value: str) -> tuple[list[str], list[str]]:
-    """The options in front, with their values, and what follows them."""
+    """Split the words into leading options, with their values, and the rest."""
     at = 0
     while at < len(words) and words[at].startswith("-"):
         at += 2 if len(words[at]) == 2 and words[at][1] in with_value else 1
@@ -130,5 +130,5 @@ def _options(words: list[str], with_value: str) -> tuple[list[str], list[str]]:
 
 
 def _plain(word: str) -> str:
-    """What a path or an argument adds to a name."""
+    """Reduce a path or argument to a name part."""
     return _SCRIPT_END.sub("", PurePath(word).name).strip("$\"'./-_{}()[]")

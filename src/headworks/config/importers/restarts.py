@@ -1,7 +1,7 @@
-"""The number of restarts after which another tool gives up → `restart:`.
+"""Converts another tool's retry limit to `restart:` settings.
 
-Such tools count the starts that fail in a row. Here the failures within a time count, so the time must be as long as
-that many starts take, and a run that came up must clear the count.
+Those tools count consecutive failed starts, whereas Headworks counts failures within a time window. The window must
+therefore span that many starts, and a successful start must reset the count.
 
 Read next: `supervisord.py`.
 """
@@ -13,12 +13,13 @@ from typing import Any
 from headworks.durations import duration_text
 from headworks.model.specs import Restart
 
-RETRIES_MAX = 50  # who writes more means: never give up
+RETRIES_MAX = 50  # a higher limit is treated as unlimited
 
 
 def restart_limit(retries: int, comes_up_s: float, wait_s: float = 1.0, factor: float = 2.0) -> dict[str, Any]:
-    """The settings for a unit that is tried again so often, waits `wait_s` before that, and counts as started after
-    `comes_up_s`. Empty when it is never given up.
+    """The settings for `retries` retries with an initial backoff of `wait_s`, or none if retries are unlimited.
+
+    A start counts as successful after `comes_up_s`.
     """
     if retries > RETRIES_MAX:
         return {}

@@ -1,10 +1,10 @@
-"""A map in the file of another tool, such as JSON or TOML has, read key by key, so that no key is overlooked.
+"""Reads a map in a foreign file and tracks which keys were used, so that none is dropped silently.
 
-An importer asks a `SourceMapping` for the keys that it knows how to map. `SourceMapping.rest` then lists all others:
-documented ones with the words of the format's keys, unknown ones as unknown. Spelling is forgiven where
-it cannot mean anything else: `triggerType`, `trigger_type` and `trigger-type` are one key.
+An importer reads the keys that it can convert, and `SourceMapping.report_unread` reports the rest, with the key table's
+remark or as unknown. Key lookup ignores case and separators: `triggerType`, `trigger_type` and `trigger-type` are the
+same key.
 
-Read next: `copo.py`, the shorter of the converters.
+Read next: `copo.py`, the simplest importer that uses it.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode
 
-PROCESSES_MAX = 1000  # of one program; each may become a service
+PROCESSES_MAX = 1000  # per program; each may become a service
 
 
 class SourceMapping:
-    """One map of the file; `path` is where it stands in the documentation (`processes`)."""
+    """A map in the input. `path` is its documented key path, such as `processes`."""
 
     def __init__(self, draft: Draft, mapping: MappingNode, path: str = "") -> None:
         self.draft, self.mapping, self.path = draft, mapping, path
@@ -29,7 +29,7 @@ class SourceMapping:
         self.asked: set[str] = set()
 
     def node(self, name: str) -> Node | None:
-        """What a key holds; from now on it counts as mapped."""
+        """Return a key's value and mark the key as converted."""
         key = self.keys.get(folded(name))
         if key is None:
             return None
@@ -40,12 +40,12 @@ class SourceMapping:
         return self.mapping.entries[key]
 
     def location(self, name: str) -> Location:
-        """Where a key stands; the map itself when it has none."""
+        """The location of a key, or of the map if the key is missing."""
         key = self.keys.get(folded(name))
         return self.mapping.keys[key] if key else self.mapping.location
 
     def text(self, name: str, *, needed: bool = False) -> str:
-        """A text; empty when there is none. `needed`: that is a mistake."""
+        """Read a string. A missing value is empty, and is reported as an error if `needed`."""
         node = self.node(name)
         if isinstance(node, ScalarNode):
             text = "" if node.value is None else node.text
@@ -60,7 +60,7 @@ class SourceMapping:
         return text
 
     def count(self, name: str) -> int:
-        """A number of processes, 1 if there is none; too many are a mistake."""
+        """Read a process count, which defaults to 1. Exceeding `PROCESSES_MAX` is an error."""
         text = self.text(name)
         if text and not (text.isdecimal() and int(text[:9]) <= PROCESSES_MAX):
             hint = f"write a number up to {PROCESSES_MAX}"
@@ -69,7 +69,7 @@ class SourceMapping:
         return int(text or 1)
 
     def texts(self, name: str) -> list[ScalarNode]:
-        """A list of texts with their places; a single text is a list of one."""
+        """Read a list of string nodes. A single string counts as a list of one."""
         node = self.node(name)
         items = node.items if isinstance(node, SequenceNode) else [] if node is None else [node]
         wrong = [item for item in items if not isinstance(item, ScalarNode)]
@@ -78,7 +78,7 @@ class SourceMapping:
         return [item for item in items if isinstance(item, ScalarNode) and item.text]
 
     def maps(self, name: str) -> Iterator[MappingNode]:
-        """The maps of a list."""
+        """Read a list of maps."""
         node = self.node(name)
         for item in node.items if isinstance(node, SequenceNode) else [] if node is None else [node]:
             if isinstance(item, MappingNode):
@@ -89,10 +89,10 @@ class SourceMapping:
                 )
 
     def report_unread(self) -> None:
-        """List every key that was not asked for."""
+        """Report every key that has not been read."""
         for key, node in self.mapping.entries.items():
             if key in self.asked or (isinstance(node, ScalarNode) and node.text.lower() in ("", "false")):
-                continue  # what is switched off is not missing here
+                continue  # a disabled setting needs no equivalent
             self.draft.left_out(self.mapping.keys[key], self._full(key))
 
     def _full(self, key: str) -> str:

@@ -1,8 +1,8 @@
-"""supervisord.conf, with the files that it includes → services.
+"""Imports supervisord.conf and the files that it includes.
 
-supervisord replaces `%(name)s` before it takes a value apart. Here names with a constant value are replaced at once,
-and `%(ENV_NAME)s` becomes `${env:NAME}`. `%(process_num)d` counts from 0, our instances from 1: a program that uses it
-becomes one service for each number, so that ports and names stay the same.
+supervisord expands `%(name)s` before it parses a value. The importer substitutes constants immediately, and
+`%(ENV_NAME)s` becomes `${env:NAME}`. `%(process_num)d` counts from 0 and instances from 1, so a program that uses it
+becomes one service per number, which preserves its ports and names.
 
 Read next: `ini.py`.
 """
@@ -91,12 +91,12 @@ KEYS = (
     *(Key(name, "", "`hw` locates the platform automatically, and other users cannot control it") for name in (
         "unix_http_server", "inet_http_server", "supervisorctl", "rpcinterface", "ctlplugin")),
 )  # fmt: skip
-_LISTENERS = {  # programs that many use, and what replaces them
+_LISTENERS = {  # common listeners and their replacements
     r"crashmail|fatalmail|crashsms": f"{_FAILED} and the command `hw alert mail`; {_ANY_FAILED}",
     r"httpok": "add `health: {http: …}` to the service, which restarts it when the check fails",
     r"memmon": NO_MEMORY_LIMIT,
 }
-_LISTENED = {  # events, and what replaces a listener for them
+_LISTENED = {  # event types and the replacements for their listeners
     r"PROCESS_STATE": f"{_FAILED} or `NAME: succeeded`; {_ANY_FAILED}; the task receives the events in a file",
     r"TICK": "use a task with `trigger: {every: 1m}`",
     r"PROCESS_(?:LOG|COMMUNICATION)": "use a service that reads the output of `hw logs -f NAME`",
@@ -109,7 +109,7 @@ _EXPRESSION = re.compile(r"%(?:%|\((\w+)\)([-#0 +]*\d*)([a-z]))|%")
 
 
 def read(files: Sequence[ForeignFile], draft: Draft) -> None:
-    """Add every program of these files and of those that they include."""
+    """Add every program in these files and their includes."""
     sections = _sections(files, draft)
     common = SourceMapping(draft, sections.get("supervisord", MappingNode(Location(files[0].path, 1))), "supervisord")
     shared = _Texts(draft, {}, {})
@@ -123,25 +123,27 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
         kind, _, program = name.partition(":")
         if name in programs:
             texts = _Texts(draft, _names(program.strip(), groups), dict(shared.env))
-            one = _Program(SourceMapping(draft, section, "program"), texts, known)
-            numbered[one.name] = one.add(defaults, groups)
+            item = _Program(SourceMapping(draft, section, "program"), texts, known)
+            numbered[item.name] = item.add(defaults, groups)
         elif kind == "eventlistener":
-            draft.left_out(section.location, kind, f"`{program}`: {_in_place_of(SourceMapping(draft, section, kind))}")
+            draft.left_out(
+                section.location, kind, f"`{program}`: {_listener_advice(SourceMapping(draft, section, kind))}"
+            )
         elif kind not in ("supervisord", "include", "group"):
             draft.left_out(section.location, kind)
     common.report_unread()
     if programs:
         draft.runs_twice(Location(files[0].path, 1), "supervisord", "run `supervisorctl shutdown`")
     for settings in (*draft.classes.values(), *(unit.settings for unit in draft.units)):
-        if waits := settings.get("depends_on"):
-            settings["depends_on"] = dict.fromkeys((name for one in waits for name in numbered[one]), "ready")
+        if dependencies := settings.get("depends_on"):
+            settings["depends_on"] = dict.fromkeys((name for item in dependencies for name in numbered[item]), "ready")
 
 
-def _in_place_of(listener: SourceMapping) -> str:
-    """What does the work of an event listener here: by its program, if it is a known one, else by its events."""
-    for texts, text in ((listener.text("command"), _LISTENERS), (listener.text("events").upper(), _LISTENED)):
-        for pattern, advice in text.items():
-            if re.search(pattern, texts):
+def _listener_advice(listener: SourceMapping) -> str:
+    """Suggest a replacement for an event listener, based on its program or else its events."""
+    for value, table in ((listener.text("command"), _LISTENERS), (listener.text("events").upper(), _LISTENED)):
+        for pattern, advice in table.items():
+            if re.search(pattern, value):
                 return advice
     return f"not imported because {_EVENTS}"
 
@@ -151,72 +153,74 @@ def _names(program: str, groups: Mapping[str, str]) -> dict[str, str]:
 
 
 def _sections(files: Sequence[ForeignFile], draft: Draft) -> dict[str, MappingNode]:
-    """All sections by name. A key of a later file replaces that of an earlier one."""
+    """All sections by name. Keys in later files override earlier ones."""
     sections: dict[str, MappingNode] = {}
     done: set[str] = set()
-    waiting = [(file, True) for file in files]
-    while waiting:
-        file, may_include = waiting.pop(0)
+    pending = [(file, True) for file in files]
+    while pending:
+        file, may_include = pending.pop(0)
         if (real := os.path.realpath(file.path)) in done:
             continue
         done.add(real)
         for name, section in ini.read(file.text, file.path, draft.report).entries.items():
             assert isinstance(section, MappingNode)
             if name == "include" and may_include:
-                waiting[:0] = [(one, False) for one in _included(section, file, draft)]
-            known = sections.setdefault(name, MappingNode(section.location))
+                pending[:0] = [(included, False) for included in _included(section, file, draft)]
+            merged = sections.setdefault(name, MappingNode(section.location))
             for key, node in section.entries.items():
-                known.put(key, section.keys[key], node)
+                merged.put(key, section.keys[key], node)
     return sections
 
 
 def _included(section: MappingNode, file: ForeignFile, draft: Draft) -> Iterator[ForeignFile]:
-    """The files that fit the patterns of `files`."""
+    """Yield the files that match the patterns in `files`."""
     here = os.path.dirname(os.path.abspath(file.path))
     entry = SourceMapping(draft, section, "include")
     for pattern in entry.text("files").replace("%(here)s", here).split():
-        found = sorted(filter(os.path.isfile, glob(os.path.join(os.path.dirname(file.path), pattern))))
-        for path in found:
+        matches = sorted(filter(os.path.isfile, glob(os.path.join(os.path.dirname(file.path), pattern))))
+        for path in matches:
             try:
                 yield read_file(path)
             except Error as error:
                 draft.report.add(entry.location("files"), error.message)
-        if not found:
+        if not matches:
             draft.to_check(entry.location("files"), "include.files", f"no file matches {pattern}")
 
 
 def _groups(sections: Mapping[str, MappingNode], draft: Draft) -> Iterator[tuple[str, str]]:
-    """The group of each program that is in one."""
+    """Yield (program, group) for each group member."""
     for name, section in sections.items():
         if name.startswith("group:"):
             entry = SourceMapping(draft, section, "group")
             yield from (
-                (one.strip(), name.partition(":")[2]) for one in entry.text("programs").split(",") if one.strip()
+                (program.strip(), name.partition(":")[2])
+                for program in entry.text("programs").split(",")
+                if program.strip()
             )
             entry.report_unread()
 
 
 def _defaults(common: SourceMapping, texts: _Texts) -> dict[str, Any]:
-    """What supervisord hands to each of its programs. It changes its own folder and umask only as a daemon."""
-    found: dict[str, Any] = {}
+    """The settings that all programs inherit. supervisord applies its directory and umask only as a daemon."""
+    defaults: dict[str, Any] = {}
     nodaemon = common.mapping.get("nodaemon")
     is_daemon = not (isinstance(nodaemon, ScalarNode) and nodaemon.text.lower() in TRUE)
     if texts.env:
-        found["env"] = texts.env
+        defaults["env"] = texts.env
     if (directory := texts.text(common.node("directory"))) and is_daemon:
-        found["directory"] = directory
+        defaults["directory"] = directory
     if (user := common.text("user")) and user not in ("root", "0"):
-        found["user"] = user
+        defaults["user"] = user
     if (umask := common.text("umask")) and is_daemon:
-        found["umask"] = umask
+        defaults["umask"] = umask
     if int(_number(common, "minfds", 0)) > 1024:
-        found["limits"] = {"nofile": int(_number(common, "minfds", 0))}
-    return found
+        defaults["limits"] = {"nofile": int(_number(common, "minfds", 0))}
+    return defaults
 
 
 @dataclass(slots=True)
 class _Texts:
-    """Replaces the `%(name)s` of a section. `formats`: how `%(process_num)d` is written, by the name of a variable."""
+    """Expands `%(name)s` in a section. `formats` maps generated variables to their `%(process_num)d` formats."""
 
     draft: Draft
     names: dict[str, str]
@@ -226,11 +230,11 @@ class _Texts:
     formats: dict[str, str] = field(default_factory=dict)
 
     def text(self, node: object) -> str:
-        """The text of a value in our spelling; empty when there is none."""
+        """Convert a value to Headworks syntax. Empty if it is missing."""
         return joined(self._parts(node)) if isinstance(node, ScalarNode) else ""
 
     def words(self, node: ScalarNode) -> list[str]:
-        """A command as it is taken apart: by the rules of a shell, but without one."""
+        """Split a command by shell quoting rules, as supervisord does."""
         try:
             return shlex.split(self.text(node))
         except ValueError:
@@ -239,18 +243,18 @@ class _Texts:
             return []
 
     def variables(self, node: object) -> dict[str, str]:
-        """`A="1",B=2` → a map; also known as `%(ENV_A)s` from now on."""
+        """Parse `A="1",B=2` into a map."""
         if not isinstance(node, ScalarNode):
             return {}
         hidden = Placeholders()
         parts = (hidden.hide(part) if part.startswith("${") else part for part in self._parts(node))
-        lexer = shlex.shlex("".join(parts))  # a backslash is one
+        lexer = shlex.shlex("".join(parts))  # non-POSIX mode keeps backslashes
         lexer.wordchars += "/.+-():" + "".join(hidden.signs.values())
         try:
             tokens = list(lexer)
         except ValueError:
             tokens = [""]
-        found: dict[str, str] = {}
+        variables: dict[str, str] = {}
         for at in range(0, len(tokens), 4):
             name, *rest = tokens[at : at + 4]
             if len(rest) < 2 or rest[0] != "=" or (len(rest) == 3 and rest[2] != ","):
@@ -259,17 +263,17 @@ class _Texts:
                 self.draft.report.add(node.location, "invalid variable list, which supervisord also rejects", hint)
                 break
             value = rest[1][1:-1] if rest[1][0] in "'\"" else rest[1]
-            found[name] = hidden.restored(value)
-        return found
+            variables[name] = hidden.restored(value)
+        return variables
 
     def _parts(self, node: ScalarNode) -> Iterator[str]:
-        """Literal pieces and references."""
-        at = 0
-        for one in _EXPRESSION.finditer(node.text):
-            yield escape(node.text[at : one.start()])
-            at = one.end()
-            yield self._value(one, node.location) if one[1] else "%"
-        yield escape(node.text[at:])
+        """Yield literal fragments and references."""
+        offset = 0
+        for match in _EXPRESSION.finditer(node.text):
+            yield escape(node.text[offset : match.start()])
+            offset = match.end()
+            yield self._value(match, node.location) if match[1] else "%"
+        yield escape(node.text[offset:])
 
     def _value(self, expression: re.Match[str], location: Location) -> str:
         name, flags, kind = expression[1], expression[2], expression[3]
@@ -281,7 +285,7 @@ class _Texts:
             return self.env.get(name[4:], f"${{env:{name[4:]}}}")
         if name == "process_num" and self.count > 1:
             form = f"%{flags}{'d' if kind in 'si' else kind}"
-            variable = next((known for known, one in self.formats.items() if one == form), "")
+            variable = next((known for known, existing in self.formats.items() if existing == form), "")
             variable = variable or f"process_num{f'_{len(self.formats) + 1}' if self.formats else ''}"
             self.formats[variable] = form
             return f"${{{variable}}}"
@@ -298,7 +302,7 @@ class _Texts:
 
 
 class _Program:
-    """One `[program:…]`."""
+    """Converts one `[program:…]` section."""
 
     def __init__(self, section: SourceMapping, texts: _Texts, known: Collection[str]) -> None:
         self.section, self.texts, self.known = section, texts, known
@@ -307,19 +311,17 @@ class _Program:
         texts.first = int(_number(section, "numprocs_start", 0))
 
     def add(self, defaults: Mapping[str, Any], groups: Mapping[str, str]) -> list[str]:
-        """Add it to the draft: as a service, as one for each number, or as a task if it is meant to end. Returns the
-        names of the units.
-        """
+        """Add the program as a service, a service per number, or a one-shot task. Returns the unit names."""
         section, texts, location = self.section, self.texts, self.section.mapping.location
         _refuse_quotes(section)
         process_name = section.node("process_name")
-        own = self._settings(defaults)
+        settings = self._settings(defaults)
         if self.name in groups:
-            own["labels"] = {"group": groups[self.name]}
-        ends = _says(section, "autorestart", "unexpected") in FALSE and _number(section, "startsecs", 1) == 0
+            settings["labels"] = {"group": groups[self.name]}
+        is_one_shot = _switch(section, "autorestart", "unexpected") in FALSE and _number(section, "startsecs", 1) == 0
         section.report_unread()
         if texts.formats:
-            section.draft.classes[self.name] = own
+            section.draft.classes[self.name] = settings
             numbers = range(texts.first, texts.first + texts.count)
             is_numbered = isinstance(process_name, ScalarNode) and "%(process_num)" in process_name.text
             names = [
@@ -332,37 +334,37 @@ class _Program:
                 variables = {variable: form % number for variable, form in texts.formats.items()}
                 section.draft.service(name, {"class": self.name, "vars": variables}, location)
             return names
-        if ends and texts.count == 1 and "listen" not in own:
+        if is_one_shot and texts.count == 1 and "listen" not in settings:
             for key in ("restart", "ready"):
-                own.pop(key, None)
-            section.draft.task(self.name, {**own, "trigger": own.get("trigger", "on-start")}, location)
+                settings.pop(key, None)
+            section.draft.task(self.name, {**settings, "trigger": settings.get("trigger", "on-start")}, location)
         else:
             instances = {"instances": texts.count} if texts.count > 1 else {}
-            section.draft.service(self.name, {**own, **instances}, location)
+            section.draft.service(self.name, {**settings, **instances}, location)
         return [self.name]
 
     def _settings(self, defaults: Mapping[str, Any]) -> dict[str, Any]:
         section, texts = self.section, self.texts
         env = texts.variables(section.node("environment"))
-        texts.env |= env  # the command and the folder may use these
-        own: dict[str, Any] = {"command": self._command(), **defaults}
-        own |= {key: text for key in ("directory", "user", "umask") if (text := texts.text(section.node(key)))}
+        texts.env |= env  # the command and directory may refer to these
+        settings: dict[str, Any] = {"command": self._command(), **defaults}
+        settings |= {key: text for key in ("directory", "user", "umask") if (text := texts.text(section.node(key)))}
         if env:
-            own["env"] = {**defaults.get("env", {}), **env}
-        if _says(section, "autostart", "true") in FALSE:
-            own["trigger"] = "manual"
-        own |= self._restart()
-        own |= self._stop()
-        own["depends_on"] = dict.fromkeys(self._waits(), "ready")
-        if _says(section, "redirect_stderr", "false") in TRUE:
-            own["stderr"] = "merge"
+            settings["env"] = {**defaults.get("env", {}), **env}
+        if _switch(section, "autostart", "true") in FALSE:
+            settings["trigger"] = "manual"
+        settings |= self._restart()
+        settings |= self._stop()
+        settings["depends_on"] = dict.fromkeys(self._waits(), "ready")
+        if _switch(section, "redirect_stderr", "false") in TRUE:
+            settings["stderr"] = "merge"
         if address := texts.text(section.node("socket")):
-            own["listen"] = {"socket": address}
-        own |= self._logs()
-        return {key: value for key, value in own.items() if value}
+            settings["listen"] = {"socket": address}
+        settings |= self._logs()
+        return {key: value for key, value in settings.items() if value}
 
     def _waits(self) -> Iterator[str]:
-        """The programs that it depends on."""
+        """Yield the programs that this one depends on."""
         for name in filter(None, map(str.strip, self.section.text("depends_on").split(","))):
             if name in self.known:
                 yield name
@@ -376,17 +378,19 @@ class _Program:
             self.section.draft.report.add(self.section.mapping.location, f"`{self.name}` has no `command`", "add one")
             return []
         words = self.texts.words(node)
-        # supervisord hands the socket over as standard input.
+        # supervisord passes the socket as stdin.
         return ["sh", "-c", 'exec "$@" <&3 3<&-', "sh", *words] if "socket" in self.section.mapping.entries else words
 
     def _restart(self) -> dict[str, Any]:
         section = self.section
-        again, alive_s = _says(section, "autorestart", "unexpected"), _number(section, "startsecs", 1)
-        expected = [int(one) for one in section.text("exitcodes").split(",") if one.strip().isdecimal()] or [0]
-        restart: dict[str, Any] = {"policy": "always" if again in TRUE else "never" if again in FALSE else "on-failure"}
-        if again == "unexpected" and 0 not in expected:
+        autorestart, alive_s = _switch(section, "autorestart", "unexpected"), _number(section, "startsecs", 1)
+        expected = [int(text) for text in section.text("exitcodes").split(",") if text.strip().isdecimal()] or [0]
+        restart: dict[str, Any] = {
+            "policy": "always" if autorestart in TRUE else "never" if autorestart in FALSE else "on-failure"
+        }
+        if autorestart == "unexpected" and 0 not in expected:
             restart["force"] = [0]
-        if "startretries" in section.mapping.entries and again not in FALSE:
+        if "startretries" in section.mapping.entries and autorestart not in FALSE:
             restart |= restart_limit(int(_number(section, "startretries", 3)), alive_s)
         ready = {"spawned": True} if not alive_s else {"alive": duration_text(alive_s)} if alive_s != 1 else {}
         return {
@@ -404,12 +408,12 @@ class _Program:
         if (grace_s := _number(section, "stopwaitsecs", 10)) != 10:
             stop["grace"] = duration_text(grace_s)
         section.node("killasgroup")
-        if _says(section, "stopasgroup", "false") not in TRUE:
+        if _switch(section, "stopasgroup", "false") not in TRUE:
             stop["to"] = "main"
         return {"stop": stop}
 
     def _logs(self) -> dict[str, Any]:
-        """What is kept of its output: as much as its files may hold."""
+        """Set log retention to the total capacity of the program's log files."""
         kept = 0
         for stream in ("stdout", "stderr"):
             file = self.section.mapping.get(f"{stream}_logfile")
@@ -417,13 +421,13 @@ class _Program:
             backups = int(_number(self.section, f"{stream}_logfile_backups", 10))
             if isinstance(file, ScalarNode) and file.text.lower() in NO_FILE:
                 self.section.asked.add(f"{stream}_logfile")
-            elif size and not (stream == "stderr" and _says(self.section, "redirect_stderr", "false") in TRUE):
+            elif size and not (stream == "stderr" and _switch(self.section, "redirect_stderr", "false") in TRUE):
                 kept += size * (1 + backups)
         return {"logs": {"keep": f"{max(1, kept >> 20)}MiB"}} if kept else {}
 
 
 def _refuse_quotes(section: SourceMapping) -> None:
-    """Only commands and variables may have quotes: elsewhere supervisord takes them as a part of the value."""
+    """Report quotes outside `command` and `environment`, where supervisord treats them as part of the value."""
     for key, node in section.mapping.entries.items():
         text = node.text if isinstance(node, ScalarNode) and key not in ("command", "environment") else ""
         if len(text) > 1 and text[0] in "\"'" and text[0] == text[-1]:
@@ -433,22 +437,22 @@ def _refuse_quotes(section: SourceMapping) -> None:
             )
 
 
-def _says(section: SourceMapping, name: str, otherwise: str) -> str:
-    """A switch; `otherwise` when there is none, or one that is neither on nor off, which is listed."""
+def _switch(section: SourceMapping, name: str, default: str) -> str:
+    """Read a switch. A missing or invalid value yields `default`, and an invalid one is reported."""
     word = section.text(name).lower()
-    known = dict.fromkeys(("true", "false", otherwise))
+    known = dict.fromkeys(("true", "false", default))
     if word in (*TRUE, *FALSE) or section.draft.knows(section.location(name), f"{section.path}.{name}", word, known):
-        return word or otherwise
-    return otherwise
+        return word or default
+    return default
 
 
-def _number(section: SourceMapping, name: str, otherwise: float) -> float:
-    """A whole number; a mistake when it is none."""
+def _number(section: SourceMapping, name: str, default: float) -> float:
+    """Read an integer, reporting any other value as an error."""
     text = section.text(name)
     if text and not text.isdecimal():
         hint = "put a space before the `;` of a comment" if ";" in text else "example: 10"
         section.draft.report.add(section.location(name), f"`{name}` must be an integer", hint)
-    return int(text) if text.isdecimal() else otherwise
+    return int(text) if text.isdecimal() else default
 
 
 def _size(section: SourceMapping, name: str) -> int:

@@ -1,7 +1,7 @@
-"""What else starts a systemd service, besides a timer: files (`.path`) and connections (`.socket`).
+"""Converts systemd path activation (`.path`) and socket activation (`.socket`).
 
-A path unit becomes the `file:` trigger of a task. If its service does nothing but restart or reload another one that is
-imported, that one gets `watch:` instead. The streams of a socket unit become `listen:`.
+A path unit becomes a task's `file:` trigger. If its service only restarts or reloads another imported service, that
+service gets `watch:` instead. The streams of a socket unit become `listen:`.
 
 Read next: `systemd_units.py`.
 """
@@ -21,7 +21,7 @@ from headworks.config.importers.unit_files import Directive, UnitFile, is_true
 from headworks.config.reading.variables import escape
 
 PATHS = ("PathExists", "PathExistsGlob", "PathChanged", "PathModified", "DirectoryNotEmpty")
-SOCKETS_MAX = 6  # that a service is given
+SOCKETS_MAX = 6  # per service
 _OTHER_SOCKETS = (
     "ListenDatagram", "ListenSequentialPacket", "ListenFIFO", "ListenSpecial", "ListenNetlink", "ListenMessageQueue",
     "ListenUSBFunction",
@@ -31,11 +31,13 @@ _RESTARTS = re.compile(r"(?:try-)?(reload|restart)(?:-or-(?:restart|reload))?")
 
 def files(path: UnitFile) -> list[str]:
     """The patterns for the files that a path unit watches."""
-    found = []
-    for one in (one for name in PATHS for one in path.all(name)):
-        is_folder = one.name == "DirectoryNotEmpty" or one.value.endswith("/") or os.path.isdir(one.value)
-        found.append(escape(f"{one.value.rstrip('/')}/*" if is_folder else one.value))
-    return list(dict.fromkeys(found))
+    patterns = []
+    for directive in (directive for name in PATHS for directive in path.all(name)):
+        is_directory = (
+            directive.name == "DirectoryNotEmpty" or directive.value.endswith("/") or os.path.isdir(directive.value)
+        )
+        patterns.append(escape(f"{directive.value.rstrip('/')}/*" if is_directory else directive.value))
+    return list(dict.fromkeys(patterns))
 
 
 def file_triggers(path: UnitFile, draft: Draft) -> list[dict[str, Any]]:
@@ -53,7 +55,7 @@ def file_triggers(path: UnitFile, draft: Draft) -> list[dict[str, Any]]:
 
 
 def watched(unit: UnitFile, paths: Sequence[UnitFile], services: Mapping[str, UnitFile], draft: Draft) -> str:
-    """The imported service that this one restarts or reloads, if it does nothing else and files start it."""
+    """The imported service that this path-activated unit only restarts or reloads, or an empty string."""
     lines = exec_lines(unit.all("ExecStart"), draft.report)
     words = [word for word in lines[0].words[1:] if not word.startswith("-")] if len(lines) == 1 else []
     if not paths or len(words) != 2 or PurePath(lines[0].words[0]).name != "systemctl":
@@ -71,14 +73,14 @@ def watch(unit: UnitFile, paths: Sequence[UnitFile], draft: Draft) -> dict[str, 
 
 
 def listen(sockets: Sequence[UnitFile], draft: Draft, *, is_task: bool) -> dict[str, str]:
-    """The sockets of a service by name. What cannot be one is listed."""
-    found: dict[str, str] = {}
+    """A service's sockets by name. Unsupported sockets are reported."""
+    addresses: dict[str, str] = {}
     for unit in sockets:
         streams = unit.all("ListenStream")
-        for one in (one for name in _OTHER_SOCKETS for one in unit.all(name)):
+        for directive in (directive for name in _OTHER_SOCKETS for directive in unit.all(name)):
             draft.left_out(
-                one.location,
-                one.name,
+                directive.location,
+                directive.name,
                 "`listen:` supports only stream sockets; have the program open this socket itself",
             )
         if streams and is_task:
@@ -89,29 +91,31 @@ def listen(sockets: Sequence[UnitFile], draft: Draft, *, is_task: bool) -> dict[
                 unit.location, unit.name, "the service starts with the platform, not on the first connection"
             )
         name = plain_name(unit.text("FileDescriptorName", unit.stem)) or "socket"
-        for one in streams:
-            address = _address(one)
-            if not address or len(found) == SOCKETS_MAX:
+        for directive in streams:
+            address = _address(directive)
+            if not address or len(addresses) == SOCKETS_MAX:
                 text = (
                     f"a service can have at most {SOCKETS_MAX} sockets"
                     if address
                     else "this socket type is not supported"
                 )
-                draft.left_out(one.location, one.name, f"`{one.value}`: {text}")
+                draft.left_out(directive.location, directive.name, f"`{directive.value}`: {text}")
                 continue
-            found[next(_free(name, found))] = escape(address)
-    return found
+            addresses[next(_free(name, addresses))] = escape(address)
+    return addresses
 
 
-def _address(one: Directive) -> str:
-    """A stream's address in our spelling; empty for the kinds that only systemd has."""
-    if one.value.startswith("/"):
-        return f"unix://{one.value}"
-    if one.value.isdecimal():  # of all addresses, also those of IPv4
-        return f"tcp://[::]:{one.value}"
-    return f"tcp://{one.value}" if re.fullmatch(r"(?:\[[0-9A-Fa-f:.]+\]|[\d.]+):\d+", one.value) else ""
+def _address(directive: Directive) -> str:
+    """Convert a stream address. Empty for types that only systemd supports."""
+    if directive.value.startswith("/"):
+        return f"unix://{directive.value}"
+    if directive.value.isdecimal():  # all addresses, including IPv4
+        return f"tcp://[::]:{directive.value}"
+    return f"tcp://{directive.value}" if re.fullmatch(r"(?:\[[0-9A-Fa-f:.]+\]|[\d.]+):\d+", directive.value) else ""
 
 
 def _free(name: str, taken: Collection[str]) -> Iterator[str]:
-    """The name, or the first one with a number that is not taken."""
-    yield from (one for one in (name, *(f"{name}-{number}" for number in range(2, 99))) if one not in taken)
+    """Yield the name and its numbered variants, skipping those that are taken."""
+    yield from (
+        candidate for candidate in (name, *(f"{name}-{number}" for number in range(2, 99))) if candidate not in taken
+    )

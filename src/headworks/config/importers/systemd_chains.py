@@ -1,10 +1,10 @@
-"""Tasks that systemd starts together with one that a timer or a path unit starts → `trigger: {after: …}`.
+"""Converts tasks pulled in by a timer- or path-activated unit to `trigger: {after: …}` chains.
 
-A service of `Type=oneshot` runs again each time that a unit which wants it starts, unless it has `RemainAfterExit=yes`.
-`depends_on:` would run it only once. So a task that comes later follows the one that wants it; one that comes first
-takes over its triggers, and is followed by it.
+A `Type=oneshot` service runs whenever a unit that wants it starts, unless it has `RemainAfterExit=yes`. `depends_on:`
+would run it only once. So a task ordered later is triggered by the unit that wants it, and a task ordered earlier takes
+that unit's triggers and then triggers it.
 
-Who calls this: `systemd_units.py`.
+Called by `systemd_units.py`.
 """
 
 from __future__ import annotations
@@ -19,34 +19,34 @@ _REQUIRES = ("Requires", "BindsTo")
 
 
 def comes_first(first: UnitFile, second: UnitFile) -> bool:
-    """Whether one of the two says that they start in this order."""
+    """Whether either unit declares this start order."""
     return _names(first, second, "Before") or _names(second, first, "After")
 
 
 def pulled_in(services: Mapping[str, UnitFile], tasks: Collection[str], timed: Collection[str]) -> dict[str, list[str]]:
-    """The tasks that run again and again because others want them, each with these others."""
-    again = [name for name in services if name in tasks and not is_true(services[name].text("RemainAfterExit"))]
-    found: dict[str, list[str]] = {}
+    """Map each task that other units pull in repeatedly to those units."""
+    repeatable = [name for name in services if name in tasks and not is_true(services[name].text("RemainAfterExit"))]
+    pulled: dict[str, list[str]] = {}
     chains: list[tuple[str, ...]] = [(name,) for name in services if name in timed]  # each begins with a timer
     seen = set(timed)
-    for *before, last in chains:  # which grow meanwhile
-        for name in again:
+    for *before, last in chains:  # grows during iteration
+        for name in repeatable:
             if name != last and name not in before and _wants(services[last], services[name]):
-                found.setdefault(name, []).append(last)
+                pulled.setdefault(name, []).append(last)
                 if name not in seen:
                     seen.add(name)
                     chains.append((*before, last, name))
-    return found
+    return pulled
 
 
 def chain(
     triggers: dict[str, list[Any]], pulled: Mapping[str, list[str]], services: Mapping[str, UnitFile], draft: Draft
 ) -> None:
-    """Change the triggers of all services, so that tasks run whenever those that want them do."""
+    """Update `triggers` so that each task runs whenever a unit that wants it does."""
     first: dict[str, list[str]] = {}
     for name, others in pulled.items():
         unit = services[name]
-        for other in (services[one] for one in others):
+        for other in (services[member] for member in others):
             if not comes_first(unit, other):
                 triggers[name].append(
                     {"after": {other.stem: _end(unit, other) if comes_first(other, unit) else "started"}}
@@ -58,13 +58,15 @@ def chain(
                 text = f"ran before each run of {other.name}, but now runs in parallel with it; combine their commands"
                 draft.to_check(unit.location, name, text)
     for name, before in first.items():
-        for one in before:
-            triggers[one] = list(triggers[name])
-        triggers[name] = [{"after": {services[one].stem: _end(services[name], services[one]) for one in before}}]
+        for member in before:
+            triggers[member] = list(triggers[name])
+        triggers[name] = [
+            {"after": {services[member].stem: _end(services[name], services[member]) for member in before}}
+        ]
 
 
 def _end(unit: UnitFile, before: UnitFile) -> str:
-    """How the task before it must have ended."""
+    """The outcome that `unit` requires of the preceding task."""
     return "succeeded" if _names(unit, before, *_REQUIRES) or _names(before, unit, "RequiredBy") else "completed"
 
 

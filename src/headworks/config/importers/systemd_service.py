@@ -1,7 +1,7 @@
-"""The settings of one systemd service, apart from when it starts and what it waits for.
+"""Converts the settings of one systemd service, except its activation and dependencies.
 
-systemd's own defaults differ from ours and are written down: a service that ends is not restarted unless `Restart=`
-says so, and one that is stopped has 90 seconds.
+systemd's defaults are made explicit where they differ: a service is not restarted without `Restart=`, and has 90
+seconds to stop.
 
 Read next: `systemd_units.py`.
 """
@@ -22,7 +22,7 @@ from headworks.config.reading.variables import escape
 from headworks.durations import duration_text
 
 FOREVER = "365d"  # for `infinity`
-FOLDERS = {  # what systemd creates for a service: where, and the variable that names it
+FOLDERS = {  # directories that systemd creates for a service: (parent, environment variable)
     "RuntimeDirectory": ("/run", "RUNTIME_DIRECTORY"),
     "StateDirectory": ("/var/lib", "STATE_DIRECTORY"),
     "CacheDirectory": ("/var/cache", "CACHE_DIRECTORY"),
@@ -36,23 +36,30 @@ _EXITS = {"SUCCESS": 0, "FAILURE": 1, "INVALIDARGUMENT": 2, "NOTIMPLEMENTED": 3,
 
 
 def settings(unit: UnitFile, draft: Draft, *, is_task: bool) -> dict[str, Any]:
-    """What becomes of a service's settings."""
-    found = _Service(unit, draft, is_task)
+    """Convert a service's directives to unit settings."""
+    converter = _Service(unit, draft, is_task)
     parts: list[dict[str, Any]] = [{"description": escape(unit.text("Description"))[:DESCRIPTION_MAX]}]
-    parts += [found.command(), found.identity(), found.environment(), found.limits(), found.stop(), found.exits()]
-    parts.append(found.task() if is_task else found.service())
+    parts += [
+        converter.command(),
+        converter.identity(),
+        converter.environment(),
+        converter.limits(),
+        converter.stop(),
+        converter.exits(),
+    ]
+    parts.append(converter.task() if is_task else converter.service())
     return {key: value for part in parts for key, value in part.items() if value not in ("", [], {}, None)}
 
 
 class _Service:
-    """Reads the file, setting by setting."""
+    """Converts a unit file, one group of settings per method."""
 
     def __init__(self, unit: UnitFile, draft: Draft, is_task: bool) -> None:
         self.unit, self.draft, self.is_task = unit, draft, is_task
         self.restart: dict[str, Any] = {}
 
     def command(self) -> dict[str, Any]:
-        """What it runs, with what runs before it."""
+        """The command, including any that run before it."""
         unit = self.unit
         lines = self._lines("ExecStart")
         if not lines and not unit.text("ExecStart"):
@@ -60,7 +67,7 @@ class _Service:
             self.draft.report.add(unit.location, f"{unit.name} has no command", hint)
         if not lines:
             return {}
-        before = [line for line in self._lines("ExecStartPre") if not _is_for_root(unit, line)]
+        before = [line for line in self._lines("ExecStartPre") if not _runs_as_root(unit, line)]
         for line in (*before, *lines):
             if PurePath(line.words[0]).name == "systemctl":
                 hint = (
@@ -79,7 +86,7 @@ class _Service:
         return {"command": command(lines, before=before, conditions=self._lines("ExecCondition"))}
 
     def _in_foreground(self, lines: list[ExecLine], before: list[ExecLine]) -> list[str]:
-        """A program that goes to the background, and something that stays as long as it runs."""
+        """Start a forking daemon, followed by a foreground process that keeps the unit running."""
         file = self.unit.last("PIDFile")
         watched = "the daemon is tracked through its PID file" if file else "the daemon's exit is not detected"
         advice = "run it in the foreground if possible, with an option such as -F, -n or --no-daemon"
@@ -93,12 +100,12 @@ class _Service:
         return ["sh", "-c", escape(" && ".join(steps))]
 
     def identity(self) -> dict[str, Any]:
-        """As whom and where it runs."""
+        """The user, working directory and process attributes."""
         unit = self.unit
-        folder = escape(unit.text("WorkingDirectory").removeprefix("-"))
+        directory = escape(unit.text("WorkingDirectory").removeprefix("-"))
         user, mask, cpus = unit.text("User", "root"), unit.text("UMask"), unit.text("CPUAffinity")
         return {
-            "directory": home_of(user) or f"/home/{user}" if folder == "~" else folder,
+            "directory": home_of(user) or f"/home/{user}" if directory == "~" else directory,
             "user": unit.text("User"),
             "group": unit.text("Group"),
             "umask": f"{int(mask, 8):03o}" if re.fullmatch("[0-7]+", mask) else "",
@@ -107,185 +114,194 @@ class _Service:
         }
 
     def environment(self) -> dict[str, Any]:
-        """Its variables, and the files with more of them."""
-        found: dict[str, str] = {}
-        for one in self.unit.all("Environment"):
-            for word in self._words(one):
+        """The environment variables and environment files."""
+        env: dict[str, str] = {}
+        for directive in self.unit.all("Environment"):
+            for word in self._words(directive):
                 name, is_set, value = word.partition("=")
                 if is_set:
-                    found[name] = escape(value)
-        for one in self.unit.all("PassEnvironment"):
-            found |= {name: f"${{env:{name}:-}}" for name in one.value.split()}
-        for name, (above, variable) in FOLDERS.items():
-            if folders := [word for one in self.unit.all(name) for word in one.value.split()]:
-                found[variable] = ":".join(f"{above}/{folder.partition(':')[0]}" for folder in folders)
+                    env[name] = escape(value)
+        for directive in self.unit.all("PassEnvironment"):
+            env |= {name: f"${{env:{name}:-}}" for name in directive.value.split()}
+        for name, (parent, variable) in FOLDERS.items():
+            if directories := [word for directive in self.unit.all(name) for word in directive.value.split()]:
+                env[variable] = ":".join(f"{parent}/{directory.partition(':')[0]}" for directory in directories)
         files: list[Any] = []
-        for one in self.unit.all("EnvironmentFile"):
-            path = escape(one.value.removeprefix("-"))
+        for directive in self.unit.all("EnvironmentFile"):
+            path = escape(directive.value.removeprefix("-"))
             if re.search(r"[*?\[]", path):
-                self.draft.left_out(one.location, "EnvironmentFile", f"list the files that match `{path}` individually")
+                self.draft.left_out(
+                    directive.location, "EnvironmentFile", f"list the files that match `{path}` individually"
+                )
             else:
-                files.append(path if not one.value.startswith("-") else {"path": path, "required": False})
-        return {"env": found, "env_file": files[0] if len(files) == 1 else files}
+                files.append(path if not directive.value.startswith("-") else {"path": path, "required": False})
+        return {"env": env, "env_file": files[0] if len(files) == 1 else files}
 
     def limits(self) -> dict[str, Any]:
-        """Its resource limits."""
-        found = {}
-        for name in dict.fromkeys(one.name for one in self.unit.settings if _LIMIT.fullmatch(one.name)):
+        """The resource limits."""
+        limits = {}
+        for name in dict.fromkeys(
+            directive.name for directive in self.unit.settings if _LIMIT.fullmatch(directive.name)
+        ):
             parts = [_limit(part) for part in self.unit.text(name).split(":")]
-            found[name.removeprefix("Limit").lower()] = parts[0] if len(parts) == 1 else parts
-        return {"limits": found}
+            limits[name.removeprefix("Limit").lower()] = parts[0] if len(parts) == 1 else parts
+        return {"limits": limits}
 
     def stop(self) -> dict[str, Any]:
-        """How it is stopped."""
+        """The `stop:` settings."""
         unit = self.unit
-        found: dict[str, Any] = {}
+        stop: dict[str, Any] = {}
         if (signal := unit.text("KillSignal").removeprefix("SIG")) not in ("", "TERM"):
-            found["signal"] = signal
+            stop["signal"] = signal
         lines = self._lines("ExecStop")
         if lines and self.is_task:
             self.draft.left_out(lines[0].location, "ExecStop", "no stop command runs after a task exits or at shutdown")
             lines = []
         if len(lines) == 1 and (kill := _KILL.fullmatch(lines[0].shell().replace('"', ""))):
             if (signal := _signal(kill["signal"] or "TERM")) != "TERM":
-                found["signal"] = signal
+                stop["signal"] = signal
         elif lines and unit.text("Type") == "forking" and not unit.text("PIDFile"):
             steps = " && ".join(line.shell() for line in lines)
-            found["command"] = ["sh", "-c", escape(f"{steps}; kill $MAINPID")]  # which is what waits for the program
+            stop["command"] = ["sh", "-c", escape(f"{steps}; kill $MAINPID")]  # the main process is the `sleep`
         elif lines:
-            found["command"] = command(lines)
+            stop["command"] = command(lines)
         if grace := unit.last("TimeoutStopSec") or unit.last("TimeoutSec"):
-            found["grace"] = self._timeout(grace)
+            stop["grace"] = self._timeout(grace)
         mode = unit.last("KillMode")
         if mode and mode.value in ("mixed", "process"):
-            found["to"] = "main"
+            stop["to"] = "main"
         if mode and mode.value in ("process", "none"):
             self.draft.to_check(
                 mode.location, f"KillMode={mode.value}", "all remaining processes are killed when a run ends"
             )
-        return {"stop": found}
+        return {"stop": stop}
 
     def exits(self) -> dict[str, Any]:
-        """The exit codes that are a success."""
+        """The additional exit statuses that count as success."""
         return {"success_exit": [code for code in self._codes("SuccessExitStatus") if code]}
 
     def service(self) -> dict[str, Any]:
-        """What only services have."""
+        """The settings specific to services."""
         unit = self.unit
         kind = unit.text("Type", "simple")
-        found: dict[str, Any] = {"restart": self._restart(unit.text("Restart", "no"))}
-        started = unit.last("TimeoutStartSec") or unit.last("TimeoutSec")
+        result: dict[str, Any] = {"restart": self._restart(unit.text("Restart", "no"))}
+        start_timeout = unit.last("TimeoutStartSec") or unit.last("TimeoutSec")
         if kind.startswith("notify"):
-            found["ready"] = {"notify": self._timeout(started) if started else "90s"}
+            result["ready"] = {"notify": self._timeout(start_timeout) if start_timeout else "90s"}
         if watchdog := unit.last("WatchdogSec"):
-            found["watchdog"] = "" if watchdog.value == "0" else self._duration(watchdog)
+            result["watchdog"] = "" if watchdog.value == "0" else self._duration(watchdog)
         reload = self._lines("ExecReload")
         if kind == "notify-reload":
-            found["reload"] = unit.text("ReloadSignal", "HUP").removeprefix("SIG")
+            result["reload"] = unit.text("ReloadSignal", "HUP").removeprefix("SIG")
         elif reload and (kill := _KILL.fullmatch(reload[0].shell().replace('"', ""))):
-            found["reload"] = _signal(kill["signal"] or "TERM")
+            result["reload"] = _signal(kill["signal"] or "TERM")
         elif reload:
             self.draft.left_out(
                 reload[0].location,
                 "ExecReload",
                 "only reloading by signal is supported, so `hw reload` restarts this service",
             )
-        return found
+        return result
 
     def _restart(self, policy: str) -> Any:
-        """When it is restarted. After too many failures systemd gives up only if the unit says how many these are."""
-        found: dict[str, Any] = {"policy": "never" if policy == "no" else policy}
+        """The `restart:` settings. A restart limit is set only if the unit specifies one."""
+        restart: dict[str, Any] = {"policy": "never" if policy == "no" else policy}
         unit = self.unit
         if (wait := unit.last("RestartSec")) and policy != "no":
-            found |= self._waits(wait)
+            restart |= self._waits(wait)
         burst = unit.text("StartLimitBurst")
         span = unit.last("StartLimitIntervalSec") or unit.last("StartLimitInterval")
         if burst.isdigit() and int(burst) and (span is None or span.value != "0"):
-            found |= {"intensity": f"{burst} in {self._duration(span) if span else '10s'}", "on_limit": "fail"}
+            restart |= {"intensity": f"{burst} in {self._duration(span) if span else '10s'}", "on_limit": "fail"}
         for name, key in (("RestartPreventExitStatus", "prevent"), ("RestartForceExitStatus", "force")):
             if codes := self._codes(name):
-                found[key] = codes
-        return found if len(found) > 1 else found["policy"]
+                restart[key] = codes
+        return restart if len(restart) > 1 else restart["policy"]
 
     def task(self) -> dict[str, Any]:
-        """What only tasks have."""
-        found: dict[str, Any] = {}
+        """The settings specific to tasks."""
+        result: dict[str, Any] = {}
         limit = self.unit.last("RuntimeMaxSec") or self.unit.last("TimeoutStartSec") or self.unit.last("TimeoutSec")
         if limit and (timeout := self._timeout(limit)) != FOREVER:
-            found["timeout"] = timeout
+            result["timeout"] = timeout
         policy = self.unit.last("Restart")
         if policy and policy.value != "no":
-            found["retries"] = 5
+            result["retries"] = 5
             self.draft.to_check(policy.location, "Restart", "a failed task run is retried 5 times; see `retries:`")
             if wait := self.unit.last("RestartSec"):
-                found["restart"] = self._waits(wait)
-        return found
+                result["restart"] = self._waits(wait)
+        return result
 
     def _waits(self, first: Directive) -> dict[str, Any]:
-        """The time before a restart: always the same one, unless the unit lets it grow."""
+        """The restart backoff, which is constant unless the unit sets `RestartMaxDelaySec`."""
         longest = self.unit.last("RestartMaxDelaySec")
         self.unit.asked.add("RestartSteps")
-        more = {"backoff_max": self._duration(longest)} if longest else {"factor": 1}
-        return {"backoff": self._duration(first), **more}
+        growth = {"backoff_max": self._duration(longest)} if longest else {"factor": 1}
+        return {"backoff": self._duration(first), **growth}
 
     # -- values
 
     def _lines(self, name: str) -> list[ExecLine]:
         return exec_lines(self.unit.all(name), self.draft.report)
 
-    def _words(self, one: Directive) -> list[str]:
+    def _words(self, directive: Directive) -> list[str]:
         try:
-            return words(one.value)
+            return words(directive.value)
         except ValueError as error:
-            self.draft.report.add(one.location, str(error), "add the closing quote", width=len(one.name))
+            self.draft.report.add(directive.location, str(error), "add the closing quote", width=len(directive.name))
             return []
 
-    def _duration(self, one: Directive) -> str:
-        return span(one, self.draft)
+    def _duration(self, directive: Directive) -> str:
+        return span(directive, self.draft)
 
-    def _timeout(self, one: Directive) -> str:
-        """A time limit: for systemd 0 is none at all."""
-        length = self._duration(one)
+    def _timeout(self, directive: Directive) -> str:
+        """Convert a timeout. In systemd, 0 disables it."""
+        length = self._duration(directive)
         return FOREVER if length == duration_text(0) else length
 
     def _codes(self, name: str) -> list[int]:
-        return [code for one in self.unit.all(name) for word in one.value.split() for code in self._code(word, one)]
+        return [
+            code
+            for directive in self.unit.all(name)
+            for word in directive.value.split()
+            for code in self._code(word, directive)
+        ]
 
-    def _code(self, word: str, one: Directive) -> Iterator[int]:
+    def _code(self, word: str, directive: Directive) -> Iterator[int]:
         number = int(word) if word.isdigit() else _EXITS.get(word, getattr(os, f"EX_{word}", None))
         if number is None:
             self.draft.left_out(
-                one.location, one.name, f"only exit statuses are supported, not signals such as `{word}`"
+                directive.location, directive.name, f"only exit statuses are supported, not signals such as `{word}`"
             )
         else:
             yield number
 
 
 def preparations(unit: UnitFile, draft: Draft) -> list[ExecLine]:
-    """What systemd does as root before it starts a service of another user: it creates folders and runs commands."""
+    """The setup that systemd performs as root before it starts a service: creating directories, privileged commands."""
     user, group = unit.text("User"), unit.text("Group")
     owner = [*(["-o", user] if user else []), *(["-g", group] if group else [])]
-    folders = [
-        f"{above}/{word.partition(':')[0]}"
-        for key, (above, _) in FOLDERS.items()
-        for one in unit.all(key)
-        for word in one.value.split()
+    directories = [
+        f"{parent}/{word.partition(':')[0]}"
+        for key, (parent, _) in FOLDERS.items()
+        for directive in unit.all(key)
+        for word in directive.value.split()
     ]
-    found = [ExecLine("", ("install", "-d", *owner, *folders), unit.location)] if folders else []
+    steps = [ExecLine("", ("install", "-d", *owner, *directories), unit.location)] if directories else []
     for line in exec_lines(unit.all("ExecStartPre"), draft.report):
-        if _is_for_root(unit, line):
-            found.append(line)
+        if _runs_as_root(unit, line):
+            steps.append(line)
             hint = "runs as root once when the platform starts, not before each start of the unit"
             draft.to_check(line.location, "ExecStartPre", hint)
-    return found
+    return steps
 
 
-def _is_for_root(unit: UnitFile, line: ExecLine) -> bool:
+def _runs_as_root(unit: UnitFile, line: ExecLine) -> bool:
     return bool(unit.text("User")) and (line.is_privileged or wants(unit, "PermissionsStartOnly"))
 
 
 def span(one: Directive, draft: Draft) -> str:
-    """A time span as a duration of ours."""
+    """Convert a systemd time span to a Headworks duration."""
     try:
         length = seconds(one.value)
     except ValueError as error:
@@ -295,7 +311,7 @@ def span(one: Directive, draft: Draft) -> str:
 
 
 def wants(unit: UnitFile, name: str) -> bool:
-    """The value of a switch that is off by default."""
+    """Read a boolean directive that defaults to false."""
     return is_true(unit.text(name))
 
 

@@ -1,8 +1,7 @@
-"""systemd's services, and the timers, paths and sockets that start them → services and tasks.
+"""Imports systemd services, with the timer, path and socket units that activate them.
 
-A service of `Type=oneshot`, or one that a timer or a path unit starts, is a task; all others are services. Drop-ins,
-and the units of the same name, are read when they stand beside a file. What a service waits for becomes `depends_on:`,
-if it is imported too.
+A service becomes a task if it has `Type=oneshot` or is activated by a timer or path unit. Drop-ins and units of the
+same name are read from the same directory. Dependencies on other imported services become `depends_on:`.
 
 Read next: `systemd_service.py`, for the settings of one service; `calendar_events.py`, for the times of a timer;
 `systemd_activation.py`, for paths and sockets; `systemd_chains.py`, for tasks that start together.
@@ -89,7 +88,7 @@ KEYS = (
     Key("MemoryMax", "", NO_MEMORY_LIMIT),
     Key("ProtectSystem", "", _SANDBOX),
 )
-_GROUPS = (  # patterns of settings that have one remark
+_GROUPS = (  # directives that share a remark
     (re.compile(r"Socket(User|Group|Mode)|DirectoryMode"), "determined by the platform's user and umask"),
     (
         re.compile(
@@ -115,32 +114,32 @@ _GROUPS = (  # patterns of settings that have one remark
         "add a task with `trigger: {after: {NAME: failed}}` and a command such as `hw alert mail`",
     ),
 )
-# What says nothing here: how systemd orders the start of the machine, and how exact its timers are.
+# Directives that are dropped silently, such as boot ordering and timer accuracy.
 _QUIET = re.compile(
     r"WantedBy|RequiredBy|Also|Alias|DefaultInstance|DefaultDependencies|SendSIGKILL|GuessMainPID|NotifyAccess|"
     r"Description|AccuracySec|RemainAfterExit|RemainAfterElapse|FixedRandomDelay|Unit|BusName|StartLimitAction|SyslogLevel.*|Standard(Output|Error)\|"
 )
-# Units of the machine itself: they run before a platform that `hw install-service` starts with it.
+# System units, which start before a platform installed with `hw install-service`.
 _NOT_WAITED_FOR = re.compile(
     r".*\.(target|slice|mount|automount|swap|device|scope)|(systemd-|NetworkManager|network|connman|dbus|ifup).*"
 )
-_WORDS = {  # systemd skips a line with another value, also one with a comment behind it
+_WORDS = {  # systemd ignores a line with any other value, or with a trailing comment
     "Type": ("simple", "exec", "forking", "oneshot", "dbus", "notify", "notify-reload", "idle"),
     "Restart": ("no", "always", "on-success", "on-failure", "on-abnormal", "on-abort", "on-watchdog"),
     "KillMode": ("control-group", "mixed", "process", "none"),
 }
 _SWITCHES = ("Persistent", "RemainAfterExit", "Accept", "PermissionsStartOnly")
 _FOLLOWED = {"BindsTo": "end", "Requires": "stop", "PartOf": "stop"}
-_REQUIRED = ("Requires", "BindsTo", "Requisite")  # a service that a timer starts fails without these
+_REQUIRED = ("Requires", "BindsTo", "Requisite")  # a timer-activated service fails without these
 _NEEDS = (*_REQUIRED, "Wants", "PartOf", "After")
 
 
 def read(files: Sequence[ForeignFile], draft: Draft) -> None:
-    """Each service is a service or a task."""
+    """Add a service or task for each systemd service."""
     units = _units(files, draft)
     services = {unit.name: unit for unit in units if unit.name.endswith(".service")}
     starters = _starters(units, services, {file.path for file in files}, draft)
-    starting = {name: [one for one in some if one.suffix != ".socket"] for name, some in starters.items()}
+    starting = {name: [item for item in group if item.suffix != ".socket"] for name, group in starters.items()}
     watches = {
         name: activation.watched(unit, _paths(starting, name), services, draft) for name, unit in services.items()
     }
@@ -150,13 +149,13 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
         draft.to_check(system.location, "User", hint)
     needs = {name: _needs(unit, services) for name, unit in services.items()}
     known = {unit.name for unit in units}
-    timed = {name: some for name, some in starting.items() if some and name in services and not watches[name]}
+    timed = {name: group for name, group in starting.items() if group and name in services and not watches[name]}
     pulled = pulled_in(services, tasks, timed)
-    for name, others in pulled.items():  # their triggers keep the order
-        needs[name] = [one for one in needs[name] if one not in others]
+    for name, others in pulled.items():  # ordered by their triggers instead
+        needs[name] = [item for item in needs[name] if item not in others]
         for other in others:
-            needs[other] = [one for one in needs[other] if one != name]
-    triggers = {name: [new for one in timed.get(name, ()) for new in _triggers(one, draft)] for name in services}
+            needs[other] = [item for item in needs[other] if item != name]
+    triggers = {name: [new for item in timed.get(name, ()) for new in _triggers(item, draft)] for name in services}
     for name in (name for name in tasks if not starting.get(name)):
         wanted_by = dict(names([*services[name].all("WantedBy"), *services[name].all("RequiredBy")]))
         if any(name in others for others in needs.values()) or wanted_by.keys() - pulled.get(name, ()):
@@ -164,72 +163,76 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
     later = {*timed, *(name for name in pulled if "on-start" not in triggers[name])}
     chain(triggers, pulled, services, draft)
     for name, unit in services.items():
-        end = " ".join([name, *(one.name for one in starters.get(name, ()))])
+        to_disable = " ".join([name, *(item.name for item in starters.get(name, ()))])
         scope = "--user " if unit.is_of_user else ""
-        draft.runs_twice(unit.location, name, f"systemctl {scope}disable --now {end}")
-        if watches[name]:  # it stands in the service that it restarts
+        draft.runs_twice(unit.location, name, f"systemctl {scope}disable --now {to_disable}")
+        if watches[name]:  # becomes `watch:` on the service that it restarts
             continue
-        more = {
+        extra = {
             "trigger": triggers[name][0] if len(triggers[name]) == 1 else triggers[name],
             "depends_on": _conditions(unit, needs[name], tasks, later),
             "listen": activation.listen(_sockets(starters, name), draft, is_task=name in tasks),
         }
-        for other in (one for one, target in watches.items() if target == name and name not in tasks):
-            more["watch"] = activation.watch(services[other], _paths(starting, other), draft)
-        _add(unit, draft, name in tasks, more)
-        _list_absent(unit, known, draft)
-        _list_rest(unit, draft)
-    for starter in (one for some in starters.values() for one in some):
-        _list_rest(starter, draft)
+        for other in (item for item, target in watches.items() if target == name and name not in tasks):
+            extra["watch"] = activation.watch(services[other], _paths(starting, other), draft)
+        _add(unit, draft, name in tasks, extra)
+        _report_missing(unit, known, draft)
+        _report_unread(unit, draft)
+    for starter in (item for group in starters.values() for item in group):
+        _report_unread(starter, draft)
 
 
 def _starters(
     units: Sequence[UnitFile], services: Mapping[str, UnitFile], given: Collection[str], draft: Draft
 ) -> dict[str, list[UnitFile]]:
     """The timers, paths and sockets of each service."""
-    found: dict[str, list[UnitFile]] = {}
+    starters: dict[str, list[UnitFile]] = {}
     for unit in (unit for unit in units if unit.suffix != ".service"):
         target = unit.text("Service" if unit.suffix == ".socket" else "Unit", f"{unit.stem}.service")
-        if target not in services and unit.path not in given:  # it stands beside a service, but starts something else
+        if target not in services and unit.path not in given:  # a sibling that activates another service
             continue
-        if is_true(unit.text("Accept")):  # its service is a template, so it is not here
+        if is_true(unit.text("Accept")):  # its service is a template, which is not imported
             reason = (
                 "one process per connection is not supported; accept connections with a service such as `socat` "
                 "or `ncat --exec`"
             )
             draft.left_out(unit.location, unit.name, reason)
             continue
-        found.setdefault(target, []).append(unit)
+        starters.setdefault(target, []).append(unit)
         if target not in services:
             kind = unit.suffix[1:]
             hint = f"import the {kind} together with its service"
             draft.report.add(unit.location, f"this {kind} starts {target}, which was not found", hint)
-    return found
+    return starters
 
 
 def _paths(starters: Mapping[str, Sequence[UnitFile]], name: str) -> list[UnitFile]:
-    return [one for one in starters.get(name, ()) if one.suffix == ".path"]
+    return [starter for starter in starters.get(name, ()) if starter.suffix == ".path"]
 
 
 def _sockets(starters: Mapping[str, Sequence[UnitFile]], name: str) -> list[UnitFile]:
-    return [one for one in starters.get(name, ()) if one.suffix == ".socket"]
+    return [starter for starter in starters.get(name, ()) if starter.suffix == ".socket"]
 
 
 # -- files
 
 
 def _units(files: Sequence[ForeignFile], draft: Draft) -> list[UnitFile]:
-    """The units of all files, with what stands beside these."""
+    """Parse the units in these files, their drop-ins and their sibling units."""
     units: dict[str, UnitFile] = {}
     for file in _with_neighbours(files):
         if not has_sections(file.text):
             hint = "a unit file must have a `[Service]`, `[Timer]`, `[Path]` or `[Socket]` section"
             draft.report.add(Location(file.path, 1), "the file is not a systemd unit file", hint)
             continue
-        folder = PurePath(file.path).parent.name
-        name = folder.removesuffix(".d") if folder.endswith(tuple(f"{suffix}.d" for suffix in SUFFIXES)) else file.name
-        if name != file.name and "@." in name:  # a drop-in of the template of the unit before
-            name = next((one for one in reversed(units) if template_of(one) == name), name)
+        directory = PurePath(file.path).parent.name
+        name = (
+            directory.removesuffix(".d")
+            if directory.endswith(tuple(f"{suffix}.d" for suffix in SUFFIXES))
+            else file.name
+        )
+        if name != file.name and "@." in name:  # a template drop-in applies to the preceding instance
+            name = next((item for item in reversed(units) if template_of(item) == name), name)
         if name.partition("@")[2].startswith("."):
             template = UnitFile(name, file.path, read_settings(file.text, file.path, draft.report))
             instance = template.text("DefaultInstance")
@@ -243,151 +246,163 @@ def _units(files: Sequence[ForeignFile], draft: Draft) -> list[UnitFile]:
             draft.report.add(Location(file.path, 1), "cannot determine the unit from the file name", hint)
             continue
         unit = units.setdefault(name, UnitFile(name, file.path))
-        unit.settings += [one for one in read_settings(file.text, file.path, draft.report) if _counts(one, draft)]
+        unit.settings += [item for item in read_settings(file.text, file.path, draft.report) if _counts(item, draft)]
     for unit in units.values():
-        unit.is_of_user = _is_of_user(unit)
+        unit.is_of_user = _is_user_unit(unit)
     return list(units.values())
 
 
-def _counts(one: Directive, draft: Draft) -> bool:
-    """Whether systemd takes the line. One that it skips is listed."""
-    if one.name in _SWITCHES:
+def _counts(directive: Directive, draft: Draft) -> bool:
+    """Whether systemd accepts the directive. Those that it ignores are reported."""
+    if directive.name in _SWITCHES:
         return (
-            is_true(one.value) or is_false(one.value) or draft.knows(one.location, one.name, one.value, ("yes", "no"))
+            is_true(directive.value)
+            or is_false(directive.value)
+            or draft.knows(directive.location, directive.name, directive.value, ("yes", "no"))
         )
-    return one.name not in _WORDS or draft.knows(one.location, one.name, one.value, _WORDS[one.name])
+    return directive.name not in _WORDS or draft.knows(
+        directive.location, directive.name, directive.value, _WORDS[directive.name]
+    )
 
 
-def _is_of_user(unit: UnitFile) -> bool:
-    """Whether a user's own systemd runs it: its folder says so, the target that wants it, or its use of the home."""
-    values = [one.value for one in unit.settings]
+def _is_user_unit(unit: UnitFile) -> bool:
+    """Whether this is a user unit, judging by its directory, its `WantedBy` target or its use of `%h`."""
+    values = [directive.value for directive in unit.settings]
     return (
         "/systemd/user/" in os.path.abspath(unit.path)
-        or any(one.name == "WantedBy" and one.value == "default.target" for one in unit.settings)
-        or (any("%h" in value for value in values) and not any(one.name == "User" for one in unit.settings))
+        or any(directive.name == "WantedBy" and directive.value == "default.target" for directive in unit.settings)
+        or (any("%h" in value for value in values) and not any(directive.name == "User" for directive in unit.settings))
     )
 
 
 def _with_neighbours(files: Sequence[ForeignFile]) -> Iterator[ForeignFile]:
-    """The files, each followed by its drop-ins and by the other units of the same name."""
+    """Yield each file, followed by its drop-ins and by the other units of the same name."""
     seen = {os.path.abspath(file.path) for file in files}
-    waiting = list(files)
-    while waiting:
-        file = waiting.pop(0)
+    pending = list(files)
+    while pending:
+        file = pending.pop(0)
         yield file
         path = Path(file.path)
         if path.suffix not in SUFFIXES:
             continue
         template = template_of(file.path)
-        drop_ins = [one for folder in (template, file.path) if folder for one in Path(f"{folder}.d").glob("*.conf")]
-        beside = [str(one) for one in sorted(drop_ins, key=lambda one: one.name)]
+        drop_ins = [entry for base in (template, file.path) if base for entry in Path(f"{base}.d").glob("*.conf")]
+        neighbours = [str(entry) for entry in sorted(drop_ins, key=lambda entry: entry.name)]
         for other in (path.with_suffix(suffix) for suffix in SUFFIXES if suffix != path.suffix):
             of_template = template_of(str(other))
             if other.exists() or (of_template and Path(of_template).exists()):
-                beside.append(str(other))
-        new = [one for one in beside if os.path.abspath(one) not in seen]
-        seen |= {os.path.abspath(one) for one in new}
-        waiting = [read_file(one) for one in new] + waiting
+                neighbours.append(str(other))
+        unseen = [entry for entry in neighbours if os.path.abspath(entry) not in seen]
+        seen |= {os.path.abspath(entry) for entry in unseen}
+        pending = [read_file(entry) for entry in unseen] + pending
 
 
-# -- what starts it
+# -- triggers
 
 
 def _triggers(timer: UnitFile, draft: Draft) -> list[Any]:
-    """The times of a timer, or the files of a path unit."""
+    """Convert a timer or a path unit to triggers."""
     if timer.suffix == ".path":
         return activation.file_triggers(timer, draft)
     missed = "latest" if wants(timer, "Persistent") else "skip"
     spread = timer.last("RandomizedDelaySec")
-    more = {"missed": missed, **({"spread": span(spread, draft)} if spread and spread.value != "0" else {})}
-    found: list[Any] = []
-    wrong = False
-    for one in timer.all("OnCalendar"):
+    options = {"missed": missed, **({"spread": span(spread, draft)} if spread and spread.value != "0" else {})}
+    triggers: list[Any] = []
+    invalid = False
+    for item in timer.all("OnCalendar"):
         try:
-            found.append(cron_trigger(one.value) | more)
+            triggers.append(cron_trigger(item.value) | options)
         except ValueError as error:
-            hint, wrong = "check the expression with `systemd-analyze calendar '…'`", True
-            draft.report.add(one.location, str(error), hint, width=len(one.name))
+            hint, invalid = "check the expression with `systemd-analyze calendar '…'`", True
+            draft.report.add(item.location, str(error), hint, width=len(item.name))
     for name in ("OnBootSec", "OnStartupSec", "OnActiveSec"):
-        for one in timer.all(name):
-            draft.to_check(one.location, name, "the unit starts with the platform, without a delay")
-            found.append("on-start")
-    for one in timer.all("OnUnitActiveSec"):
-        draft.to_check(one.location, one.name, "the interval is aligned to the clock, so `1h` means on the hour")
-        found.append({"every": span(one, draft)} | more)
-    for one in timer.all("OnUnitInactiveSec"):
-        found.append({"every": span(one, draft), "from": "end"})
-    if not found and not wrong:
+        for item in timer.all(name):
+            draft.to_check(item.location, name, "the unit starts with the platform, without a delay")
+            triggers.append("on-start")
+    for item in timer.all("OnUnitActiveSec"):
+        draft.to_check(item.location, item.name, "the interval is aligned to the clock, so `1h` means on the hour")
+        triggers.append({"every": span(item, draft)} | options)
+    for item in timer.all("OnUnitInactiveSec"):
+        triggers.append({"every": span(item, draft), "from": "end"})
+    if not triggers and not invalid:
         draft.report.add(timer.location, f"{timer.name} has no schedule", "add one, such as `OnCalendar=daily`")
-    return [one for at, one in enumerate(found) if one not in found[:at]]
+    return [item for index, item in enumerate(triggers) if item not in triggers[:index]]
 
 
-# -- what it waits for
+# -- dependencies
 
 
 def _needs(unit: UnitFile, services: Mapping[str, UnitFile]) -> list[str]:
-    """The imported services that start before this one, and those that it names unless they start after it."""
+    """The imported services that are ordered before the unit, or that it references and does not precede."""
     named = {name for key in _NEEDS for name, _ in names(unit.all(key))}
-    others = {name: one for name, one in services.items() if name != unit.name}
+    others = {name: other for name, other in services.items() if name != unit.name}
     return [
-        name for name, one in others.items() if comes_first(one, unit) or (name in named and not comes_first(unit, one))
+        name
+        for name, other in others.items()
+        if comes_first(other, unit) or (name in named and not comes_first(unit, other))
     ]
 
 
-def _list_absent(unit: UnitFile, known: Collection[str], draft: Draft) -> None:
-    """List the units that it needs and that are not imported."""
-    for name, at in (one for key in _NEEDS for one in names(unit.all(key))):
+def _report_missing(unit: UnitFile, known: Collection[str], draft: Draft) -> None:
+    """Report dependencies on units that are not imported."""
+    for name, location in (reference for key in _NEEDS for reference in names(unit.all(key))):
         if name not in known and not _NOT_WAITED_FOR.fullmatch(name):
-            wanted = (
+            advice = (
                 "declare its sockets in `listen:`" if name.endswith(".socket") else "the dependency on it is dropped"
             )
-            draft.left_out(at, name, f"not imported; {wanted}")
+            draft.left_out(location, name, f"not imported; {advice}")
 
 
 def _conditions(unit: UnitFile, needs: Sequence[str], tasks: set[str], later: Collection[str]) -> dict[str, Any]:
-    """What it waits for. `later`: the tasks that triggers start."""
-    found: dict[str, Any] = {}
-    if unit.name in later:  # the others are an order for the start of the machine
+    """The unit's `depends_on:`. `later` lists the tasks that are started by triggers."""
+    conditions: dict[str, Any] = {}
+    if unit.name in later:  # its other dependencies only order the boot
         needs = [name for name in needs if any(name in dict(names(unit.all(key))) for key in _REQUIRED)]
-    for name in (name for name in needs if name not in later):  # a task with times may run much later
+    for name in (name for name in needs if name not in later):  # a triggered task may run much later
         follows = [follow for key, follow in _FOLLOWED.items() if name in dict(names(unit.all(key)))]
         if name in tasks:
-            found[name.removesuffix(".service")] = "succeeded"
+            conditions[name.removesuffix(".service")] = "succeeded"
         elif follows and unit.name not in tasks:
-            found[name.removesuffix(".service")] = {"condition": "ready", "follow": follows[0]}
+            conditions[name.removesuffix(".service")] = {"condition": "ready", "follow": follows[0]}
         else:
-            found[name.removesuffix(".service")] = "ready"
-    return found
+            conditions[name.removesuffix(".service")] = "ready"
+    return conditions
 
 
-# -- the new unit
+# -- output
 
 
-def _add(unit: UnitFile, draft: Draft, is_task: bool, more: dict[str, Any]) -> None:
-    """Add it. `more`: what says when it starts, and what it is given."""
-    own = settings(unit, draft, is_task=is_task)
-    common = "systemd-user" if unit.is_of_user else "systemd"
+def _add(unit: UnitFile, draft: Draft, is_task: bool, extra: dict[str, Any]) -> None:
+    """Add the unit to the draft. `extra` holds its triggers, dependencies, sockets and watches."""
+    converted = settings(unit, draft, is_task=is_task)
+    class_name = "systemd-user" if unit.is_of_user else "systemd"
     home = os.path.expanduser("~") if unit.is_of_user else "/"
-    draft.classes.setdefault(common, {"directory": home, "env": {"PATH": SYSTEM_PATH}, "stop": {"grace": "90s"}})
+    draft.classes.setdefault(class_name, {"directory": home, "env": {"PATH": SYSTEM_PATH}, "stop": {"grace": "90s"}})
     if steps := preparations(unit, draft):
         name = f"{unit.stem}-prepare"
-        draft.task(name, {"class": common, "command": command(steps), "trigger": "on-start"}, unit.location, made=True)
-        more["depends_on"] = {name: "succeeded", **more["depends_on"]}
-    own |= {key: value for key, value in more.items() if value}
+        draft.task(
+            name, {"class": class_name, "command": command(steps), "trigger": "on-start"}, unit.location, made=True
+        )
+        extra["depends_on"] = {name: "succeeded", **extra["depends_on"]}
+    converted |= {key: value for key, value in extra.items() if value}
     add = draft.task if is_task else draft.service
-    add(unit.stem, {"class": common, **own}, unit.location)
+    add(unit.stem, {"class": class_name, **converted}, unit.location)
 
 
-def _list_rest(unit: UnitFile, draft: Draft) -> None:
-    """List what was not asked for."""
-    for one in unit.unread():
-        if _QUIET.fullmatch(one.name) or one.value in ("journal", "inherit", "null") or one.name.startswith("X-"):
+def _report_unread(unit: UnitFile, draft: Draft) -> None:
+    """Report the directives that were not read."""
+    for directive in unit.unread():
+        if (
+            _QUIET.fullmatch(directive.name)
+            or directive.value in ("journal", "inherit", "null")
+            or directive.name.startswith("X-")
+        ):
             continue
-        text = next((text for pattern, text in _GROUPS if pattern.fullmatch(one.name)), "")
-        if text == _SANDBOX and is_false(one.value):
+        text = next((text for pattern, text in _GROUPS if pattern.fullmatch(directive.name)), "")
+        if text == _SANDBOX and is_false(directive.value):
             continue
-        documented = text or draft.documented(one.name)
-        draft.left_out(one.location, one.name, text if documented else "no equivalent")
+        documented = text or draft.documented(directive.name)
+        draft.left_out(directive.location, directive.name, text if documented else "no equivalent")
 
 
 def _looks(file: ForeignFile) -> bool:

@@ -1,8 +1,7 @@
-"""TOML text → nodes with locations.
+"""Parses TOML into nodes with source locations.
 
-`tomllib` of the standard library reads the values, but it does not say where they stood. So the text, by then known
-to be valid, is walked once more, statement by statement, only to note the place of each key. That takes far less than
-a parser: values are skipped, not read.
+`tomllib` parses the values but does not report locations. A second pass over the validated text therefore records the
+position of each key. It skips values, so it is much simpler than a parser.
 
 Read next: `copo.py`.
 """
@@ -22,21 +21,21 @@ _ONE = r"""(?:"(?:[^"\\]|\\.)*"|'[^']*'|[A-Za-z0-9_-]+)"""
 _KEY = re.compile(rf"[ \t]*({_ONE}(?:[ \t]*\.[ \t]*{_ONE})*)[ \t]*=[ \t]*")
 _HEADER = re.compile(rf"[ \t]*(\[\[?)[ \t]*({_ONE}(?:[ \t]*\.[ \t]*{_ONE})*)[ \t]*\]\]?")
 _AT = re.compile(r"(.*) \(at (?:line (\d+), column (\d+)|end of document)\)", re.DOTALL)
-# What a value consists of, as far as its end goes: strings, comments and brackets; anything else is one character.
+# The tokens needed to find the end of a value: strings, comments and single characters, including brackets.
 _PIECE = re.compile(r'"""(?:[^\\]|\\.)*?"{3,5}|\'\'\'.*?\'{3,5}|"(?:[^"\\\n]|\\.)*"|\'[^\'\n]*\'|#[^\n]*|.', re.DOTALL)
 
 Path = tuple[str | int, ...]
 
 
 def read(text: str, file: str, report: Report) -> MappingNode | None:
-    """The file's top table; None when it is not TOML, which is noted in the report."""
+    """Parse the root table. On a syntax error, report it and return None."""
     report.lines[file] = text.splitlines()
     try:
         values = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        found = _AT.fullmatch(str(error))
-        line, column = (int(found[2]), int(found[3])) if found and found[2] else (len(report.lines[file]) or 1, 1)
-        message = found[1] if found else str(error)
+        match = _AT.fullmatch(str(error))
+        line, column = (int(match[2]), int(match[3])) if match and match[2] else (len(report.lines[file]) or 1, 1)
+        message = match[1] if match else str(error)
         if message == "Illegal character '\\n'":
             message = "Unterminated string"
         report.add(Location(file, line, column), f"invalid TOML: {message[:1].lower()}{message[1:]}")
@@ -48,21 +47,23 @@ def read(text: str, file: str, report: Report) -> MappingNode | None:
         report.add(Location(file, 1), "a number in this file has too many digits", "quote the number")
         return None
     lines = LineIndex(text, file)
-    places = {path: lines.at(offset) for path, offset in _statements(text)}
-    node = _node(values, (), Location(file, 1), places)
+    locations = {path: lines.at(offset) for path, offset in _statements(text)}
+    node = _node(values, (), Location(file, 1), locations)
     assert isinstance(node, MappingNode)
     return node
 
 
-def _node(value: Any, path: Path, above: Location, places: Mapping[Path, Location]) -> Node:
-    location = places.get(path, above)
+def _node(value: Any, path: Path, parent: Location, locations: Mapping[Path, Location]) -> Node:
+    location = locations.get(path, parent)
     if isinstance(value, dict):
         table = MappingNode(location)
-        for key, one in value.items():
-            table.put(key, places.get((*path, key), location), _node(one, (*path, key), location, places))
+        for key, child in value.items():
+            table.put(key, locations.get((*path, key), location), _node(child, (*path, key), location, locations))
         return table
     if isinstance(value, list):
-        return SequenceNode(location, [_node(one, (*path, at), location, places) for at, one in enumerate(value)])
+        return SequenceNode(
+            location, [_node(child, (*path, index), location, locations) for index, child in enumerate(value)]
+        )
     text = str(value).lower() if isinstance(value, bool) else str(value)
     return ScalarNode(location, text, value if isinstance(value, str | int | float) else text, isinstance(value, str))
 
@@ -91,11 +92,13 @@ def _statements(text: str) -> Iterator[tuple[Path, int]]:
 
 
 def _names(dotted: str) -> Path:
-    return tuple(tomllib.loads(f"key = {one}")["key"] if one[0] in "\"'" else one for one in re.findall(_ONE, dotted))
+    return tuple(
+        tomllib.loads(f"key = {part}")["key"] if part[0] in "\"'" else part for part in re.findall(_ONE, dotted)
+    )
 
 
 def _resolved(names: Path, counts: Mapping[Path, int]) -> Path:
-    """`a.b` below `[[a]]` means the last `a`."""
+    """Resolve array indexes in a header: `a.b` after `[[a]]` refers to the last `a`."""
     path: Path = ()
     for at, name in enumerate(names):
         path = (*path, name)
@@ -105,24 +108,24 @@ def _resolved(names: Path, counts: Mapping[Path, int]) -> Path:
 
 
 def _next_statement(text: str, at: int) -> int:
-    """The offset behind the line end that closes the value at `at`."""
+    """The offset after the newline that ends the value at `at`."""
     return next((piece.end() for piece, depth in _pieces(text, at) if piece[0] == "\n" and depth == 0), len(text))
 
 
 def _items(text: str, at: int) -> Iterator[int]:
-    """The offsets of the items, when the value at `at` is a list."""
-    awaited = False
+    """Yield the offsets of the items if the value at `at` is an array."""
+    expecting_item = False
     for piece, depth in _pieces(text, at) if text.startswith("[", at) else ():
-        if awaited and not piece[0].isspace() and piece[0][0] not in "#]":
+        if expecting_item and not piece[0].isspace() and piece[0][0] not in "#]":
             yield piece.start()
-            awaited = False
+            expecting_item = False
         if depth == 0:
             return
-        awaited = awaited or (depth == 1 and piece[0] in "[,")
+        expecting_item = expecting_item or (depth == 1 and piece[0] in "[,")
 
 
 def _pieces(text: str, at: int) -> Iterator[tuple[re.Match[str], int]]:
-    """What the text consists of from `at` on, and how many brackets are open behind each piece."""
+    """Yield the tokens from `at`, each with the bracket depth after it."""
     depth = 0
     for piece in _PIECE.finditer(text, at):
         depth += {"[": 1, "{": 1, "]": -1, "}": -1}.get(piece[0], 0)

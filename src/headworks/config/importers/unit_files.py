@@ -1,7 +1,7 @@
-"""systemd's unit files: lines, drop-ins, quotes, `%` specifiers, time spans. What the settings mean is not known here.
+"""The syntax of systemd unit files: directives, drop-ins, quoting, `%` specifiers and time spans.
 
-Of a setting that stands several times the last one counts, or all of them, if it is a list; an empty one takes away
-those before it. Drop-ins are further lines of the same unit.
+For a repeated directive, the last value wins, or all of them if it is a list. An empty value resets it. Drop-ins are
+appended to the unit's directives.
 
 Read next: `systemd_units.py`.
 """
@@ -17,8 +17,8 @@ from pathlib import PurePath
 
 from headworks.config.reading.diagnostics import Location, Report
 
-SUFFIXES = (".service", ".timer", ".path", ".socket")  # of the units that are read
-# An empty one of these takes away the others, too.
+SUFFIXES = (".service", ".timer", ".path", ".socket")  # supported unit types
+# An empty value for any of these resets all of them.
 TIMES = ("OnCalendar", "OnActiveSec", "OnBootSec", "OnStartupSec", "OnUnitActiveSec", "OnUnitInactiveSec")
 _HEADER = re.compile(r"\[([^\]]+)\]")
 _ESCAPES = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "s": " "}
@@ -40,7 +40,7 @@ _LENGTHS = {name: length for names, length in _UNITS_S.items() for name in names
 
 @dataclass(frozen=True, slots=True)
 class Directive:
-    """One line `name=value`."""
+    """A `name=value` line."""
 
     name: str
     value: str
@@ -49,13 +49,13 @@ class Directive:
 
 @dataclass(slots=True)
 class UnitFile:
-    """A unit with its drop-ins. `name` has the suffix and, for one of a template, what stands behind its `@`."""
+    """A unit with its drop-ins. `name` includes the suffix and, for a template, the instance name."""
 
     name: str
     path: str
     settings: list[Directive] = field(default_factory=list)
     asked: set[str] = field(default_factory=set)
-    is_of_user: bool = False  # a user's own systemd runs it
+    is_of_user: bool = False  # run by a per-user systemd
 
     @property
     def stem(self) -> str:
@@ -64,46 +64,46 @@ class UnitFile:
 
     @property
     def suffix(self) -> str:
-        """The kind of the unit: `.service`, `.timer` and so on."""
+        """The unit type: `.service`, `.timer` and so on."""
         return PurePath(self.name).suffix
 
     @property
     def instance(self) -> str:
-        """What stands behind the `@`."""
+        """The instance name, after the `@`."""
         return self.stem.partition("@")[2]
 
     @property
     def location(self) -> Location:
-        """Where the unit begins."""
+        """The location of the first directive."""
         return self.settings[0].location if self.settings else Location(self.path, 1)
 
     def all(self, name: str) -> list[Directive]:
-        """All lines of a setting that count, with specifiers replaced."""
+        """The effective directives with this name, with specifiers expanded."""
         self.asked.add(name)
-        found: list[Directive] = []
-        for one in self.settings:
-            if one.name == name and one.value:
-                found.append(Directive(name, self.expanded(one.value), one.location))
-            elif one.name == name or (not one.value and one.name in TIMES and name in TIMES):
-                found = []
-        return found
+        directives: list[Directive] = []
+        for directive in self.settings:
+            if directive.name == name and directive.value:
+                directives.append(Directive(name, self.expanded(directive.value), directive.location))
+            elif directive.name == name or (not directive.value and directive.name in TIMES and name in TIMES):
+                directives = []
+        return directives
 
     def last(self, name: str) -> Directive | None:
-        """The line of a setting that counts."""
+        """The last effective directive with this name."""
         return next(reversed(self.all(name)), None)
 
     def text(self, name: str, default: str = "") -> str:
         """The value of a setting."""
-        found = self.last(name)
-        return found.value if found else default
+        directive = self.last(name)
+        return directive.value if directive else default
 
     def unread(self) -> Iterator[Directive]:
         """The settings that were not read."""
-        return (one for one in self.settings if one.name not in self.asked and one.value)
+        return (directive for directive in self.settings if directive.name not in self.asked and directive.value)
 
     def expanded(self, text: str) -> str:
-        """The text with its `%` specifiers replaced. One that only a running systemd knows stays."""
-        return re.sub(r"%(.)", lambda found: self._specifier(found[1]), text) if "%" in text else text
+        """Expand `%` specifiers. Those that require a running systemd are left as they are."""
+        return re.sub(r"%(.)", lambda match: self._specifier(match[1]), text) if "%" in text else text
 
     def _specifier(self, letter: str) -> str:
         prefix, of_user = self.stem.partition("@")[0], self.is_of_user
@@ -137,36 +137,38 @@ class UnitFile:
 
 
 def has_sections(text: str) -> bool:
-    """Whether it is a unit file at all."""
+    """Whether the text has a section header, as every unit file does."""
     return any(_HEADER.fullmatch(line.strip()) for line in text.splitlines())
 
 
 def read_settings(text: str, path: str, report: Report) -> list[Directive]:
-    """The settings of one file, in their order. What is no setting is noted in the report."""
-    found: list[Directive] = []
-    section, begun, start = "", "", 0
+    """Parse a file's directives in order. Invalid lines are added to the report."""
+    directives: list[Directive] = []
+    section, continued, start = "", "", 0
     report.lines[path] = text.splitlines()
     for number, line in enumerate(text.splitlines(), 1):
         stripped = line.strip()
-        if (not stripped and not begun) or stripped.startswith(("#", ";")):
+        if (not stripped and not continued) or stripped.startswith(("#", ";")):
             continue
         start = start or number
         if line.endswith("\\"):
-            begun += f"{line[:-1]} "
+            continued += f"{line[:-1]} "
             continue
-        whole, at, begun, start = (begun + line).strip(), Location(path, start), "", 0
-        name, is_setting, value = whole.partition("=")
-        if header := _HEADER.fullmatch(whole):
+        logical_line, location, continued, start = (continued + line).strip(), Location(path, start), "", 0
+        name, is_setting, value = logical_line.partition("=")
+        if header := _HEADER.fullmatch(logical_line):
             section = header[1]
         elif not is_setting or not section:
-            report.add(at, "invalid unit file syntax", "write `Name=value` below a `[Section]`", width=len(whole))
+            report.add(
+                location, "invalid unit file syntax", "write `Name=value` below a `[Section]`", width=len(logical_line)
+            )
         elif not section.startswith("X-"):
-            found.append(Directive(name.strip(), value.strip(), at))
-    return found
+            directives.append(Directive(name.strip(), value.strip(), location))
+    return directives
 
 
 def template_of(path: str) -> str:
-    """The file of the template behind `worker@1.service`; empty when the name is not one of an instance."""
+    """The template path for an instance such as `worker@1.service`, otherwise an empty string."""
     name = PurePath(path).name
     prefix, at, rest = name.partition("@")
     instance, _, suffix = rest.rpartition(".")
@@ -174,49 +176,49 @@ def template_of(path: str) -> str:
 
 
 def unescaped(text: str) -> str:
-    """A name as `systemd-escape --unescape` gives it back."""
+    """Unescape a name like `systemd-escape --unescape`."""
     text = text.replace("-", "/")
-    return re.sub(r"\\x([0-9a-fA-F]{2})", lambda found: chr(int(found[1], 16)), text)
+    return re.sub(r"\\x([0-9a-fA-F]{2})", lambda match: chr(int(match[1], 16)), text)
 
 
 def words(text: str) -> list[str]:
-    """The words of a value, without their quotes. ValueError when a quote is never closed."""
-    found: list[str] = []
+    """Split a value into unquoted words. Raises ValueError for an unterminated quote."""
+    result: list[str] = []
     word: str | None = None
     quote, at = "", 0
     while at < len(text):
-        sign, at = text[at], at + 1
-        if sign == "\\" and at < len(text):
+        char, at = text[at], at + 1
+        if char == "\\" and at < len(text):
             escaped, at = _escape(text, at)
             word = (word or "") + escaped
         elif quote:
-            if sign == quote:
+            if char == quote:
                 quote = ""
             else:
-                word = (word or "") + sign
-        elif sign in "\"'":
-            quote, word = sign, word or ""
-        elif not sign.isspace():
-            word = (word or "") + sign
+                word = (word or "") + char
+        elif char in "\"'":
+            quote, word = char, word or ""
+        elif not char.isspace():
+            word = (word or "") + char
         elif word is not None:
-            found.append(word)
+            result.append(word)
             word = None
     if quote:
         raise ValueError(f"missing closing {quote}")
-    return found if word is None else [*found, word]
+    return result if word is None else [*result, word]
 
 
 def _escape(text: str, at: int) -> tuple[str, int]:
-    """What stands behind a backslash, and where the rest begins. An unknown escape stays as it is."""
+    """Decode the escape after a backslash and return it with the next offset. Unknown escapes are preserved."""
     if code := _CODE.match(text, at):
         digits = next(filter(None, code.groups()))
         return chr(int(digits, 8 if code[2] else 16)), code.end()
-    sign = text[at]
-    return _ESCAPES.get(sign, sign if sign in "\\\"'" else f"\\{sign}"), at + 1
+    char = text[at]
+    return _ESCAPES.get(char, char if char in "\\\"'" else f"\\{char}"), at + 1
 
 
 def seconds(text: str) -> float | None:
-    """`5min 20s` → 320; None for `infinity`. ValueError for what is no time span."""
+    """Parse a time span: `5min 20s` is 320, and `infinity` is None. Raises ValueError if it is invalid."""
     if text == "infinity":
         return None
     parts = _SPAN.findall(text)
@@ -226,15 +228,15 @@ def seconds(text: str) -> float | None:
 
 
 def is_true(text: str) -> bool:
-    """systemd's words for yes."""
+    """Whether systemd reads the value as true."""
     return text.lower() in ("1", "yes", "true", "on", "y", "t")
 
 
 def is_false(text: str) -> bool:
-    """systemd's words for no."""
+    """Whether systemd reads the value as false."""
     return text.lower() in ("0", "no", "false", "off", "n", "f")
 
 
 def names(settings: Sequence[Directive]) -> list[tuple[str, Location]]:
-    """The words of settings that list names."""
-    return [(name, one.location) for one in settings for name in one.value.split()]
+    """The names in list-valued directives, with their locations."""
+    return [(name, directive.location) for directive in settings for name in directive.value.split()]

@@ -1,6 +1,6 @@
-"""The content of a `platform.yaml` → its text, as a person would write it, with the remarks in comments at its top.
+"""Renders a `platform.yaml` in hand-written style, with the remarks as header comments.
 
-Read next: `merging.py`, where the content comes from.
+Read next: `merging.py`, which produces the content.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import yaml
 
 from headworks.config.importers.draft import LEFT_OUT, RENAMED, RUNS_TWICE, TO_CHECK, Remark
 
-WIDTH = 110  # of comments, and of a value in one line
+WIDTH = 110  # of comments and single-line values
 TITLES = {
     LEFT_OUT: "Left out because Headworks has no equivalent (line numbers refer to the original file):",
     TO_CHECK: "Check these settings, which behave differently in Headworks:",
@@ -24,17 +24,17 @@ TITLES = {
 
 
 def text_of(content: Mapping[str, Any], comments: Sequence[str], remarks: Sequence[Remark]) -> str:
-    """The text of the file; `content` has its keys in their order."""
+    """Render the file, preserving the key order of `content`."""
     several = len({remark.location.file for remark in remarks}) > 1
     head = [line for comment in comments for line in wrap(comment, WIDTH, break_on_hyphens=False)]
     for kind, title in TITLES.items():
-        if alike := [remark for remark in remarks if remark.kind == kind]:
+        if of_kind := [remark for remark in remarks if remark.kind == kind]:
             head += [
                 title,
-                *(line for text in _grouped(alike, several) for line in _wrapped(text)),
+                *(line for text in _grouped(of_kind, several) for line in _wrapped(text)),
             ]
     settings = {key: value for key, value in content.items() if not isinstance(value, dict)}
-    head = ["".join(sign if sign.isprintable() else "?" for sign in line) for line in head]
+    head = ["".join(char if char.isprintable() else "?" for char in line) for line in head]
     parts = [[f"# {line}" for line in head], ["version: 1", *(_lines(settings, ""))]]
     parts += [[f"{key}:", *_lines(value, "  ")] for key, value in content.items() if value and key not in settings]
     return "\n".join("\n".join([*lines, ""]) for lines in parts)
@@ -45,18 +45,18 @@ def _wrapped(text: str) -> list[str]:
 
 
 def _grouped(remarks: Sequence[Remark], several: bool) -> Iterator[str]:
-    """One line for all keys with the same remark. The file is named when there are several."""
+    """Yield one line per distinct remark, listing its keys. File names are included if there are several files."""
     for text in dict.fromkeys(remark.text for remark in remarks):
         keys = [
-            f"{one.key} ({os.path.basename(one.location.file) + ':' if several else ''}{one.location.line})"
-            for one in remarks
-            if one.text == text
+            f"{item.key} ({os.path.basename(item.location.file) + ':' if several else ''}{item.location.line})"
+            for item in remarks
+            if item.text == text
         ]
         yield f"- {', '.join(keys)}: {text}"
 
 
 def _lines(entries: Mapping[str, Any], indent: str) -> Iterator[str]:
-    """A map: what is short stands in one line; units and classes have a line for each setting."""
+    """Render a map. Short values stay on one line; units and classes get a line per setting."""
     for key, value in entries.items():
         name, flow = _flow(key), _flow(value)
         unit = indent == "  " and isinstance(value, dict) and len(value) > 1
@@ -73,7 +73,7 @@ def _lines(entries: Mapping[str, Any], indent: str) -> Iterator[str]:
 
 
 def _value(head: str, value: Any, indent: str) -> Iterator[str]:
-    """What stands behind a key or a dash. A text of several lines keeps them, if YAML can write it so."""
+    """Render the value after a key or dash. Multi-line strings become block scalars where YAML allows it."""
     if block := _block(value):
         yield f"{head} {block}"
         yield from (f"{indent}  {line}" if line else "" for line in value.removesuffix("\n").split("\n"))
@@ -82,7 +82,7 @@ def _value(head: str, value: Any, indent: str) -> Iterator[str]:
 
 
 def _block(value: Any) -> str:
-    """The sign for a text of several lines; empty for all others."""
+    """The block scalar indicator for a multi-line string, or an empty string if it does not apply."""
     if not isinstance(value, str) or "\n" not in value.rstrip("\n") or value[0].isspace() or value.endswith("\n\n"):
         return ""
     if not all(line.replace("\t", " ").isprintable() for line in value.split("\n")):
@@ -91,7 +91,7 @@ def _block(value: Any) -> str:
 
 
 class _Dumper(yaml.SafeDumper):
-    """Text of several lines stays in one, in quotes."""
+    """Writes multi-line strings on one line, in double quotes."""
 
 
 def _text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
@@ -102,7 +102,7 @@ _Dumper.add_representer(str, _text)
 
 
 def _flow(value: Any) -> str:
-    """A value in one line."""
+    """Render a value in flow style."""
     text = yaml.dump(
         value, Dumper=_Dumper, default_flow_style=True, sort_keys=False, allow_unicode=True, width=float("inf")
     )
