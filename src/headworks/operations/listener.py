@@ -8,8 +8,8 @@ from headworks.client import Answer, Client
 from headworks.control_characters import one_line
 from headworks.names import instance_of, short, split_node
 
-WORDS_MAX = 5  # lines of output that are shown of a run that failed
-WORD_MAX = 500  # characters of each
+WORDS_MAX = 5  # output lines shown for a failed run
+WORD_MAX = 500  # characters per line
 
 
 class Listener:
@@ -28,18 +28,18 @@ class Listener:
 
 
 def print_output_of(listener: Listener, client: Client, run: str, redact: Callable[[str], str] = str) -> None:
-    """What a run wrote last. Raises NotFound when there is no output of its instance."""
+    """Report a run's last lines of output. Raises NotFound if its instance has no output."""
     from headworks.host.output.reader import LogQuery, read_logs
     from headworks.host.output.written import wait_for_output
 
     if "@" in run:
-        asked: Answer = {"name": instance_of(run), "run": split_node(run)[0], "tail": WORDS_MAX}
-        words = [line["text"] for line in client.call("GET", "/v1/logs", node=None, **asked)["lines"]]
+        params: Answer = {"name": instance_of(run), "run": split_node(run)[0], "tail": WORDS_MAX}
+        lines = [line["text"] for line in client.call("GET", "/v1/logs", node=None, **params)["lines"]]
     else:
         wait_for_output(client.home, run)
-        wanted = LogQuery(tail=WORDS_MAX, run=run, unread=True)
-        words = [line.data.decode("utf-8", "replace") for line in read_logs(client.home, [instance_of(run)], wanted)]
-    if words:
+        query = LogQuery(tail=WORDS_MAX, run=run, unread=True)
+        lines = [line.data.decode("utf-8", "replace") for line in read_logs(client.home, [instance_of(run)], query)]
+    if lines:
         listener.step(f"recent output of {short(run)}:")
-    for text in words:
+    for text in lines:
         listener.step(f"  {one_line(redact(text)[:WORD_MAX])}")

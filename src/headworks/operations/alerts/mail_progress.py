@@ -17,11 +17,11 @@ from headworks.notifications.mail import Mail
 from headworks.notifications.message import Record
 from headworks.unit.calls import Endpoint, call
 
-PATIENCE_S = 5.0  # an alert is more important than a second copy of it
+PATIENCE_S = 5.0  # a duplicate alert is better than a delayed one
 
 
 class AcceptedAddresses:
-    """The addresses that have accepted the mail about some records."""
+    """The recipients that have accepted the mail for a set of records."""
 
     def __init__(self, records: Iterable[Record]) -> None:
         identities = [_identity(record) for record in records]
@@ -29,16 +29,16 @@ class AcceptedAddresses:
         self._place = Endpoint(patience_s=PATIENCE_S)
 
     def read(self) -> frozenset[str]:
-        """What the last run for these records has noted."""
+        """The addresses that the previous run for these records stored."""
         with suppress(Error, ValueError, KeyError, TypeError):
             if self._alert and self._place.path:
-                for one in reversed(json.loads(call(self._place, "GET", "/v1/self/reports"))["reports"]):
-                    if one["kind"] == "own" and self._alert in str(one["report"]):
-                        return frozenset(json.loads(one["report"])["accepted_by"])
+                for entry in reversed(json.loads(call(self._place, "GET", "/v1/self/reports"))["reports"]):
+                    if entry["kind"] == "own" and self._alert in str(entry["report"]):
+                        return frozenset(json.loads(entry["report"])["accepted_by"])
         return frozenset()
 
     def note(self, addresses: Collection[str]) -> None:
-        """Keep the addresses for the next run; none when all have the mail."""
+        """Store the addresses for the next run. Pass none once every recipient has the mail."""
         if self._alert and self._place.path:
             body = json.dumps({"alert": self._alert, "accepted_by": sorted(addresses)}).encode()
             with suppress(Error):
@@ -46,8 +46,8 @@ class AcceptedAddresses:
 
 
 def _identity(record: Record) -> object:
-    """What is the same for each run of the task. The output of others is read again, and the event about a run that has
-    just ended is completed later.
+    """The part of a record that is stable across retries. Other units' output is re-read for each run, and the event of
+    a run that has just ended is completed later.
     """
     if "offset" in record:
         return [record.get(name) for name in ("topic", "partition", "offset")]
@@ -58,7 +58,7 @@ def _identity(record: Record) -> object:
 
 
 def send_mail(mail: Mail, records: Sequence[Record], timeout_s: float) -> list[str]:
-    """Deliver the mail to the recipients that no earlier run for these records has reached, and return them."""
+    """Deliver the mail to the recipients that no earlier run for these records reached, and return them."""
     acceptance = AcceptedAddresses(records)
     reached = acceptance.read()
     mail.leave_out(reached)

@@ -38,7 +38,7 @@ def read_url(argument: str | None, path: str | None) -> str:
         )
     try:
         parts = urlsplit(url)
-        parts.port  # noqa: B018 - raises ValueError when it is no number
+        parts.port  # noqa: B018 - raises ValueError if it is not a number
     except ValueError as error:
         raise Refused(f"cannot use this URL: {error}") from None
     if parts.scheme not in ("http", "https") or not parts.hostname:
@@ -74,7 +74,7 @@ def parse_server(address: str, *, starttls: bool, tls: bool, user: str, password
 
 
 def secret_in(path: str) -> str:
-    """The content of a file with a password, an address or headers, without the end of its last line."""
+    """Read a file that holds a password, a URL or headers, without its trailing newline."""
     text = read_text(Path(path), f"file {path}")
     if text is None:
         raise Refused(f"cannot read {path}: no such file")

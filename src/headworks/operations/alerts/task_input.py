@@ -46,9 +46,9 @@ def build_alert(home: Path, records: Sequence[Record]) -> Alert:
     except PermissionError:  # a task with its own `user:`; the system process has redacted events and their output
         redactor = Redactor(())
     unit = "/".join(filter(None, map(os.environ.get, ("HEADWORKS_APP", "HEADWORKS_UNIT"))))
-    otherwise = without_records(unit or "a task", os.environ.get("HEADWORKS_AFTER", "").split())
+    fallback = without_records(unit or "a task", os.environ.get("HEADWORKS_AFTER", "").split())
     redacted = [_redact(record, redactor) for record in records]
-    return alert_of(redacted, shown_name(home), socket.gethostname(), home=name_of(home), otherwise=otherwise)
+    return alert_of(redacted, shown_name(home), socket.gethostname(), home=name_of(home), otherwise=fallback)
 
 
 def sample_alert(home: Path | None) -> Alert:

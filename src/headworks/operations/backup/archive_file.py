@@ -32,8 +32,8 @@ def back_up(
     spared = target.with_name(target.name + SPARED_SUFFIX)
     try:
         with files.creating(target, overwrite=overwrite) as file, ExitStack() as stack:
-            is_packed = target.name.endswith(COMPRESSED)
-            output = cast(IO[bytes], stack.enter_context(gzip.GzipFile("", "wb", 1, file))) if is_packed else file
+            is_compressed = target.name.endswith(COMPRESSED)
+            output = cast(IO[bytes], stack.enter_context(gzip.GzipFile("", "wb", 1, file))) if is_compressed else file
             written = _write(home, output, target.parent, exclude, progress)
             if not written.report.is_complete:
                 mark_incomplete(target)
@@ -59,9 +59,11 @@ def back_up_to_stream(home: Path, output: IO[bytes], exclude: Sequence[str], pro
     return _result(written, "-", 0)
 
 
-def _write(home: Path, output: IO[bytes], place: Path, exclude: Sequence[str], progress: Progress | None) -> Written:
+def _write(
+    home: Path, output: IO[bytes], scratch_parent: Path, exclude: Sequence[str], progress: Progress | None
+) -> Written:
     with (
-        scratch_directory(place, ".hw-backup-") as scratch,
+        scratch_directory(scratch_parent, ".hw-backup-") as scratch,
         tarfile.open(fileobj=output, mode="w|", format=tarfile.PAX_FORMAT) as tar,
     ):
         return write_backup(home, Archive(tar, scratch, progress), exclude)

@@ -60,7 +60,7 @@ class SavedFile:
 
 @dataclass(slots=True)
 class Instant:
-    """What was there: folders, files, and a transaction in which the store has not changed since."""
+    """The captured directories and files, and a read transaction on the store."""
 
     at: float = 0.0
     paused_s: float = 0.0
@@ -77,7 +77,7 @@ class Instant:
             self.unreadable[name] = error.strerror or str(error)
 
     def close(self) -> None:
-        """Let go of all files."""
+        """Close the files and the store snapshot."""
         for file in self.files:
             file.close()
         if self.store is not None:
@@ -97,7 +97,7 @@ class Participants(Protocol):
 
 @contextmanager
 def instant_of(home: Path, others: Participants | None = None) -> Iterator[Instant]:
-    """The home at one instant, until the block is left."""
+    """Capture the home at one instant. The files stay open until the block exits."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     recover(home)  # a backup has no redo log
@@ -140,7 +140,7 @@ def _writers(home: Path) -> dict[str, int]:
 
 @contextmanager
 def _store_locked(home: Path) -> Iterator[None]:
-    """While no system process runs, none can begin to write."""
+    """Keep a system process from starting to write, if none is running."""
     if "system" in _writers(home) or not (home / Layout.STORE_FOLDER).is_dir():
         yield
         return
@@ -172,7 +172,7 @@ def check_deadline(home: Path, deadline: float) -> None:
 
 
 def open_file(name: str, path: str, at_once_max: int = SMALL_BYTES) -> SavedFile:
-    """A file as it is now. Up to `at_once_max` bytes are read at once."""
+    """Capture a file's current state. Files of up to `at_once_max` bytes are read immediately."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
     try:
         stat = os.fstat(descriptor)
@@ -189,7 +189,7 @@ def open_file(name: str, path: str, at_once_max: int = SMALL_BYTES) -> SavedFile
 
 @contextmanager
 def stopped(home: Path, pids: list[int]) -> Iterator[None]:
-    """These processes stand still while the block runs."""
+    """Pause these processes for the duration of the block."""
     if not pids:
         yield
         return
@@ -216,7 +216,7 @@ def stopped(home: Path, pids: list[int]) -> Iterator[None]:
 
 
 def _is_stopped(pid: int) -> bool:
-    """Whether all threads of a process stand still: one that is writing first completes that."""
+    """Whether all threads of a process have stopped. A thread completes a pending write first."""
     threads = []
     with suppress(FileNotFoundError, ProcessLookupError):
         threads = os.listdir(f"/proc/{pid}/task")

@@ -1,4 +1,4 @@
-"""Fits a restored home to its machine: the programs of its servers, the form of their data, and the configuration."""
+"""Adapts a restored home to its machine: server programs, data formats and configuration files."""
 
 from __future__ import annotations
 

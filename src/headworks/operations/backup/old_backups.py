@@ -1,10 +1,9 @@
-"""Old backups: `hw backup DIRECTORY --keep 7 --keep-for 30d` names the new file itself, and removes older ones.
+"""Backup retention: `hw backup DIRECTORY --keep 7 --keep-for 30d` names the new file and removes older ones.
 
-Only files with names that this module gives are removed, and none with a mark (`FILE.keep`, from `hw keep backup`). A
-backup stays if one of the two rules keeps it. The new backup always stays. Incomplete backups, which have a marker
-`FILE.incomplete`, never displace complete ones, and the newest complete one stays whatever its age.
-Ages and order follow the home's timeline, because the clock may
-have been wrong when a name was chosen.
+Only files with generated names are removed, and never one marked by `hw keep backup` (`FILE.keep`). A backup is kept if
+either rule keeps it, and the new backup always is. Incomplete backups (`FILE.incomplete`) never displace complete ones,
+and the newest complete backup is kept regardless of age. Ages and order follow the home's timeline, because the clock
+may have been wrong when a name was chosen.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ def new_name(platform: str, now: float) -> str:
 
 
 def mark_of(backup: Path) -> Path:
-    """The file that marks a backup."""
+    """The marker file that protects a backup from removal."""
     return backup.with_name(f"{backup.name}{MARK}")
 
 
@@ -44,13 +43,13 @@ def _incomplete_marker(backup: Path) -> Path:
 
 
 def backups_in(folder: Path, platform: str) -> list[tuple[float, Path]]:
-    """The backups of a platform in a folder with the times in their names, the newest first."""
-    found = []
+    """A platform's backups in a directory with the timestamps from their names, newest first."""
+    backups = []
     for path in folder.glob(f"{platform}-*{ENDING}"):
-        at = path.name.removeprefix(f"{platform}-").removesuffix(ENDING)
-        if _TIME.fullmatch(at):
-            found.append((float(_seconds(at)), path))
-    return sorted(found, reverse=True)
+        timestamp = path.name.removeprefix(f"{platform}-").removesuffix(ENDING)
+        if _TIME.fullmatch(timestamp):
+            backups.append((float(_seconds(timestamp)), path))
+    return sorted(backups, reverse=True)
 
 
 def _seconds(at: str) -> int:
@@ -58,18 +57,18 @@ def _seconds(at: str) -> int:
 
     try:
         return calendar.timegm(time.strptime(at, _FORMAT))
-    except ValueError:  # the 31st of June
+    except ValueError:  # an impossible date, such as 31 June
         return 0
 
 
 def remove_old(new: Path, platform: str, count: int | None, keep_s: float | None, now: Moment) -> Iterator[Path]:
-    """Remove the backups beside `new` that neither their number nor their age keeps. Yields the names."""
+    """Remove the backups next to `new` that neither the count nor the age rule keeps. Yields their paths."""
     if count is None and keep_s is None:
         return
     backups = sorted(backups_in(new.parent, platform), key=lambda backup: (backup[1] != new, now.age_s(backup[0])))
     complete = [path for _, path in backups if not _incomplete_marker(path).exists()][: count or 1]
-    for place, (at, path) in enumerate(backups):
-        is_kept = place < max(1, count or 0) or (keep_s is not None and now.age_s(at) <= keep_s)
+    for rank, (at, path) in enumerate(backups):
+        is_kept = rank < max(1, count or 0) or (keep_s is not None and now.age_s(at) <= keep_s)
         if not is_kept and path not in complete and not mark_of(path).exists():
             path.unlink(missing_ok=True)
             files.remove(_incomplete_marker(path))

@@ -41,7 +41,7 @@ class Report(msgspec.Struct):
     config_files: list[str] = []
     snapshots: list[str] = []  # units whose running servers were saved at the instant of the backup
     bases: list[PhysicalCopy] = []
-    saved_at: dict[str, float] = {}  # the parts that represent another time than that instant
+    saved_at: dict[str, float] = {}  # parts captured at a different time, with that time
 
     @property
     def is_complete(self) -> bool:

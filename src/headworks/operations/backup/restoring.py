@@ -1,8 +1,8 @@
-"""Restores a home from a backup. The file is read twice: first to check all of it, then to write.
+"""Restores a home from a backup. The archive is read twice: first to verify it, then to extract it.
 
-The home is written under another name beside its place and renamed when it is complete, so an interrupted restoration
-leaves no half of a home. A home that is a disk of its own cannot be renamed: it gets the complete folders from a hidden
-one within. Names and links of the archive cannot lead out of it: no entry is written through a link.
+The home is extracted to a sibling directory and renamed when complete, so an interrupted restore leaves no partial
+home. A home that is a mount point cannot be renamed, so its directories are moved in from a hidden subdirectory.
+Archive paths and links cannot escape the home: no entry is written through a link.
 
 Read next: `writing.py`, for the format.
 """
@@ -39,7 +39,7 @@ from headworks.sizes import size
 
 DESCRIPTION_BYTES_MAX = 64 << 20
 ORIGIN = f"{Layout.RESTORED}/origin"  # the path of the home that was backed up
-GZIP = b"\x1f\x8b"  # a compressed file begins so
+GZIP = b"\x1f\x8b"  # magic number
 DAMAGED = (tarfile.TarError, EOFError, zlib.error, gzip.BadGzipFile, ValueError)
 
 Wanted = Callable[[str], bool]  # takes a path relative to the home
@@ -51,7 +51,7 @@ def everything(name: str) -> bool:
 
 
 def description_of(file: Path) -> dict[str, Any]:
-    """What a backup says about itself."""
+    """Read a backup's description."""
     with _opened(file) as archive:
         return _description(file, archive)
 
@@ -59,7 +59,7 @@ def description_of(file: Path) -> dict[str, Any]:
 def restore(
     file: Path, home: Path, fetch: Callable[[Path], None] | None = None, wanted: Wanted = everything
 ) -> dict[str, Any]:
-    """Write the home that a backup holds. Raises Refused when there is one already.
+    """Restore a home from a backup. Raises Refused if the home already exists.
 
     `fetch` adds the content that an off-site backup stores outside its archive to the new directory. `wanted`
     selects the regular files.
@@ -72,41 +72,41 @@ def restore(
         hint = "restore it with a recovery kit"
         raise Refused(f"cannot restore {file}: it is only the index of an off-site backup", hint=hint)
     home.parent.mkdir(parents=True, exist_ok=True)
-    is_disk = os.path.ismount(home)
-    place = home if is_disk else home.parent
-    free = shutil.disk_usage(place).free
+    is_mount = os.path.ismount(home)
+    scratch_parent = home if is_mount else home.parent
+    free = shutil.disk_usage(scratch_parent).free
     if needed > free:
         raise Unavailable(
             f"cannot restore {home}: it needs {size(needed)}, but only {size(free)} is free", hint="nothing was written"
         )
-    with scratch_directory(place, _prefix(home)) as new:
+    with scratch_directory(scratch_parent, _prefix(home)) as staging:
         with _opened(file) as archive:
-            _write(archive, new, fetch, wanted)
-        report = _report(file, new)
+            _write(archive, staging, fetch, wanted)
+        report = _report(file, staging)
         with suppress(FileNotFoundError):
-            description |= json.loads((new / FINAL_DESCRIPTION).read_bytes())
+            description |= json.loads((staging / FINAL_DESCRIPTION).read_bytes())
         for base in report.bases if report is not None else ():
             if not base.has_log:
-                discard_base(new, base)
-        keep_results(new / Layout.APPS)
-        _write_restore_id(new)
-        if (new / ORIGIN).parent.is_dir():
-            files.replace(new / ORIGIN, os.fsencode(description["home"]), durable=False, mode=0o644)
-        mode, top = description.get("mode"), home if is_disk else new
+                discard_base(staging, base)
+        keep_results(staging / Layout.APPS)
+        _write_restore_id(staging)
+        if (staging / ORIGIN).parent.is_dir():
+            files.replace(staging / ORIGIN, os.fsencode(description["home"]), durable=False, mode=0o644)
+        mode, top = description.get("mode"), home if is_mount else staging
         top.chmod(mode & 0o755 if isinstance(mode, int) else 0o700)  # units of other users reach their files through it
         match description.get("owner"):
             case [int(user), int(group)] if os.geteuid() == 0:
                 os.chown(top, user, group)
-        files.sync_file_system(new)
-        check_empty(home, new)
-        if is_disk:
-            for path in sorted(new.iterdir(), key=lambda path: path.name == Layout.RUNTIME):  # the state comes last
+        files.sync_file_system(staging)
+        check_empty(home, staging)
+        if is_mount:
+            for path in sorted(staging.iterdir(), key=lambda path: path.name == Layout.RUNTIME):  # the state comes last
                 path.rename(home / path.name)
                 files.sync(home)
-            new.rmdir()
+            staging.rmdir()
         else:
-            new.rename(home)
-        files.sync(place)
+            staging.rename(home)
+        files.sync(scratch_parent)
     fields = report.fields() if report is not None else {**Report().fields(), "complete": None}
     return {**description, **fields, "file": str(file), "restored": str(home), "config_copy": str(home / CONFIG)}
 
@@ -159,13 +159,13 @@ def _prefix(home: Path) -> str:
 
 @contextmanager
 def _opened(file: Path) -> Iterator[tarfile.TarFile]:
-    """The archive, to be read once from its beginning; with errors that say what is wrong."""
+    """Open the archive for one sequential read. Format errors are raised as Corrupt."""
     try:
         with open(file, "rb") as raw:
-            is_packed = raw.read(2) == GZIP
+            is_compressed = raw.read(2) == GZIP
             raw.seek(0)
-            # tarfile's own decompression would hold all that a piece of the file unpacks to
-            source = gzip.GzipFile(fileobj=raw) if is_packed else raw
+            # tarfile's own decompression would buffer a whole decompressed block in memory
+            source = gzip.GzipFile(fileobj=raw) if is_compressed else raw
             with tarfile.open(fileobj=source, mode="r|") as archive:
                 yield archive
     except DAMAGED as error:
@@ -184,15 +184,17 @@ def _description(file: Path, archive: tarfile.TarFile) -> dict[str, Any]:
     if first is None or first.name != DESCRIPTION or not first.isreg() or first.size > DESCRIPTION_BYTES_MAX:
         raise _damaged(file, f"it does not begin with {DESCRIPTION}")
     data = _read(archive, first)
-    found = json.loads(data)
-    if not isinstance(found, dict) or not all(isinstance(found.get(key), str) for key in ("platform", "home")):
+    description = json.loads(data)
+    if not isinstance(description, dict) or not all(
+        isinstance(description.get(key), str) for key in ("platform", "home")
+    ):
         raise _damaged(file, f"{DESCRIPTION} is invalid")
-    if found.get("schema") != SCHEMA:
+    if description.get("schema") != SCHEMA:
         raise Refused(
-            f"cannot restore {file}: its format is {found.get('schema')}, but this version supports {SCHEMA}",
-            hint=f"nothing was written; use Headworks {found.get('version')}",
+            f"cannot restore {file}: its format is {description.get('schema')}, but this version supports {SCHEMA}",
+            hint=f"nothing was written; use Headworks {description.get('version')}",
         )
-    return {**found, "sha256": hashlib.sha256(data).hexdigest()}
+    return {**description, "sha256": hashlib.sha256(data).hexdigest()}
 
 
 def _read(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> bytes:
@@ -203,46 +205,46 @@ def _read(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> bytes:
 
 def _check(file: Path, archive: tarfile.TarFile, wanted: Wanted) -> tuple[int, bool]:
     """Verify the entries after the description. Returns their size, and whether they refer to other content."""
-    found: dict[str, str] = {}
-    folders, needed, sums = {""}, 0, None
+    digests: dict[str, str] = {}
+    directories, needed, sums = {""}, 0, None
     for entry in _entries(archive):
         if sums is not None:
             raise _damaged(file, f"unexpected data after {CHECKSUMS}")
         if entry.name == CHECKSUMS and entry.isreg():
             sums = _read(archive, entry).decode()
             continue
-        if problem := _problem(entry, found, folders):
+        if problem := _problem(entry, digests, directories):
             raise Refused(
                 f"cannot restore {file}: the entry `{escape(entry.name)[:200]}` {problem}", hint="nothing was written"
             )
         if entry.isdir():
-            folders.add(entry.name)
-        found[entry.name] = _digest(archive, entry)
+            directories.add(entry.name)
+        digests[entry.name] = _digest(archive, entry)
         needed += entry.size if wanted(entry.name) else 0
     if sums is None:
         raise _damaged(file, "unexpected end of file")
     expected = dict(json.loads(line) for line in sums.splitlines())
     expected.pop(DESCRIPTION, None)
-    if found != expected:
-        wrong = min(name for name in {*found, *expected} if found.get(name) != expected.get(name))
-        raise _damaged(file, f"checksum mismatch for `{escape(wrong)[:200]}`")
-    return needed, REFERENCES in found
+    if digests != expected:
+        mismatch = min(name for name in {*digests, *expected} if digests.get(name) != expected.get(name))
+        raise _damaged(file, f"checksum mismatch for `{escape(mismatch)[:200]}`")
+    return needed, REFERENCES in digests
 
 
 def _entries(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
     while (entry := archive.next()) is not None:
-        archive.members.clear()  # type: ignore[attr-defined]  # it would remember each
+        archive.members.clear()  # type: ignore[attr-defined]  # tarfile would keep every header in memory
         yield entry
 
 
-def _problem(entry: tarfile.TarInfo, found: dict[str, str], folders: set[str]) -> str:
-    """Why an entry may not be written; empty when it may."""
+def _problem(entry: tarfile.TarInfo, digests: dict[str, str], directories: set[str]) -> str:
+    """Why an entry must not be extracted, or an empty string."""
     parts = entry.name.split("/")
     if parts[0] not in TOPS or any(part in ("", ".", "..") for part in parts) or "\0" in entry.name:
         return "is not a valid path inside a home"
-    if entry.name in found:
+    if entry.name in digests:
         return "is a duplicate"
-    if "/".join(parts[:-1]) not in folders:
+    if "/".join(parts[:-1]) not in directories:
         return "has no parent directory in the backup"
     if entry.issym():
         return "" if parts[0] in USER_TOPS and len(parts) > 1 else "is a link"
@@ -260,8 +262,8 @@ def _digest(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> str:
 
 
 def _write(archive: tarfile.TarFile, home: Path, fetch: Callable[[Path], None] | None, wanted: Wanted) -> None:
-    """Write the checked entries to an empty folder."""
-    folders = []
+    """Extract the verified entries into an empty directory."""
+    directories = []
     for entry in _entries(archive):
         if entry.name in (DESCRIPTION, CHECKSUMS) or (entry.isreg() and not wanted(entry.name)):
             continue
@@ -270,7 +272,7 @@ def _write(archive: tarfile.TarFile, home: Path, fetch: Callable[[Path], None] |
             path.symlink_to(entry.linkname)
         elif entry.isdir():
             path.mkdir(mode=0o700)
-            folders.append((path, entry))
+            directories.append((path, entry))
         else:
             source = archive.extractfile(entry)
             assert source is not None
@@ -281,12 +283,12 @@ def _write(archive: tarfile.TarFile, home: Path, fetch: Callable[[Path], None] |
             os.lchown(path, entry.uid, entry.gid)
     if fetch is not None:
         fetch(home)
-    for path, entry in reversed(folders):  # a folder may be closed for writing
+    for path, entry in reversed(directories):  # a directory may be read-only
         _set(path, entry)
 
 
 def _set(path: Path, entry: tarfile.TarInfo) -> None:
-    """Owner, mode and time. Only root can give files to other users."""
+    """Set the owner, mode and mtime. Only root can change the owner."""
     if os.geteuid() == 0:
         os.chown(path, entry.uid, entry.gid)
     path.chmod(entry.mode & 0o777)

@@ -1,7 +1,7 @@
-"""Which files of a home a backup has, and which of them must be of the same instant.
+"""Selects the files of a home that a backup contains, and those that must be captured at the same instant.
 
-Left out is what belongs to living processes: sockets, pipes, pids, locks, and boot's records of runs. A platform that
-is restored from a backup finds what it would find after a power failure: its data, and none of its processes.
+Process state is excluded: sockets, pipes, PID files, locks and boot's run records. A restored platform starts as it
+would after a power failure, with its data but none of its processes.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ PLATFORM_TOPS = (Layout.SECRETS, Layout.TOPICS, Layout.TOPIC_SETTINGS, Layout.RU
 USER_TOPS = (Layout.APPS, Layout.VOLUMES)  # saved by `user_files.py`
 TOPS = (*PLATFORM_TOPS, *USER_TOPS)
 STORE_FILES = tuple(f"{Layout.STORE_FILE}{end}" for end in ("", "-wal", "-shm"))
-# These are written by units, their collectors and people, and nothing else counts on what they say.
+# Written by units, their collectors and operators. Nothing else depends on their content.
 LOOSE = (Layout.SECRETS, Layout.UNITS, Layout.ARCHIVES, Layout.SESSION_ARCHIVES)
 _OF_PROCESSES = frozenset(
     {
@@ -36,11 +36,11 @@ _OF_PROCESSES = frozenset(
     }
 )  # fmt: skip
 _REGENERATED = (Layout.RESTORED, Layout.VOLUME_RECORDS, Layout.PACKAGES, Layout.CONTAINERS, Layout.SERVICE_UPGRADES)
-_OF_RUNS = frozenset({"lock", "pid", "stdio"})  # in the folder of an instance
+_OF_RUNS = frozenset({"lock", "pid", "stdio"})  # in an instance's directory
 
 
 def is_saved(name: str) -> bool:
-    """Whether a backup has this file or folder, named from the home."""
+    """Whether a backup includes this path, which is relative to the home."""
     if name in _OF_PROCESSES or name in _REGENERATED:
         return False
     parts = name.split("/")
@@ -48,29 +48,29 @@ def is_saved(name: str) -> bool:
 
 
 def is_loose(name: str) -> bool:
-    """Whether the file may be some moments newer than the rest."""
+    """Whether the file may be slightly newer than the instant."""
     return any(name == top or name.startswith(f"{top}/") for top in LOOSE)
 
 
 def entries(home: Path, *, loose: bool) -> Iterator[tuple[str, os.DirEntry[str]]]:
     """The platform's own files and directories, parents first. Symlinks are followed."""
-    folders = [""]
-    while folders:
-        folder = folders.pop()
+    pending = [""]
+    while pending:
+        directory = pending.pop()
         try:
-            found = sorted(os.scandir(home / folder), key=_turn)
-        except FileNotFoundError:  # removed meanwhile
+            children = sorted(os.scandir(home / directory), key=_turn)
+        except FileNotFoundError:  # deleted concurrently
             continue
-        for entry in found:
-            name = f"{folder}/{entry.name}" if folder else entry.name
-            if (not folder and name not in PLATFORM_TOPS) or not is_saved(name):
+        for entry in children:
+            name = f"{directory}/{entry.name}" if directory else entry.name
+            if (not directory and name not in PLATFORM_TOPS) or not is_saved(name):
                 continue
             if entry.is_dir() and (loose or not is_loose(name)):
-                folders.append(name)
+                pending.append(name)
             if is_loose(name) == loose:
                 yield name, entry
 
 
 def _turn(entry: os.DirEntry[str]) -> tuple[bool, bool, str]:
-    """In a journal first the recovery point, then indexes, then records: none tells of later records."""
+    """Order a journal as recovery point, indexes, records, so that nothing refers to records that were not copied."""
     return entry.name.endswith(".log"), entry.name != "recovery-point", entry.name

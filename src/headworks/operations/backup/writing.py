@@ -107,7 +107,7 @@ def stored_state(home: Path) -> State:
 
 
 def describe(home: Path, instant: Instant) -> dict[str, Any]:
-    """What a backup holds, for people and programs."""
+    """Build the backup's description."""
     topics = [name for name, _ in instant.folders if name.startswith(f"{Layout.TOPICS}/")]
     return {
         "schema": SCHEMA,
@@ -125,29 +125,30 @@ def describe(home: Path, instant: Instant) -> dict[str, Any]:
 
 
 def newest_values(home: Path) -> bytes | None:
-    """The file of the values as they are now: the platform writes its own only every few seconds. None when it does not
-    run: then that file is complete.
+    """Serialize the current values, since the platform flushes its own file only every few seconds.
+
+    Returns None if the platform is down, in which case that file is complete.
     """
     if pid_of(home, "system") is None:
         return None
-    client, found = Client(home, away_s=AWAY_S), list[Any]()
-    while page := client.call("GET", "/v1/values", after=found[-1]["name"] if found else None, limit=VALUES_AT_ONCE)[
+    client, values = Client(home, away_s=AWAY_S), list[Any]()
+    while page := client.call("GET", "/v1/values", after=values[-1]["name"] if values else None, limit=VALUES_AT_ONCE)[
         "values"
     ]:
-        found += page
-    return json.dumps({"seq": max((one["seq"] for one in found), default=0), "values": found}).encode()
+        values += page
+    return json.dumps({"seq": max((value["seq"] for value in values), default=0), "values": values}).encode()
 
 
 def _platform_start(home: Path, instant: Instant) -> bytes:
     """The number of the platform start that the backup interrupts; empty when the platform is down."""
     if pid_of(home, "boot") is None or Layout.SYSTEM_FOLDER not in dict(instant.folders):
         return b""
-    found = next((file.data for file in instant.files if file.name == Layout.PLATFORM_START), None)
-    return (found or b"").partition(b" ")[0]
+    content = next((file.data for file in instant.files if file.name == Layout.PLATFORM_START), None)
+    return (content or b"").partition(b" ")[0]
 
 
-def _names(folder: Path) -> list[str]:
-    return sorted(path.name for path in folder.iterdir()) if folder.is_dir() else []
+def _names(directory: Path) -> list[str]:
+    return sorted(path.name for path in directory.iterdir()) if directory.is_dir() else []
 
 
 def _state_in(store: SqliteSnapshot | None, report: Report) -> State:
@@ -189,7 +190,7 @@ def _save_platform(home: Path, instant: Instant, archive: Archive) -> None:
                 with closing(open_file(name, entry.path, CHUNK_BYTES)) as file:
                     archive.add_file(file)
         except FileNotFoundError:
-            pass  # removed meanwhile
+            pass  # deleted concurrently
         except PermissionError as error:
             archive.unreadable[name] = error.strerror or str(error)
 

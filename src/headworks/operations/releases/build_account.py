@@ -1,13 +1,13 @@
-"""Build account: the user and the environment of build and test commands.
+"""The user and the environment of build and test commands.
 
-Builds belong to the user who owns the home. If that is root and the app's units have a `user:`, they belong to the
-first of these, so that no build runs as root without need.
+Builds run as the owner of the home. If that is root and the app's units set `user:`, they run as the first such user,
+so that no build runs as root unnecessarily.
 
-They get the environment of the command `hw deploy`, with its proxies and package indexes, but nothing of Headworks, of
-git or of an activated environment. First in PATH are the programs of the release itself: after `python3 -m venv .venv`
-the next command `pip install …` uses the environment that was just created.
+Builds inherit the environment of `hw deploy`, including proxies and package indexes, but not the variables of
+Headworks, Git or an activated environment. The release's own programs come first in PATH, so after `python3 -m venv
+.venv`, `pip install …` uses the new virtualenv.
 
-Who calls this: `preparation.py`.
+Called by `preparation.py`.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _NETWORK_SETTINGS = re.compile(
 
 
 def check_owner(home: Path) -> None:
-    """Raises Denied for another user than the owner of a home: the platform could not use what it writes there."""
+    """Raise Denied unless this user owns the home. The platform could not use another user's files."""
     owner = home.stat().st_uid
     if owner == os.geteuid():
         return
@@ -68,7 +68,7 @@ class BuildAccount:
         return cls(user)
 
     def take(self, release: Path, data: Path | None = None) -> None:
-        """Own the folder of the release, and that of the app's data."""
+        """Give the account ownership of the release directory and the app's data directory."""
         if not self.user:
             return
         if closed := closed_to(self.user, release):
@@ -76,13 +76,13 @@ class BuildAccount:
             raise Refused(f"cannot build as user {self.user}: no permission to access {closed}", hint=hint)
         if data is not None:
             self._own(data)
-        for place, folders, files in os.walk(release):
-            for path in (place, *(os.path.join(place, name) for name in (*folders, *files))):
+        for parent, directories, files in os.walk(release):
+            for path in (parent, *(os.path.join(parent, name) for name in (*directories, *files))):
                 self._own(Path(path))
 
     def create(self, folder: Path, top: Path) -> None:
-        """Create a folder below `top`, with all folders above it."""
-        for path in (*reversed([one for one in folder.parents if one.is_relative_to(top)]), folder):
+        """Create a directory and its missing parents up to `top`, owned by the account."""
+        for path in (*reversed([parent for parent in folder.parents if parent.is_relative_to(top)]), folder):
             if not path.exists():
                 path.mkdir(mode=0o755)
                 self._own(path)
@@ -97,7 +97,7 @@ def build_environment(home: Path, release: Path, account: BuildAccount, more: Ma
     """The environment of the commands that build this release."""
     env = {name: text for name, text in os.environ.items() if not name.startswith(_NOT_FOR_BUILDS)}
     own = [f"{home}/{Layout.UNIT_PYTHON}/{folder}" for folder in ("first", "bin")]
-    if sys.prefix != sys.base_prefix:  # else it is the Python of the machine
+    if sys.prefix != sys.base_prefix:  # otherwise it is the system Python
         own.append(os.path.dirname(sys.executable))
     env["PATH"] = search_path(own_programs(str(release)), user_path(env.get("PATH", ""), *own))
     if account.user:

@@ -1,6 +1,6 @@
-"""Deployment: hands a complete release to the platform and follows its rollout.
+"""Submits a prepared release to the platform and follows its rollout.
 
-Who calls this: `cli/commands/deploy.py`, `git_hooks.py`. Read next: `preparation.py`.
+Called by `cli/commands/deploy.py` and `git_hooks.py`. Read next: `preparation.py`.
 """
 
 from __future__ import annotations
@@ -46,24 +46,24 @@ RESULTS = {Exit.OK: "it runs", Exit.ROLLED_BACK: "it was rolled back: see `hw hi
 
 
 def make(listener: Listener, client: Client, source: Source) -> CompleteRelease:
-    """Prepare a release of this source. Its steps and the output of its build are shown on stderr."""
+    """Prepare a release from this source, reporting progress and build output to the listener."""
 
     def known(app: str) -> Mapping[str, str]:
-        return {one["name"]: one["digest"] for one in releases_of(client, app)}
+        return {entry["name"]: entry["digest"] for entry in releases_of(client, app)}
 
-    around = platform_context(client)
-    made = prepare(source, around, known, listener)
-    running = (unit for unit in around.platform.units.values() if unit.app == made.release.app)
-    for warning in abandoned_data(client.home, running, made.release.spec.units.values()):
+    context = platform_context(client)
+    prepared = prepare(source, context, known, listener)
+    running = (unit for unit in context.platform.units.values() if unit.app == prepared.release.app)
+    for warning in abandoned_data(client.home, running, prepared.release.spec.units.values()):
         listener.step(warning, "yellow")
-    if not known(made.release.app):
-        for warning in unused_namespaces(client.home, around.platform.units, made.release):
+    if not known(prepared.release.app):
+        for warning in unused_namespaces(client.home, context.platform.units, prepared.release):
             listener.step(warning, "yellow")
-    return made
+    return prepared
 
 
 def platform_context(client: Client) -> PlatformContext:
-    """The platform as it is applied now."""
+    """The context of the currently applied platform."""
     spec = client.config(everything=True).get("spec")
     platform = msgspec.convert(spec, PlatformSpec) if spec else PlatformSpec(shown_name(client.home), {})
     return PlatformContext(
@@ -105,8 +105,9 @@ def local_units(client: Client, *, is_home: bool = True) -> Callable[[UnitSpec],
 
 
 def announce(listener: Listener, client: Client, made: CompleteRelease, what: str = "releases") -> Answer:
-    """Tell the platform about a complete release. The answer has its number, and the request that rolls it out. `what`:
-    the part of the API that takes it.
+    """Register a prepared release. The response has its number and its rollout request.
+
+    `what` is the endpoint, relative to the app.
     """
     release = made.release
     try:
@@ -122,18 +123,18 @@ def announce(listener: Listener, client: Client, made: CompleteRelease, what: st
     return answer
 
 
-def _adopt_shared(listener: Listener, client: Client, made: CompleteRelease) -> None:
+def _adopt_shared(listener: Listener, client: Client, prepared: CompleteRelease) -> None:
     """Carry over the data at shared paths. The oldest release in use goes first: its processes wrote the data."""
-    app = AppFolder(client.home.absolute(), made.release.app)
+    app = AppFolder(client.home.absolute(), prepared.release.app)
     for failure in reconcile(app):
         raise failure
-    if not made.shared:
+    if not prepared.shared:
         return
     in_use = dict.fromkeys(entry["name"] for entry in releases_of(client, app.name) if entry["in_use"])
-    for release, name in product(in_use, made.shared):
+    for release, name in product(in_use, prepared.shared):
         if adopt(app, release, name):
             listener.step(f"moved {app.versions / release / name} to {app.data / name}")
-    for name in made.shared:
+    for name in prepared.shared:
         if not (Path(name).suffix or Path(name).name.startswith(".") or os.path.lexists(app.data / name)):
             listener.step(f"warning: `{name}` is shared as a file; for a directory, write `{name}/`", "yellow")
 
@@ -152,44 +153,44 @@ def failure_text(error: Error) -> str:
 def roll_out(
     listener: Listener, client: Client, made: CompleteRelease, announced: Answer, *, timeout_s: float | None = None
 ) -> int:
-    """Follow the rollout to its end; the result is its exit code."""
+    """Wait for the rollout to finish and return its exit status."""
     return follow(listener, client, made.release.app, announced["request"], timeout_s=timeout_s)
 
 
 def releases_of(client: Client, app: str) -> list[Answer]:
-    """The releases of an app that the platform knows; none for a new app."""
+    """An app's registered releases, oldest first. Empty for a new app."""
     try:
-        found: list[Answer] = client.call("GET", f"/v1/apps/{app}/releases")["releases"]
+        releases: list[Answer] = client.call("GET", f"/v1/apps/{app}/releases")["releases"]
     except NotFound:
         return []
-    return sorted(found, key=lambda one: one["number"])
+    return sorted(releases, key=lambda release: release["number"])
 
 
 def archive_source(path: Path, app: str = "") -> Source:
-    """An archive is called after its release: `shop-1.4.tar.gz`."""
+    """The source for an archive, whose file name provides the release label: `shop-1.4.tar.gz`."""
 
-    ending = next((one for one in ARCHIVE_ENDINGS if path.name.endswith(one)), "")
+    ending = next((suffix for suffix in ARCHIVE_ENDINGS if path.name.endswith(suffix)), "")
     label = path.name.removesuffix(ending)
     return Source(path, path.name, label, f"{FROM_ARCHIVE}{path.name}", app)
 
 
 def deploy(listener: Listener, client: Client, source: Source, *, allow_move: bool = False) -> Answer:
-    """Prepare a release and follow its rollout. The answer has the exit code."""
+    """Prepare a release and follow its rollout. The result includes the exit status."""
 
     if source.path.is_dir():
-        made = make(listener, client, source)
+        prepared = make(listener, client, source)
     else:
         source = replace(source, signature=_signature_of(source.path))
         with checked_archive(client.home, source.path) as (path, checked):
-            made = make(listener, client, replace(source, path=path, origin=source.origin + checked))
-    announced = announce(listener, client, made, "releases?allow_move=true" if allow_move else "releases")
-    left_s = None if source.deadline is None else max(0.0, source.deadline - time.monotonic())
-    code = roll_out(listener, client, made, announced, timeout_s=left_s)
-    about = {"app": made.release.app, "release": made.release.name, "number": announced["release"]}
+            prepared = make(listener, client, replace(source, path=path, origin=source.origin + checked))
+    announced = announce(listener, client, prepared, "releases?allow_move=true" if allow_move else "releases")
+    remaining_s = None if source.deadline is None else max(0.0, source.deadline - time.monotonic())
+    code = roll_out(listener, client, prepared, announced, timeout_s=remaining_s)
+    summary = {"app": prepared.release.app, "release": prepared.release.name, "number": announced["release"]}
     for app in retry_unavailable(client, partial(client.call, "GET", "/v1/apps"))["apps"]:
-        if app["name"] == made.release.app and app.get("nodes"):
-            about["pending"] = [name for name, node in app["nodes"].items() if node["number"] != app["number"]]
-    return {"schema": "hw.deploy/1", **about, "exit_code": code}
+        if app["name"] == prepared.release.app and app.get("nodes"):
+            summary["pending"] = [name for name, node in app["nodes"].items() if node["number"] != app["number"]]
+    return {"schema": "hw.deploy/1", **summary, "exit_code": code}
 
 
 def _signature_of(archive: Path) -> bytes:
@@ -201,14 +202,14 @@ def _signature_of(archive: Path) -> bytes:
 
 
 def result_text(answer: Answer) -> str:
-    """What became of a release, in a sentence."""
+    """Describe the outcome of a deployment in one sentence."""
     app = answer["app"]
     result = RESULTS.get(answer["exit_code"], "it does not run yet: see `hw history {app}`").format(app=app)
     return f"released as {app} {answer['release']}: {result}"
 
 
 def note_result(archive: Path, text: str, changed_ns: int) -> None:
-    """Write the result beside an archive. It has the time of the archive's last change, so a newer one counts again."""
+    """Write the result next to an archive, dated with the archive's ctime so that a newer archive is deployed again."""
     result = archive.with_name(f"{archive.name}.result")
     files.replace(result, f"{text}\n".encode(), durable=True, mode=0o644)
     os.utime(result, ns=(changed_ns, changed_ns))

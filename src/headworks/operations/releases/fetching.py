@@ -1,8 +1,7 @@
-"""Fetches a release from another node, and prepares it here, so that its units can come to this node at any time.
+"""Fetches a release from another node and prepares it locally, so that its units can move here at any time.
 
-The source comes from a node that has it, and must have the digest that the shared store names. Then it is built and
-tested like any release. The system process has boot start this (`system/nodes/release_fetch.py`). Its output is in
-`runtime/deployments/APP/log`.
+The source must match the digest in the cluster store, and is then built and tested like any release. Boot starts this
+job for the system process (`system/nodes/release_fetch.py`). Its output goes to `runtime/deployments/APP/log`.
 """
 
 from __future__ import annotations
@@ -43,19 +42,19 @@ from headworks.sizes import size
 
 
 def fetch(listener: Listener, client: Client, task: FetchTask) -> None:
-    """Have a release here. Raises the error that prevents it."""
+    """Download, prepare and register a release on this node."""
     identity = load(client.home)
     if identity is None:
         raise NotFound("cannot fetch a release: this node is no longer in a cluster")
     apps = Path(apps_folder(client.home))
     apps.mkdir(mode=0o755, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=".fetched.", dir=apps) as folder:
-        archive, note = _download(listener, client.home, identity, task, Path(folder))
+    with tempfile.TemporaryDirectory(prefix=".fetched.", dir=apps) as scratch:
+        archive, note = _download(listener, client.home, identity, task, Path(scratch))
         shown = f"{task.app} {task.name}"
         source = Source(archive, shown, origin=task.source, app=task.app, again=note.again, release=task.name)
         source = replace(source, digest=task.digest, signature=note.signature, images=note.images)
         may_run_here = local_units(client, is_home=task.is_home)
-        around = PlatformContext(
+        context = PlatformContext(
             note.platform,
             str(client.home.absolute()),
             has_nodes=True,
@@ -65,20 +64,25 @@ def fetch(listener: Listener, client: Client, task: FetchTask) -> None:
         )
 
         def known(app: str) -> dict[str, str]:
-            found = {one["name"]: one["digest"] for one in releases_of(client, app) if one["number"] != task.number}
-            if found.get(task.name) == task.digest and not (AppFolder(client.home, app).versions / task.name).is_dir():
-                del found[task.name]  # another node had the same release before the app came to several
-            return found
+            digests = {
+                entry["name"]: entry["digest"] for entry in releases_of(client, app) if entry["number"] != task.number
+            }
+            if (
+                digests.get(task.name) == task.digest
+                and not (AppFolder(client.home, app).versions / task.name).is_dir()
+            ):
+                del digests[task.name]  # deployed to another node before the app spanned several
+            return digests
 
-        made = prepare(source, around, known, listener)
-    release = made.release
+        prepared = prepare(source, context, known, listener)
+    release = prepared.release
     spec = msgspec.structs.replace(release.spec, engines=note.platform.engines)
     release = msgspec.structs.replace(release, spec=spec, number=task.number, by=task.by, at=task.at)
-    announce(listener, client, replace(made, release=release), "sources/prepared")
+    announce(listener, client, replace(prepared, release=release), "sources/prepared")
 
 
 def _download(
-    listener: Listener, home: Path, identity: Identity, task: FetchTask, folder: Path
+    listener: Listener, home: Path, identity: Identity, task: FetchTask, scratch: Path
 ) -> tuple[Path, SourceNote]:
     """Download the source from the first node that can send it, resuming an interrupted download.
 
@@ -86,7 +90,7 @@ def _download(
     """
     downloads = _partial_downloads(home, task)
     sizes = {path.name: path.stat().st_size for path in downloads.iterdir()}
-    archive, note = folder / f"{task.app}-{task.name}{ARCHIVE}", folder / "note"
+    archive, note = scratch / f"{task.app}-{task.name}{ARCHIVE}", scratch / "note"
     last: Error = NotFound(f"cannot fetch {task.app} {task.name}: no other node has it", hint="run `hw deploy` again")
     for name, address in sorted(task.holders, key=lambda holder: -sizes.get(holder[0], 0)):
         part = downloads / name
@@ -104,11 +108,13 @@ def _download(
             shutil.rmtree(downloads.parent)
             return archive, decoded
         except (Error, msgspec.DecodeError) as error:
-            found = error if isinstance(error, Error) else Unavailable(f"cannot read the response from {name}: {error}")
+            failure = (
+                error if isinstance(error, Error) else Unavailable(f"cannot read the response from {name}: {error}")
+            )
             if isinstance(error, Unavailable) and part.exists() and part.stat().st_size > sizes.get(name, 0):
                 raise  # the retry resumes, whereas another node would start over
-            listener.step(str(found))
-            last = last if isinstance(last, (Denied, Unavailable)) else found  # these matter more than NotFound
+            listener.step(str(failure))
+            last = last if isinstance(last, (Denied, Unavailable)) else failure  # these matter more than NotFound
     raise last
 
 
@@ -132,16 +138,16 @@ def _check_signature(home: Path, archive: Path, signature: bytes) -> None:
 
 
 def run(listener: Listener, client: Client, text: str) -> int:
-    """Fetch one release. The platform learns why that failed, and tries it again if the reason may pass."""
+    """Fetch one release. A failure is reported to the platform, which retries if it may be transient."""
     task = msgspec.json.decode(text, type=FetchTask)
     try:
         fetch(listener, client, task)
         return Exit.OK
-    except (Error, OSError) as found:
-        error = found if isinstance(found, Error) else Unavailable(f"cannot fetch {task.app} {task.name}: {found}")
-        is_full = isinstance(found, OSError) and found.errno in DISK_FULL
+    except (Error, OSError) as cause:
+        error = cause if isinstance(cause, Error) else Unavailable(f"cannot fetch {task.app} {task.name}: {cause}")
+        is_full = isinstance(cause, OSError) and cause.errno in DISK_FULL
         reason = "the disk is full" if is_full else failure_text(error)
         body = {"number": task.number, "reason": reason, "again": isinstance(error, Unavailable)}
-        with suppress(Unavailable):  # the platform asks again
+        with suppress(Unavailable):  # the platform retries the fetch
             client.call("POST", f"/v1/apps/{task.app}/sources/refused", body)
         raise error from None

@@ -1,14 +1,14 @@
-"""Git hooks: a push to the repository of an app deploys it.
+"""Git hooks that deploy an app on a push to its repository.
 
-`pre-receive` builds and tests the commit, so a push of a commit that fails is refused, with its output. `post-receive`
-releases it. Only then does git know which of several pushes at once has moved the branch, so what runs is what the
-branch says.
+`pre-receive` builds and tests the commit, and rejects the push with the build output if that fails. `post-receive`
+deploys it. Only then has Git decided which of several concurrent pushes moved the branch, so the deployed commit always
+matches the branch.
 
-While `pre-receive` runs, the objects of the commit are in a quarantine that only git commands with the hook's `GIT_*`
-variables see. Builds run without these. The files come from the index and not from `git archive`, which leaves out
-those that are marked `export-ignore`, often the tests.
+During `pre-receive`, the pushed objects are quarantined and visible only with the hook's `GIT_*` variables, which
+builds do not receive. Files are checked out through an index because `git archive` omits those marked `export-ignore`,
+often the tests.
 
-The repository and its hooks are made by `cli/commands/git_remote.py`. Read next: `preparation.py`.
+`cli/commands/git_remote.py` creates the repository and its hooks. Read next: `preparation.py`.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class Update(msgspec.Struct, frozen=True):
 
 
 class PreparedCommit(msgspec.Struct, frozen=True):
-    """What `pre-receive` leaves for `post-receive`. `identity`: of the folder of the release."""
+    """State passed from `pre-receive` to `post-receive`. `identity` identifies the release directory."""
 
     release: Release
     shared: tuple[str, ...]
@@ -64,7 +64,7 @@ class PreparedCommit(msgspec.Struct, frozen=True):
 
 
 def pre_receive(listener: Listener, client: Client, app: str, updates: list[Update]) -> None:
-    """Prepare the commit that the released branch would get. Raises the error that refuses the push."""
+    """Prepare the commit pushed to the deployment branch. An error rejects the push."""
     files.sync_file_system(Path.cwd())  # the objects, before a reference points to them
     branch = _branch()
     for update in updates:
@@ -73,7 +73,7 @@ def pre_receive(listener: Listener, client: Client, app: str, updates: list[Upda
             listener.step(
                 f"branch {pushed} is stored but not deployed; to deploy it, run `git push REMOTE {pushed}:{main}`"
             )
-    released = next((one for one in updates if one.ref == branch), None)
+    released = next((item for item in updates if item.ref == branch), None)
     if released is None:
         return
     if released.deletes:
@@ -81,20 +81,22 @@ def pre_receive(listener: Listener, client: Client, app: str, updates: list[Upda
             f"cannot delete {branch.removeprefix(HEADS)}: it is the deployment branch",
             hint="to stop the app, run `hw app stop`",
         )
-    made = _prepare(listener, client, app, released.new, updates)
-    identity = made.folder.identity if made.folder is not None else None
+    prepared = _prepare(listener, client, app, released.new, updates)
+    identity = prepared.folder.identity if prepared.folder is not None else None
     Path(PREPARED).mkdir(exist_ok=True)
     # This file protects the unlocked directory from pruning until `post-receive` has locked it again.
-    Path(PREPARED, released.new).write_bytes(msgspec.json.encode(PreparedCommit(made.release, made.shared, identity)))
-    if made.folder is not None:
-        made.folder.complete()
+    Path(PREPARED, released.new).write_bytes(
+        msgspec.json.encode(PreparedCommit(prepared.release, prepared.shared, identity))
+    )
+    if prepared.folder is not None:
+        prepared.folder.complete()
 
 
 def post_receive(listener: Listener, client: Client, app: str, updates: list[Update]) -> int:
-    """Release the commit of the branch. The result is the exit code of its rollout."""
+    """Deploy the head of the deployment branch and return the rollout's exit status."""
     files.sync_file_system(Path.cwd())  # the references, before the push returns
     branch = _branch()
-    update = next((one for one in updates if one.ref == branch), None)
+    update = next((item for item in updates if item.ref == branch), None)
     if update is None or update.deletes:
         return Exit.OK
     with _one_at_a_time(), ExitStack() as cleanup:
@@ -102,55 +104,59 @@ def post_receive(listener: Listener, client: Client, app: str, updates: list[Upd
         if _git("rev-parse", branch) != update.new:
             listener.step("a newer push has updated the branch and is deployed instead")
             return Exit.OK
-        made = _prepared(client, app, update.new) or _prepare(listener, client, app, update.new, updates)
-        announced = announce(listener, client, made)
-    return roll_out(listener, client, made, announced)
+        prepared = _prepared(client, app, update.new) or _prepare(listener, client, app, update.new, updates)
+        announced = announce(listener, client, prepared)
+    return roll_out(listener, client, prepared, announced)
 
 
 def _prepare(listener: Listener, client: Client, app: str, commit: str, updates: list[Update]) -> CompleteRelease:
-    """A complete release of this commit."""
-    shown = _git("rev-parse", "--short=10", commit)
+    """Check out a commit and prepare a release from it."""
+    short_id = _git("rev-parse", "--short=10", commit)
     entries = _git("ls-tree", "-r", "-z", commit).split("\0")
     gitlinks = tuple(entry.partition("\t")[2] for entry in entries if entry.startswith(GITLINK))
-    with _checkout(client.home, commit) as folder:
-        source = Source(folder, f"commit {shown}", _label(app, commit, updates) or shown, f"commit {shown}", app)
+    with _checkout(client.home, commit) as checkout:
+        source = Source(
+            checkout, f"commit {short_id}", _label(app, commit, updates) or short_id, f"commit {short_id}", app
+        )
         return make(listener, client, replace(source, gitlinks=gitlinks))
 
 
 def _prepared(client: Client, app: str, commit: str) -> CompleteRelease | None:
-    """What `pre-receive` has prepared; None when another deployment has taken its folder since."""
+    """The release that `pre-receive` prepared, or None if another deployment has since taken its directory."""
     file = Path(PREPARED, commit)
     try:
-        found = msgspec.json.decode(file.read_bytes(), type=PreparedCommit)
+        record = msgspec.json.decode(file.read_bytes(), type=PreparedCommit)
     except (OSError, msgspec.DecodeError):
         return None
-    path = AppFolder(client.home.absolute(), app).versions / found.release.name
-    if found.identity is None:
-        return CompleteRelease(found.release, found.shared) if path.is_dir() else None
-    folder = ReleaseFolder.found(path, found.identity)
-    return None if folder is None else CompleteRelease(found.release, found.shared, folder)
+    path = AppFolder(client.home.absolute(), app).versions / record.release.name
+    if record.identity is None:
+        return CompleteRelease(record.release, record.shared) if path.is_dir() else None
+    folder = ReleaseFolder.found(path, record.identity)
+    return None if folder is None else CompleteRelease(record.release, record.shared, folder)
 
 
 def _label(app: str, commit: str, updates: list[Update]) -> str:
     """A tag of the commit that is a valid release name. Tags of this push, which have no reference yet, come first."""
-    pushed = [one for one in updates if one.ref.startswith(TAGS) and not one.deletes]
-    tags = [one.ref.removeprefix(TAGS) for one in pushed if _git("rev-parse", f"{one.new}^{{commit}}") == commit]
+    pushed = [update for update in updates if update.ref.startswith(TAGS) and not update.deletes]
+    tags = [
+        update.ref.removeprefix(TAGS) for update in pushed if _git("rev-parse", f"{update.new}^{{commit}}") == commit
+    ]
     labels = [tag.replace("/", "-") for tag in (*_git("tag", "--points-at", commit).split(), *tags)]
     return next((label for label in reversed(labels) if RELEASE.fullmatch(label.removeprefix(f"{app}-"))), "")
 
 
 def _branch() -> str:
-    """The branch that is released."""
+    """The deployment branch."""
     return _git("symbolic-ref", "HEAD")
 
 
 @contextmanager
 def _checkout(home: Path, commit: str) -> Iterator[Path]:
-    """The files of a commit in a folder of their own."""
+    """Check out a commit into a temporary directory."""
     folder = ReleaseFolder.create(home.absolute())
     try:
-        with tempfile.TemporaryDirectory() as own:
-            index = f"{own}/index"
+        with tempfile.TemporaryDirectory() as scratch:
+            index = f"{scratch}/index"
             _git("read-tree", commit, GIT_INDEX_FILE=index)
             _git("--work-tree", str(folder.path), "checkout-index", "--all", "--force", GIT_INDEX_FILE=index)
         yield folder.path
@@ -160,24 +166,24 @@ def _checkout(home: Path, commit: str) -> Iterator[Path]:
 
 @contextmanager
 def _one_at_a_time() -> Iterator[None]:
-    """No other push releases between the look at the branch and the message to the platform."""
+    """Keep other pushes from deploying between the branch check and the release's registration."""
     with open("headworks.lock", "w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
 
 
-def _git(*words: str, **env: str) -> str:
-    done = subprocess.run(
-        ["git", *words], capture_output=True, errors="surrogateescape", env={**os.environ, **env}, check=False
+def _git(*args: str, **env: str) -> str:
+    result = subprocess.run(
+        ["git", *args], capture_output=True, errors="surrogateescape", env={**os.environ, **env}, check=False
     )
-    if done.returncode:
-        problem = done.stderr.strip().rpartition("\n")[2] or f"exit status {done.returncode}"
-        raise Error(f"cannot read the pushed commit: git {words[0]}: {problem}")
-    return done.stdout.strip()
+    if result.returncode:
+        problem = result.stderr.strip().rpartition("\n")[2] or f"exit status {result.returncode}"
+        raise Error(f"cannot read the pushed commit: git {args[0]}: {problem}")
+    return result.stdout.strip()
 
 
 def report_failure(listener: Listener, client: Client, app: str, code: int) -> None:
-    """Git shows such a push as a success, since the commit is stored."""
+    """Print a prominent warning, because Git reports the push as successful once the commit is stored."""
     lines = [f"NOT RELEASED: the commit that you pushed to {app} is not running."]
     with suppress(Error):
         apps = {entry["name"]: entry for entry in client.call("GET", "/v1/apps")["apps"]}

@@ -1,9 +1,9 @@
-"""Preparation of a release: copy, check, build and test the source of an app, in this order.
+"""Prepares a release: copies, validates, builds and tests an app's source, in that order.
 
-Nothing of the platform changes here. Whatever fails removes the folder again. Only the caller tells the platform about
-the release, when it is complete.
+The platform is not changed, and any failure removes the release directory. The caller registers the release once it is
+complete.
 
-Who calls this: `cli/commands/deploy.py`, `cli/commands/app_tests.py`.
+Called by `cli/commands/deploy.py` and `cli/commands/app_tests.py`.
 Read next: `build_account.py`, `host/releases/folders.py`.
 """
 
@@ -54,24 +54,24 @@ from headworks.operations.listener import Listener
 from headworks.operations.proxy_setup import ensure_nginx, uses_proxy
 from headworks.operations.releases.build_account import BuildAccount, build_environment, check_owner, network_settings
 
-LABEL_DIGITS = 10  # of the digest, for a release without any other name
-Known = Callable[[str], Mapping[str, str]]  # the releases of an app that the platform knows: name → digest
+LABEL_DIGITS = 10  # of the digest, used to label an unnamed release
+Known = Callable[[str], Mapping[str, str]]  # an app's registered releases: name → digest
 
 
 @dataclass(frozen=True)
 class Source:
-    """What is deployed. `label`: its name unless `app.yaml` has one; `origin`: what the history says about it."""
+    """The input of a deployment. `label` is the default release name; `origin` is shown in the history."""
 
     path: Path
     shown: str
     label: str = ""
     origin: str = "folder"
-    app: str = ""  # the app that it must be; empty: any
+    app: str = ""  # the expected app, if any
     deadline: float | None = None  # of the builds, on the monotonic clock
-    again: bool = False  # build it also if there is a release with the same content
-    release: str = ""  # the name that it must get, since other nodes have it under this name
-    is_release: bool = False  # `path` is the folder of `release`, with what was built there
-    digest: str = ""  # that its files must have; empty: any
+    again: bool = False  # build even if an identical release exists
+    release: str = ""  # the required name, already in use on other nodes
+    is_release: bool = False  # `path` is the built directory of `release`
+    digest: str = ""  # the expected digest, if any
     signature: bytes = b""  # of the archive at `path`, for other nodes
     gitlinks: tuple[str, ...] = ()  # the submodules of a pushed commit
     environment: Mapping[str, str] = field(default_factory=dict)  # additional variables for the build
@@ -80,8 +80,9 @@ class Source:
 
 @dataclass(frozen=True)
 class CompleteRelease:
-    """A release that the platform can be told about. Until then `folder` keeps its lock; None: an existing release has
-    the same content. `shared`: the paths in its `shared:`.
+    """A release that is ready to be registered. `shared` lists the paths in its `shared:`.
+
+    `folder` stays locked until registration. It is None if an existing release has the same content.
     """
 
     release: Release
@@ -91,7 +92,7 @@ class CompleteRelease:
 
 @dataclass(frozen=True)
 class Tested:
-    """A source that has passed its tests. `commands`: how many have run; `units`: how many of them for each unit."""
+    """The result of a successful test run: the number of `commands` in total, and per unit in `units`."""
 
     app: str
     release: str
@@ -100,23 +101,23 @@ class Tested:
 
 
 def prepare(source: Source, around: PlatformContext, known: Known, listener: Listener) -> CompleteRelease:
-    """A complete release of this source. Raises the error that ended it; then nothing is left of it but its log."""
+    """Prepare a release from this source. On failure, only its log remains."""
     home = Path(around.home)
     check_owner(home)
     folder = ReleaseFolder.create(home)
     try:
         remove_interrupted(home)
-        made = _Preparation(source, around, folder, listener).run(known)
+        prepared = _Preparation(source, around, folder, listener).run(known)
     except BaseException:
         folder.discard()
         raise
-    if made.folder is None:
+    if prepared.folder is None:
         folder.discard()
-    return made
+    return prepared
 
 
 def run_tests(source: Source, around: PlatformContext, listener: Listener, only: Sequence[str] = ()) -> Tested:
-    """Build and test a source as `prepare` does, in a folder that is removed afterwards. `only`: these units alone."""
+    """Build and test a source like `prepare`, in a temporary directory. `only` restricts the tests to these units."""
     home = Path(around.home)
     check_owner(home)
     folder = ReleaseFolder.create(home)
@@ -128,14 +129,14 @@ def run_tests(source: Source, around: PlatformContext, listener: Listener, only:
 
 
 class _Preparation:
-    """One source on its way to a release."""
+    """The steps that turn one source into a release."""
 
     def __init__(self, source: Source, around: PlatformContext, folder: ReleaseFolder, listener: Listener) -> None:
         self.source, self.around, self.folder, self.listener = source, around, folder, listener
         self.shared_directories: set[str] = set()
 
     def copy(self) -> tuple[AppFolder, str, Manifest, LoadedApp]:
-        """Copy and check the source. The result is its app, its label, its files and its settings."""
+        """Copy and validate the source. Returns its app, label, manifest and settings."""
         home = Path(self.around.home)
         manifest: Manifest = {}
         if self.source.is_release:
@@ -158,7 +159,7 @@ class _Preparation:
             raise Corrupt(f"cannot use {self.source.shown}: {problem}", hint="deploy it again")
         if not self.source.release:
             check_complete(self.folder.path, manifest, self.source.gitlinks, self.source.shown)
-        named = self.source.label.removeprefix(f"{app.name}-")  # archives are called `shop-1.4.tar.gz`
+        named = self.source.label.removeprefix(f"{app.name}-")  # archives are named like `shop-1.4.tar.gz`
         label = self.source.release or loaded.settings.release or named or digest_of(manifest)[:LABEL_DIGITS]
         if not RELEASE.fullmatch(label):
             hint = f"set a name in {APP_FILES[0]}, such as `release: 1.4`"
@@ -172,7 +173,7 @@ class _Preparation:
         self.around.pull_secrets(app, loaded.build_secrets.union(*map(referenced_secrets, units)), loaded.secrets)
 
     def run_tests(self, only: Sequence[str]) -> Tested:
-        """The steps that change nothing of the app: no folder, no log, no data."""
+        """Build and test without touching the app's directory, logs or data."""
         app, label, _, loaded = self.copy()
         tests = _chosen_tests(app.name, loaded, only)
         account = BuildAccount.of(filter(self.around.may_run_here, loaded.spec.units.values()))
@@ -183,17 +184,21 @@ class _Preparation:
         commands.run("build", loaded.settings.build)
         try:
             self.load(self.folder.path, self._checks(self.folder.path))
-        except ConfigError as error:  # a deployment would have created the folder of the data
-            if others := [one for one in error.errors if one.message != f"directory {app.data} does not exist"]:
+        except ConfigError as error:  # a deployment would have created the data directory
+            if others := [
+                diagnostic
+                for diagnostic in error.errors
+                if diagnostic.message != f"directory {app.data} does not exist"
+            ]:
                 raise ConfigError(others) from None
-        own = () if only else loaded.settings.test
-        commands.run("test", own)
+        app_tests = () if only else loaded.settings.test
+        commands.run("test", app_tests)
         commands.test_units(tests)
-        units = {name: len(some) for name, some in tests.items()}
-        return Tested(app.name, label, len(own) + sum(units.values()), units)
+        units = {name: len(unit_tests) for name, unit_tests in tests.items()}
+        return Tested(app.name, label, len(app_tests) + sum(units.values()), units)
 
     def run(self, known: Known) -> CompleteRelease:
-        """All steps in order."""
+        """Run all steps in order."""
         app, label, manifest, loaded = self.copy()
         for secret in loaded.secrets:
             SecretFiles(self.around.home).generate(secret)
@@ -247,7 +252,7 @@ class _Preparation:
         """Keep the source for other nodes that may run a part of the app."""
         if self.around.has_nodes and any(unit.node is not None for unit in loaded.spec.units.values()):
             note = SourceNote(
-                _for_others(self.around.platform, loaded.spec, node_name(self.around.home)),
+                _platform_for_peers(self.around.platform, loaded.spec, node_name(self.around.home)),
                 self.source.again,
                 self.source.signature,
                 self.source.images,
@@ -255,7 +260,7 @@ class _Preparation:
             keep_source(app, name, self.source.path if note.signature else self.folder.path, note)
 
     def build(self, app: AppFolder, name: str, loaded: LoadedApp, *, is_tested: bool = True) -> LoadedApp:
-        """Build and test in the final folder. Programs may exist only after the build, so they are looked for then."""
+        """Build and test in the final directory. Programs are checked after the build, which may create them."""
         path, settings = self.folder.path, loaded.settings
         account = BuildAccount.of(filter(self.around.may_run_here, loaded.spec.units.values()))
         (path / shared_paths.RECORD).unlink(missing_ok=True)  # the output of a build is not shared data
@@ -274,11 +279,13 @@ class _Preparation:
     def _commands(
         self, app: AppFolder, name: str, account: BuildAccount, log: Path | None, *, loaded: LoadedApp
     ) -> _Commands:
-        path, own = self.folder.path, {"HEADWORKS_APP": app.name, "HEADWORKS_VERSION": name}
+        path, identity = self.folder.path, {"HEADWORKS_APP": app.name, "HEADWORKS_VERSION": name}
         declared, secrets = expand_build_env(self.around.home, loaded.settings.build_env)
-        env = build_environment(Path(self.around.home), path, account, {**self.source.environment, **declared, **own})
-        place = BuildContext(path, env, self.folder.lock, account.user, self.source.deadline, tuple(secrets))
-        return _Commands(f"{app.name} {name}", place, log, self.listener)
+        env = build_environment(
+            Path(self.around.home), path, account, {**self.source.environment, **declared, **identity}
+        )
+        context = BuildContext(path, env, self.folder.lock, account.user, self.source.deadline, tuple(secrets))
+        return _Commands(f"{app.name} {name}", context, log, self.listener)
 
     def _checks(self, path: Path) -> Checks:
         """Everything that validation can check on this machine, with the PATH of the release's units."""
@@ -290,9 +297,9 @@ class _Preparation:
         return load_shown(path, self.source.shown, self.around, checks)
 
     def _release(self, app: AppFolder, name: str, manifest: Manifest, loaded: LoadedApp) -> CompleteRelease:
-        """The value of the release."""
+        """Assemble the release record."""
         content = partial(_content, manifest, loaded)
-        if self.source.again:  # what was built is new, so all units restart
+        if self.source.again:  # the build output is new, so all units restart
             spec = with_content(loaded.spec, name, lambda files: f"{content(files)} {name}")
         else:
             spec = with_content(loaded.spec, name, content)
@@ -304,13 +311,15 @@ class _Preparation:
 
 
 def load_shown(path: Path, shown: str, around: PlatformContext, checks: Checks) -> LoadedApp:
-    """Load the `app.yaml` of a folder. Errors and warnings name the files of the source, which the user knows."""
+    """Load a directory's `app.yaml`. Diagnostics refer to the user's source path, `shown`."""
     shown = shown.rstrip("/")
     try:
         loaded = load_app(path, around, checks)
     except ConfigError as error:
-        raise ConfigError([_of_source(one, f"{path}", shown) for one in error.errors]) from None
-    return replace(loaded, warnings=tuple(_of_source(one, f"{path}", shown) for one in loaded.warnings))
+        raise ConfigError([_with_source_paths(diagnostic, f"{path}", shown) for diagnostic in error.errors]) from None
+    return replace(
+        loaded, warnings=tuple(_with_source_paths(diagnostic, f"{path}", shown) for diagnostic in loaded.warnings)
+    )
 
 
 def build_in_place(source: Source, folder: ReleaseFolder, around: PlatformContext, listener: Listener) -> None:
@@ -332,7 +341,7 @@ def record_success(
 
 
 def _chosen_tests(app: str, loaded: LoadedApp, only: Sequence[str]) -> Mapping[str, Sequence[Sequence[str]]]:
-    """The tests of these units; none: of all."""
+    """The tests of the units in `only`, or of all units if it is empty."""
     for name in only:
         if name not in loaded.tests:
             hint = did_you_mean(name, loaded.tests, "units")
@@ -351,13 +360,13 @@ class _Commands:
             log.unlink(missing_ok=True)
 
     def test_units(self, tests: Mapping[str, Sequence[Sequence[str]]]) -> None:
-        """Run the tests of all units, also after one has failed. Raises Error with all that have."""
+        """Run every unit's tests, even after a failure. Raises Error listing the units that failed."""
         failed: dict[str, Error] = {}
         for unit, commands in tests.items():
             try:
                 self.run("test", commands, unit)
             except Error as error:
-                if "exit_code" in error.detail:  # the time is over
+                if "exit_code" in error.detail:  # the deadline has passed
                     raise
                 failed[unit] = error
                 self._listener.step(f"{self._release}: {unit} failed its tests")
@@ -388,11 +397,11 @@ class _Commands:
             self._listener.output(line)
 
         show(f"$ {shlex.join(command)}")
-        place = self._place
+        context = self._place
         if unit:
-            place = msgspec.structs.replace(place, env={**place.env, "HEADWORKS_UNIT": unit})
+            context = msgspec.structs.replace(context, env={**context.env, "HEADWORKS_UNIT": unit})
         try:
-            run_command(command, place, show)
+            run_command(command, context, show)
         except Error as error:
             problem = f"cannot {key} {unit}{unit and ' of '}{self._release}: `{shlex.join(command)}`: {error.message}"
             hint = f"{error.hint}\n" if error.hint else ""
@@ -401,31 +410,32 @@ class _Commands:
             raise Error(problem, hint=hint, code=f"{key}_failed", **error.detail) from None
 
 
-def _of_source(mistake: Diagnostic, folder: str, source: str) -> Diagnostic:
-    """A mistake with the places of the source instead of those of the release."""
-    texts = {name: getattr(mistake, name).replace(folder, source) for name in ("file", "message", "hint")}
-    return msgspec.structs.replace(mistake, **texts)
+def _with_source_paths(diagnostic: Diagnostic, folder: str, source: str) -> Diagnostic:
+    """Rewrite a diagnostic's release paths as source paths."""
+    texts = {name: getattr(diagnostic, name).replace(folder, source) for name in ("file", "message", "hint")}
+    return msgspec.structs.replace(diagnostic, **texts)
 
 
 def _without(manifest: Manifest, folder: Path, shared: Sequence[str]) -> Manifest:
-    """The source without what all releases share: it belongs to the data of the app."""
+    """Remove the shared paths from the directory and the manifest. They belong to the app's data."""
     for path in (folder / name.rstrip("/") for name in shared):
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)
         else:
             path.unlink(missing_ok=True)
-    gone = [name.rstrip("/") for name in shared]
+    removed = [name.rstrip("/") for name in shared]
     return {
         path: content
         for path, content in manifest.items()
-        if not any(path == name or path.startswith(f"{name}/") for name in gone)
+        if not any(path == name or path.startswith(f"{name}/") for name in removed)
     }
 
 
 def _content(manifest: Manifest, loaded: LoadedApp, files: Sequence[str]) -> str:
-    """Names what a unit uses of its release. Without `files` this is all of it, and the commands that build it; the
-    files that describe the app do not count, since their settings are compared one by one. `shared:` always counts,
-    because it changes where a unit writes.
+    """A digest of the part of a release that a unit uses.
+
+    Without `files`, it covers the build commands and all files except the app's configuration, whose settings are
+    compared individually. `shared:` is always included, because it changes where a unit writes.
     """
     if files:
         content = digest_of(manifest, files)
@@ -440,37 +450,41 @@ def _content(manifest: Manifest, loaded: LoadedApp, files: Sequence[str]) -> str
 
 
 def _same_release(app: AppFolder, label: str, digest: str, known: Mapping[str, str]) -> str:
-    """The newest release with this label that has the same content and still its folder; empty when there is none."""
-    same = [name for name, its in known.items() if its == digest and name.partition("+")[0] == label.partition("+")[0]]
-    return next((name for name in reversed(same) if (app.versions / name).is_dir()), "")
+    """The newest release with this label and digest whose directory still exists, or an empty string."""
+    matches = [
+        name
+        for name, known_digest in known.items()
+        if known_digest == digest and name.partition("+")[0] == label.partition("+")[0]
+    ]
+    return next((name for name in reversed(matches) if (app.versions / name).is_dir()), "")
 
 
-def _for_others(platform: PlatformSpec, app: PlatformSpec, node: str) -> PlatformSpec:
-    """What other nodes have to know of the platform to load this app as it is loaded here."""
+def _platform_for_peers(platform: PlatformSpec, app: PlatformSpec, node: str) -> PlatformSpec:
+    """The subset of the platform that other nodes need to load this app identically."""
     needed = {name for unit in app.units.values() for name in needs(unit)} - app.units.keys()
     units = {name: unit for name, unit in platform.units.items() if name in needed}
-    named = {name: UnitSpec(unit.app, unit.name, unit.kind, (), "") for name, unit in units.items()}
+    stubs = {name: UnitSpec(unit.app, unit.name, unit.kind, (), "") for name, unit in units.items()}
     for name in {binding.client.service for unit in app.units.values() for binding in unit.bindings}:
         service = platform.units[name]
         assert service.provides is not None
         provides = structs.replace(service.provides, node=service.provides.node or node, clients=(), granted=())
-        named[name] = UnitSpec(service.app, service.name, service.kind, (), "", provides=provides)
+        stubs[name] = UnitSpec(service.app, service.name, service.kind, (), "", provides=provides)
     pools = {unit.pool: platform.pools[unit.pool] for unit in app.units.values() if unit.pool in platform.pools}
     return PlatformSpec(
-        platform.name, named, platform.engines, platform.vars, platform.root, topics=platform.topics, pools=pools
+        platform.name, stubs, platform.engines, platform.vars, platform.root, topics=platform.topics, pools=pools
     )
 
 
 def _link_shared(folder: Path, data: Path, shared: Sequence[str], directories: set[str], account: BuildAccount) -> None:
     """Link the shared paths after the tests, so that these cannot change the data. `directories` were in the source."""
     for name in shared:
-        place, target = folder / name.rstrip("/"), data / name.rstrip("/")
-        is_directory = name.endswith("/") or ((name in directories or place.is_dir()) and not os.path.lexists(target))
+        link, target = folder / name.rstrip("/"), data / name.rstrip("/")
+        is_directory = name.endswith("/") or ((name in directories or link.is_dir()) and not os.path.lexists(target))
         account.create(target if is_directory else target.parent, data)
-        if place.is_dir() and not place.is_symlink():
-            shutil.rmtree(place)
+        if link.is_dir() and not link.is_symlink():
+            shutil.rmtree(link)
         else:
-            place.unlink(missing_ok=True)
-        place.parent.mkdir(parents=True, exist_ok=True)
-        place.symlink_to(os.path.relpath(target, place.parent))
+            link.unlink(missing_ok=True)
+        link.parent.mkdir(parents=True, exist_ok=True)
+        link.symlink_to(os.path.relpath(target, link.parent))
     shared_paths.record_links(folder, shared)

@@ -1,9 +1,9 @@
 """Rebuilds a release in its own directory, under the same name.
 
 The source is copied from the release itself, along with the files that its programs have written there. The previous
-build is set aside meanwhile and returns if the new build fails, because parts of it may still work.
+build is set aside and restored if the new build fails, because parts of it may still work.
 
-Who calls this: `hw app rebuild`, `hw rollback`, and the background job of `system/processes/release_repair.py`.
+Called by `hw app rebuild`, `hw rollback`, and the background job of `system/processes/release_repair.py`.
 Read next: `host/releases/defects.py`.
 """
 
@@ -112,11 +112,11 @@ class Rebuild:
             raise error from None
 
     def _build(self, environment: Mapping[str, str], *, from_archive: bool) -> None:
-        app, release, around = self._app, self._release, platform_context(self._client)
-        around = dataclasses.replace(around, platform=with_remote_services(around.platform, app, release))
+        app, release, context = self._app, self._release, platform_context(self._client)
+        context = dataclasses.replace(context, platform=with_remote_services(context.platform, app, release))
         is_built = bool(build_directory(app, release))
         names, built_at = source_of(app, release) if is_built else ([], 0.0)
-        folder = ReleaseFolder.create(Path(around.home))
+        folder = ReleaseFolder.create(Path(context.home))
         try:
             if from_archive:
                 copy_source(kept_source(app, release), folder.path)
@@ -125,7 +125,7 @@ class Rebuild:
             self._path.rename(self._previous)
             folder.rename_to(self._path)
             source = Source(self._path, str(self._path), app=app.name, release=release, environment=environment)
-            build_in_place(source, folder, around, self._listener)
+            build_in_place(source, folder, context, self._listener)
             for failure in reconcile(app):
                 raise failure
             written = list(_written_since(self._previous, built_at))  # running programs may have added files

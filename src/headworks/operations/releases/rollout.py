@@ -1,8 +1,8 @@
-"""Follows the upgrade of an app until it is over, and reports each step.
+"""Follows an app's rollout to its end and reports each step.
 
-The platform has the upgrade on record, so it continues when this command is interrupted, or the system process dies.
+The platform stores the rollout, so it continues if this command is interrupted or the system process crashes.
 
-Who calls this: `cli/commands/apps.py`, `deployment.py`.
+Called by `cli/commands/apps.py` and `deployment.py`.
 """
 
 from __future__ import annotations
@@ -21,70 +21,68 @@ from headworks.names import short, short_names, without_app
 from headworks.operations.listener import Listener, print_output_of
 
 POLL_S = 0.5
-RUNS_MAX = 100  # that may have begun since a release has failed
-TELL_WHY_S = 3.0  # a step that takes longer says what it waits for
+RUNS_MAX = 100  # runs that may have started since a release failed
+TELL_WHY_S = 3.0  # a slower step reports what it is waiting for
 
 
 def follow(listener: Listener, client: Client, app: str, request: str, *, timeout_s: float | None = None) -> int:
-    """Wait for the end of an upgrade; the result is the exit code: 6 when the new release was rolled back, 5 when no
-    node can run it.
-    """
+    """Wait for a rollout and return its exit status: 6 after a rollback, 5 if no node can run the release."""
     answer = wait_for_rollout(listener, client, app, request, timeout_s=timeout_s)
     listener.step(short_names(answer["result"]), "red" if answer["status"] == "failed" else "green")
     return exit_code(listener, client, app, answer)
 
 
 def exit_code(listener: Listener, client: Client, app: str, request: Answer) -> int:
-    """What the end of an upgrade means for scripts. For people: what the program that has failed wrote last."""
+    """The exit status of a finished rollout. After a rollback, also report the failed program's last output."""
     if request["status"] != "failed":
-        return _without_place(listener, client, app)
+        return _report_unplaced(listener, client, app)
     if not (request.get("args") or {}).get("has_place", True):
         return Exit.NO_PLACE
     releases = client.call("GET", f"/v1/apps/{app}/releases")["releases"]
-    named = (request.get("args") or {}).get("release")
-    found = next((one for one in reversed(releases) if one["name"] == named), None)
-    if found is None or found["state"] != "rolled back":
+    name = (request.get("args") or {}).get("release")
+    release = next((entry for entry in reversed(releases) if entry["name"] == name), None)
+    if release is None or release["state"] != "rolled back":
         return Exit.FAILED
     with suppress(Error):
-        if run := _failed_run(client, app, found["reason"]):
+        if run := _failed_run(client, app, release["reason"]):
             print_output_of(listener, client, run, load_redactor(client.home))  # it may end up in CI logs
     return Exit.ROLLED_BACK
 
 
-def _without_place(listener: Listener, client: Client, app: str) -> int:
-    """Tell which instances have no node, and why; the result is the exit code."""
-    known: list[Answer] = client.call("GET", "/v1/apps")["apps"]
-    found = next((one for one in known if one["name"] == app), {})
-    runs = found.get("instances", {})
-    missing = {name: reason for name, reason in found.get("reasons", {}).items() if name not in runs}
+def _report_unplaced(listener: Listener, client: Client, app: str) -> int:
+    """Report the instances that cannot be placed, and return the exit status."""
+    apps: list[Answer] = client.call("GET", "/v1/apps")["apps"]
+    details = next((entry for entry in apps if entry["name"] == app), {})
+    placed = details.get("instances", {})
+    missing = {name: reason for name, reason in details.get("reasons", {}).items() if name not in placed}
     for name, reason in missing.items():
         listener.step(f"cannot place {name}: {reason}", "yellow")
     return Exit.NO_PLACE if missing else Exit.OK
 
 
 def _failed_run(client: Client, app: str, reason: str) -> str:
-    """The run of the new release that the reason is about; empty when it names none. By now the old release may run."""
-    about = re.search(rf"\b{re.escape(app)}/[\w-]+(?:\.\d+)?", reason)
-    ends = client.events(about=app, kind="UpgradeFailed", limit=1)["events"]
-    if about is None or not ends:
+    """The new release's run that `reason` refers to, or an empty string. The old release may be running again."""
+    match = re.search(rf"\b{re.escape(app)}/[\w-]+(?:\.\d+)?", reason)
+    failures = client.events(about=app, kind="UpgradeFailed", limit=1)["events"]
+    if match is None or not failures:
         return ""
-    starts = client.events(about=about[0], kind="RunStarted", limit=RUNS_MAX)["events"]
-    runs = [one["text"].partition(" ")[0] for one in starts if one["seq"] < ends[-1]["seq"]]
+    starts = client.events(about=match[0], kind="RunStarted", limit=RUNS_MAX)["events"]
+    runs = [event["text"].partition(" ")[0] for event in starts if event["seq"] < failures[-1]["seq"]]
     return runs[-1] if runs else ""
 
 
 def wait_for_rollout(
     listener: Listener, client: Client, app: str, request: str, *, timeout_s: float | None = None
 ) -> Answer:
-    """The request of an upgrade once it is over, or paused. Exit 124 when that takes longer than `timeout_s`."""
+    """Return the rollout's request once it has finished. Raises Error if it pauses or exceeds `timeout_s`."""
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     steps = _Steps(listener, app)
     while True:
-        left_s = POLL_S if deadline is None else min(POLL_S, deadline - time.monotonic())
-        if left_s <= 0:
+        remaining_s = POLL_S if deadline is None else min(POLL_S, deadline - time.monotonic())
+        if remaining_s <= 0:
             hint = "it continues in the background; run `hw app ls` to see its progress"
             raise Error(f"timed out waiting for the deployment of {app}", hint=hint, exit_code=int(Exit.TIMEOUT))
-        answer = retry_unavailable(client, partial(client.request, request, wait_s=left_s))
+        answer = retry_unavailable(client, partial(client.request, request, wait_s=remaining_s))
         if answer["status"] != "open":
             try:
                 wait_for_revocation(listener, client, app, deadline)
@@ -94,7 +92,7 @@ def wait_for_rollout(
                 listener.step(error.message, "yellow")  # the failed deployment determines the exit status
             return answer
         apps = retry_unavailable(client, partial(client.call, "GET", "/v1/apps"))["apps"]
-        upgrade = next((one["upgrade"] for one in apps if one["name"] == app), None)
+        upgrade = next((entry["upgrade"] for entry in apps if entry["name"] == app), None)
         if upgrade is not None:
             if upgrade["request"] != request:
                 steps.wait(upgrade)
@@ -137,7 +135,7 @@ def _paused(app: str, upgrade: Answer) -> Error:
 
 
 class _Steps:
-    """Tells what is new about an upgrade."""
+    """Reports changes in a rollout's progress."""
 
     def __init__(self, listener: Listener, app: str) -> None:
         self._listener, self._app = listener, app
@@ -146,14 +144,14 @@ class _Steps:
         self._told = ""
 
     def wait(self, upgrade: Answer) -> None:
-        """Another upgrade of the app is on its way, and this one follows."""
+        """Report once that this rollout is queued behind another."""
         if not self._told:
             first = upgrade["from"] if upgrade["goes_back"] else upgrade["to"]
             self._told = f"{self._app} {upgrade['queued']} is queued behind the deployment of {first}"
             self._listener.step(self._told)
 
     def report(self, upgrade: Answer) -> None:
-        """Each wave when it begins, and what it waits for when it takes long."""
+        """Report the start of each wave, and what a slow one is waiting for."""
         step, now = (upgrade["goes_back"], upgrade["wave"]), time.monotonic()
         nodes = upgrade.get("nodes")
         if step != self._step and (upgrade["units"] or nodes):
@@ -161,7 +159,7 @@ class _Steps:
             if is_failure and not (self._step and self._step[0]):
                 self._listener.step(f"rolling back {upgrade['to']}: {short_names(upgrade['reason'])}", "red")
             action, release = ("restoring", upgrade["from"]) if upgrade["goes_back"] else ("deploying", upgrade["to"])
-            units = ", ".join(without_app(one) for one in upgrade["units"])
+            units = ", ".join(without_app(unit) for unit in upgrade["units"])
             self._listener.step(f"{action} {self._app} {release}: {f'node {nodes[-1]}' if nodes else units}")
             self._step, self._since = step, now
         elif upgrade["waits"] and upgrade["waits"] != self._told and now - self._since >= TELL_WHY_S:
