@@ -1,6 +1,6 @@
-"""Makes the source, the transform and the targets that a stage names.
+"""Creates a stage's source, transform and targets.
 
-The drivers of databases and files are extras of the package, imported only when a stage needs them.
+Database and file drivers are package extras, imported only when a stage needs them.
 """
 
 from __future__ import annotations
@@ -41,11 +41,11 @@ from headworks.streams.typed_records import NO_TYPES
 from headworks.unit.calls import Endpoint, call, variable
 from headworks.unit.topics import Topics
 
-PATIENCE_S = 5.0  # for an answer; then the delivery tells why it waits, and tries again
+PATIENCE_S = 5.0  # request timeout; the delivery then reports why it is waiting, and retries
 
 
 def deliveries_of(spec: StageSpec, number: int, over: threading.Event) -> list[Delivery]:
-    """One for each target. `number`: of this instance. `over`: is set when the stage ends."""
+    """Create a delivery for each target. `number` is this instance's number; `over` is set when the stage stops."""
     deliveries = list[Delivery]()
     for route in routes_of(spec, number, over):
         target = ClaimedTarget(route, target_of)
@@ -92,7 +92,7 @@ def routes_of(spec: StageSpec, number: int, over: threading.Event) -> list[Route
 
 
 def group_at(address: Address, group: str) -> str:
-    """Each node with topics of its own has its own position in the shared ones, also with a stage of the same name."""
+    """Each node with its own topics keeps a separate position in shared topics, even for stages of the same name."""
     node = os.environ.get("HEADWORKS_TOPICS_NODE", "")
     return f"{group}.{node}" if node and address.is_shared else group
 
@@ -100,7 +100,7 @@ def group_at(address: Address, group: str) -> str:
 def transform_of(
     stage: StageSpec, home: str, over: threading.Event | None = None, types: FieldTypes = NO_TYPES
 ) -> Transform:
-    """The transform that a stage asks for. `types`: those that its target requires."""
+    """Create a stage's transform. `types` are the field types that its target requires."""
     if stage.plugin:
         from headworks.stage.plugin import PluginTransform
 
@@ -111,11 +111,11 @@ def transform_of(
 
 
 def wiring_of(spec: StageSpec) -> Wiring:
-    """How the chain should be connected now: other stages may have been changed since this process began."""
-    place = Endpoint(patience_s=PATIENCE_S)
-    if not (place.path and place.token):
+    """The chain's current desired wiring. Other stages may have changed since this process started."""
+    endpoint = Endpoint(patience_s=PATIENCE_S)
+    if not (endpoint.path and endpoint.token):
         return spec.wiring
-    return dict(json.loads(call(place, "GET", "/v1/self/stage"))["wiring"])
+    return dict(json.loads(call(endpoint, "GET", "/v1/self/stage"))["wiring"])
 
 
 def source_of(route: Route) -> Source:
@@ -155,7 +155,7 @@ def _dead_letters_of(route: Route) -> DeadLetters:
 
 
 def cluster_of(address: Address) -> ClusterAddress | None:
-    """Where a topic is; None for what is no topic."""
+    """The Kafka cluster of a topic, or None if the address is not a topic."""
     if address.is_shared:
         migrated = ClusterConnection.from_environment(prefix=SHARED_PREFIX)
         return migrated or os.environ.get("HEADWORKS_SHARED_BOOTSTRAP") or own_cluster()
@@ -165,14 +165,14 @@ def cluster_of(address: Address) -> ClusterAddress | None:
 
 
 def own_cluster() -> ClusterAddress:
-    """Where the topics of the platform are."""
+    """The Kafka cluster that holds the platform's topics."""
     return ClusterConnection.from_environment() or os.environ.get("HEADWORKS_BOOTSTRAP", "")
 
 
 def client_of(address: Address) -> KafkaClient:
     """A client for the cluster of a topic. Each thread needs its own."""
-    place = cluster_of(address)
-    assert place is not None, address
-    client = connect(place, PATIENCE_S)
-    client.compression = address.options.get("compression", "none" if place == own_cluster() else UPLINK_CODEC)
+    cluster = cluster_of(address)
+    assert cluster is not None, address
+    client = connect(cluster, PATIENCE_S)
+    client.compression = address.options.get("compression", "none" if cluster == own_cluster() else UPLINK_CODEC)
     return client

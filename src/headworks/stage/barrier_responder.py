@@ -35,7 +35,6 @@ class BarrierResponder:
         self._steps = self._serve()
 
     def step(self, positions: Mapping[int, Position], batches: Sequence[Batch]) -> None:
-        """See `Responder`."""
         if self._is_denied:
             return
         self._barrier.advance(positions, batches)
@@ -48,7 +47,6 @@ class BarrierResponder:
             log.warning("windows on %s cannot wait for this stage: %s", self._mailbox().topic, error.message)
 
     def reset(self) -> None:
-        """See `Responder`."""
         self._steps, self._reply, self._replied_at, self._is_pending = self._serve(), Reply(), -inf, False
         self._barrier.close()
 

@@ -1,18 +1,20 @@
-"""Changes of a chain of stages while it runs: no record is left out, and none is read twice.
+"""Rewires a running chain of stages without skipping or repeating a record.
 
     raw ─a─► A ─b─► B ─archive─►        becomes        raw ─b─► B ─a─► A ─archive─►
 
-The notes at the offsets of the stages (`notes.py`) say how the chain is connected; the *wiring* says how it should be.
-Where they differ, inserting, removing and reordering are the same steps:
+The notes on the stages' offsets (`notes.py`) record the actual connections, and the *wiring* is the desired state.
+Inserting, removing and reordering stages all take the same steps:
 
-1. **Pause.** A stage that has another source now pauses in its old one. If the stages before it change too, it waits
-   until they have paused, and reads what they have written to its end. All leave a topic at the same offsets.
-2. **Take over.** If its new line lacks the stage before it, it reads on in the place of that one, and pauses there.
+1. **Pause.** A stage whose source has changed pauses in its old source. If upstream stages change too, it waits
+   for them to pause, and drains their output. All stages leave a topic at the same offsets.
+2. **Take over.** If its new path omits its predecessor, it continues from that stage's position, and pauses there.
 3. **Switch.** When all have paused, one of them writes the offsets of the whole new chain in one transaction.
 
-So the notes always describe a connected chain, and a process may be killed or the wiring changed again at any moment.
-Transactional ids serve as locks: that of a group for its notes while it reads, and that of the app once it has paused.
-Waiting is `Unavailable`. Called by `topics.py`. Read next: `chain_state.py`, `chain_steps.py`.
+The notes thus always describe a connected chain, so a process may be killed or the wiring changed again at any time.
+Transactional ids serve as locks: the group's id protects its notes while it reads, and the app's id once it has paused.
+Waiting is signalled by raising `Unavailable`.
+
+Called by `topics.py`. Read next: `chain_state.py`, `chain_steps.py`.
 """
 
 from __future__ import annotations
@@ -31,14 +33,15 @@ from headworks.stage.chain_steps import Step
 from headworks.stage.notes import CONNECTED, JOINING, LEFT, PAUSED, READING, Notes, of_kind
 from headworks.streams.client.interface import END, KafkaClient, Move
 
-ALL = -1  # instead of a partition, in a transactional id
-ATTEMPTS_MAX = 6  # to write notes, while other stages take the same transactional id
+ALL = -1  # stands for all partitions in a transactional id
+ATTEMPTS_MAX = 6  # to write notes while other stages contend for the transactional id
 BACKOFF_S_MAX = 3.0
 
 
 class Chain(NamedTuple):
-    """What a source knows of its stage: where a new one begins, the number of this instance and how many there are, and
-    what returns the present wiring of its chain: none if it reads another cluster.
+    """A source's view of its stage. `start` is where a new stage begins, and `share` is (instance number, count).
+
+    `wiring` returns the chain's desired wiring, which is empty if the stage reads another cluster.
     """
 
     start: Start = "oldest"
@@ -51,19 +54,19 @@ class Chain(NamedTuple):
 
 
 class Handover:
-    """The part of one instance of a stage. `topic`: what its group should read."""
+    """One stage instance's part in rewiring a chain. `topic` is the desired source of its group."""
 
     def __init__(self, client: KafkaClient, group: str, topic: str, about: Chain) -> None:
         self._client, self._group, self._topic, self._about = client, group, topic, about
         self._lock = f"{group.partition('.')[0]}.stages:chain"
-        self._upstream = ""  # as it was at `last_offsets`
+        self._upstream = ""  # as of the last call to `last_offsets`
 
     def former(self) -> str | None:
-        """A topic that this instance has to leave. It waits while it has paused everywhere."""
+        """The topic that this instance must leave, if any. Waits while the instance is paused in all its topics."""
         while True:
             chain = ChainState(self._client, {self._group: self._topic})
-            reading = [one for one in chain.moving if self._has(chain.at(one, *READING))]
-            paused = [one for one in chain.readers([self._group]) if self._has(chain.at(one, PAUSED))]
+            reading = [reader for reader in chain.moving if self._has(chain.at(reader, *READING))]
+            paused = [reader for reader in chain.readers([self._group]) if self._has(chain.at(reader, PAUSED))]
             if {*reading} & {*paused} or (paused and not self._about.wiring()):  # other instances, or another cluster
                 self._commit([self._lock], partial(self._resumed, paused))
             elif reading or not paused:
@@ -71,31 +74,31 @@ class Handover:
             else:
                 self._advance(self._read_state())
 
-    def _has(self, found: Notes) -> bool:
-        return any(map(self._about.has, found))
+    def _has(self, by_partition: Notes) -> bool:
+        return any(map(self._about.has, by_partition))
 
     def _resumed(self, readers: Sequence[Reader]) -> Step:
         return chain_steps.renoted(self._read_state(), readers, JOINING)
 
     def announce(self, topic: str, found: Notes) -> None:
-        """Write our notes in a topic that we leave. The target has to be opened again."""
+        """Write this stage's notes in a topic that it is leaving. The target must then be reopened."""
         reader = Reader(self._group, topic)
 
         def step() -> Step:
-            now = stable_notes(self._client, reader, list(found))
-            if of_kind(now, PAUSED) or not of_kind(now, *READING):
+            current = stable_notes(self._client, reader, list(found))
+            if of_kind(current, PAUSED) or not of_kind(current, *READING):
                 raise Unavailable(f"another stage has paused this stage in {topic}")
             return {reader: found}
 
         if self._about.wiring():
             self._commit([transaction_of(self._group, ALL)], step)
             return
-        for number, one in found.items():  # it has no chain, and another cluster may allow it no transactions
-            text = notes.text(one._replace(kind=LEFT) if one.kind == PAUSED else one)
-            self._client.commit_offsets(self._group, {(topic, number): one.offset}, text)
+        for number, noted in found.items():  # no chain, and an external cluster may not allow transactions
+            text = notes.text(noted._replace(kind=LEFT) if noted.kind == PAUSED else noted)
+            self._client.commit_offsets(self._group, {(topic, number): noted.offset}, text)
 
     def last_offsets(self, topic: str, id: str) -> dict[int, int]:
-        """How far a topic with this id has to be read before it is left. Our own notes say `leaving` already."""
+        """The offsets up to which a topic must be read before leaving it. This stage's notes are already `leaving`."""
         chain = self._read_state()
         if not self._about.wiring():
             own = chain.at(Reader(self._group, topic), *CONNECTED)
@@ -106,13 +109,15 @@ class Handover:
         return chain.last_offsets(topic, id)
 
     def pause(self, topic: str, offsets: dict[int, int], id: str) -> None:
-        """The topic was read as far as `last_offsets` has said."""
+        """Record that the topic has been read up to `last_offsets`."""
         paused = notes.Noted(0, PAUSED, id, 0, upstream=self._upstream)
         self.announce(topic, {number: paused._replace(offset=offset) for number, offset in offsets.items()})
 
     def join(self, id: str) -> tuple[dict[int, int], Start]:
-        """Wait until this stage may read its source, which has this id. Where it begins unless a step has noted that:
-        by partition, and in the other partitions.
+        """Wait until this stage may read its source, which has this topic id.
+
+        Returns the initial offsets by partition, and the start for other partitions. Offsets noted by a step take
+        precedence.
         """
         chain = self._read_state()
         while not chain.joined(self._group) and self._advance(chain):
@@ -127,7 +132,7 @@ class Handover:
         return ChainState(self._client, dict(wiring))
 
     def _advance(self, chain: ChainState) -> bool:
-        """Take the next step for the whole chain; False if it needs none."""
+        """Take the next step for the whole chain. Returns False if none is needed."""
         if self._pause_replaced(chain):
             return True
         if not chain_steps.next_step(chain):  # without the lock, which would abort the step of another stage
@@ -138,23 +143,25 @@ class Handover:
     def _step_or_none(self) -> Step:
         try:
             return chain_steps.next_step(self._read_state())
-        except Unavailable:  # another stage was quicker, and it may be our turn to read
+        except Unavailable:  # another stage was faster, and this one may now be able to read
             return {}
 
     def _pause_replaced(self, chain: ChainState) -> bool:
-        """Make sure that replaced stages write nothing more; False if all were paused."""
-        found = {one: numbers for one in sorted(chain_steps.replaced(chain)) if (numbers := [*chain.at(one, *READING)])}
-        for reader, numbers in found.items():
+        """Fence and pause the replaced stages. Returns False if all were already paused."""
+        active = {
+            stage: numbers for stage in sorted(chain_steps.replaced(chain)) if (numbers := [*chain.at(stage, *READING)])
+        }
+        for reader, numbers in active.items():
             ids = [transaction_of(reader.group, part) for part in (ALL, *numbers)]
             self._commit(ids, partial(self._paused, reader, numbers))
-        return bool(found)
+        return bool(active)
 
     def _paused(self, reader: Reader, numbers: Sequence[int]) -> Step:
-        found = of_kind(stable_notes(self._client, reader, numbers), *READING)
-        return {reader: {number: one._replace(kind=PAUSED) for number, one in found.items()}}
+        reading = of_kind(stable_notes(self._client, reader, numbers), *READING)
+        return {reader: {number: noted._replace(kind=PAUSED) for number, noted in reading.items()}}
 
     def _commit(self, ids: Sequence[str], decide: Callable[[], Step]) -> None:
-        """Take these transactional ids, then decide, and write the result unless another process took the first."""
+        """Acquire the transactional ids, then decide and commit. Retries if another process has taken the first id."""
         for attempt in range(1, ATTEMPTS_MAX + 1):
             began_at = time.monotonic()
             try:
@@ -169,16 +176,18 @@ class Handover:
 
 
 def transaction_of(group: str, partition: int) -> str:
-    """The transactional id with which a stage writes what it has read from a partition, or from `ALL`."""
+    """The transactional id under which a stage writes the records from a partition, or from `ALL`."""
     return f"{group}:{'all' if partition == ALL else partition}"
 
 
 def stable_notes(client: KafkaClient, reader: Reader, numbers: Sequence[int]) -> Notes:
     """The notes in these partitions, once no open transaction can change them."""
-    found = client.committed(reader.group, [(reader.topic, number) for number in numbers]) if numbers else {}
-    return {number: notes.parse(one) for (_, number), one in found.items()}
+    committed = client.committed(reader.group, [(reader.topic, number) for number in numbers]) if numbers else {}
+    return {number: notes.parse(entry) for (_, number), entry in committed.items()}
 
 
-def _move(reader: Reader, found: Notes) -> Move:
-    offsets = {(reader.topic, number): one.offset for number, one in found.items()}
-    return Move(reader.group, offsets, {(reader.topic, number): notes.text(one) for number, one in found.items()})
+def _move(reader: Reader, by_partition: Notes) -> Move:
+    offsets = {(reader.topic, number): noted.offset for number, noted in by_partition.items()}
+    return Move(
+        reader.group, offsets, {(reader.topic, number): notes.text(noted) for number, noted in by_partition.items()}
+    )

@@ -1,9 +1,9 @@
-"""How a chain of stages is connected now, how it should be, and how far a change between the two has come. Only reads.
+"""The actual and desired connections of a chain of stages, and the progress of a change. Read-only.
 
-The notes at the offsets of the stages (`notes.py`) say the first, and the *wiring* says the second. A stage that is
-connected to another topic than its wiring says *moves*; one that the wiring lacks is *removed*.
+The notes on the stages' offsets (`notes.py`) are the actual state, and the *wiring* is the desired state. A stage is
+*moving* if it is connected to a topic other than its wired source, and *removed* if it is not in the wiring.
 
-Called by `chain.py` and `chain_steps.py`. Waiting for another stage is `Unavailable`.
+Called by `chain.py` and `chain_steps.py`. Waiting for another stage is signalled by raising `Unavailable`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from headworks.stage.notes import CLOSED, CONNECTED, LEAVING, LEFT, PAUSED, Note
 from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import END, KafkaClient
 
-Wiring = Mapping[str, str]  # by the group of a stage: the topic that it should read
+Wiring = Mapping[str, str]  # a stage's group → its desired source topic
 
 
 class Reader(NamedTuple):
@@ -38,13 +38,13 @@ class ChainState:
         self._notes: dict[str, dict[str, Notes]] = {}
 
     def notes(self, group: str) -> dict[str, Notes]:
-        """By the topics that a stage has read. Offsets in its target are positions in another cluster, or a table."""
+        """A stage's notes by source topic. Offsets in its target are skipped: they track another cluster or a table."""
         if group not in self._notes:
-            found = dict[str, Notes]()
-            for (topic, number), one in self.client.committed(group).items():
+            by_topic = dict[str, Notes]()
+            for (topic, number), committed in self.client.committed(group).items():
                 if not _is_target(topic, target_of_group(group)):
-                    found.setdefault(topic, {})[number] = notes.parse(one)
-            self._notes[group] = found
+                    by_topic.setdefault(topic, {})[number] = notes.parse(committed)
+            self._notes[group] = by_topic
         return self._notes[group]
 
     def at(self, reader: Reader, *kinds: str) -> Notes:
@@ -53,75 +53,78 @@ class ChainState:
 
     def offsets(self, topic: str, numbers: Iterable[int], at: int) -> dict[int, int]:
         """The `START` or the `END` of partitions."""
-        found = self.client.offsets([(topic, number) for number in numbers], at)
-        return {number: offset for (_, number), offset in found.items()}
+        offsets = self.client.offsets([(topic, number) for number in numbers], at)
+        return {number: offset for (_, number), offset in offsets.items()}
 
-    # --- who is connected
+    # --- connections
 
     def readers(self, groups: Iterable[str], *kinds: str) -> list[Reader]:
-        """The connections of these groups, and where they have notes of these further kinds."""
-        found = (Reader(group, topic) for group in groups for topic in sorted(self.notes(group)))
-        return [one for one in found if self.at(one, *CONNECTED, *kinds)]
+        """The connections of these groups, plus the topics where they have notes of the additional `kinds`."""
+        candidates = (Reader(group, topic) for group in groups for topic in sorted(self.notes(group)))
+        return [reader for reader in candidates if self.at(reader, *CONNECTED, *kinds)]
 
     def joined(self, group: str) -> Notes:
-        """The offsets of a stage in the source that it should have, with those that a person has set."""
+        """A stage's offsets in its desired source, including those set by an operator."""
         return self.at(Reader(group, self.wiring[group]), *CONNECTED, "")
 
     @cached_property
     def moving(self) -> list[Reader]:
-        """The connections that have to end."""
-        return [one for one in self.readers(self.wiring) if one.topic != self.wiring[one.group]]
+        """The connections that must end."""
+        return [reader for reader in self.readers(self.wiring) if reader.topic != self.wiring[reader.group]]
 
     def leaving(self, topic: str) -> list[Reader]:
-        """Those of `moving` at one topic."""
-        return [one for one in self.moving if one.topic == topic]
+        """The `moving` readers of one topic."""
+        return [reader for reader in self.moving if reader.topic == topic]
 
     @cached_property
     def removed(self) -> list[str]:
-        """The other groups of our app."""
+        """The app's groups that are not in the wiring."""
         app = next(iter(self.wiring)).partition(".")[0]
         return [
             group for group in self.client.list_groups() if group.startswith(f"{app}.") and group not in self.wiring
         ]
 
     def before(self, group: str) -> list[str]:
-        """The stages through which records should come to this one."""
-        return self._reach(group, lambda one, other: target_of_group(other) == self.wiring[one])
+        """The upstream stages in the desired wiring."""
+        return self._reach(group, lambda stage, other: target_of_group(other) == self.wiring[stage])
 
     def after(self, group: str) -> list[str]:
-        """The stages that its records should pass."""
-        return self._reach(group, lambda one, other: self.wiring[other] == target_of_group(one))
+        """The downstream stages in the desired wiring."""
+        return self._reach(group, lambda stage, other: self.wiring[other] == target_of_group(stage))
 
     def _reach(self, group: str, is_next: Callable[[str, str], bool]) -> list[str]:
-        found = [group]
-        for one in found:  # it grows meanwhile
-            found += [other for other in self.wiring if is_next(one, other) and other not in found]
-        return found[1:]
+        reached = [group]
+        for stage in reached:  # grows during iteration
+            reached += [other for other in self.wiring if is_next(stage, other) and other not in reached]
+        return reached[1:]
 
     def skipped_writers(self, reader: Reader) -> list[Reader]:
-        """The stages through which records came to a moving one from its new line, and that this line lacks: they
-        were removed, or go on for another branch.
+        """The stages that fed a moving stage from its new path, but are not on that path.
+
+        They were either removed or now serve another branch.
         """
-        line = [reader.group, *self.before(reader.group)]
-        sources, beside = (
-            {self.wiring[group] for group in line},
-            self.wiring.keys() - {*line, *self.after(reader.group)},
+        path = [reader.group, *self.before(reader.group)]
+        sources, off_path = (
+            {self.wiring[group] for group in path},
+            self.wiring.keys() - {*path, *self.after(reader.group)},
         )
-        found = [one for one in self._writers(reader.topic, self.removed) if sources & self._origins(one.topic)]
-        others = self._writers(reader.topic, sorted(beside))
-        return found + [one for one in others if self.wiring[reader.group] in self._origins(one.topic)]
+        removed = [
+            writer for writer in self._writers(reader.topic, self.removed) if sources & self._origins(writer.topic)
+        ]
+        others = self._writers(reader.topic, sorted(off_path))
+        return removed + [writer for writer in others if self.wiring[reader.group] in self._origins(writer.topic)]
 
     @cached_property
     def skipped(self) -> set[Reader]:
         """The `skipped_writers` of all moving stages."""
-        return {one for reader in self.moving for one in self.skipped_writers(reader)}
+        return {writer for reader in self.moving for writer in self.skipped_writers(reader)}
 
     def _origins(self, topic: str) -> set[str]:
-        """This topic, and those from which records come to it."""
-        found = [topic]
-        for one in found:  # it grows meanwhile
-            found += {writer.topic for writer in self._writers(one, [*self.wiring, *self.removed])} - {*found}
-        return {*found}
+        """This topic and all topics upstream of it."""
+        origins = [topic]
+        for origin in origins:  # grows during iteration
+            origins += {writer.topic for writer in self._writers(origin, [*self.wiring, *self.removed])} - {*origins}
+        return {*origins}
 
     def _writers(self, topic: str, groups: Iterable[str]) -> list[Reader]:
         return self.readers([group for group in groups if target_of_group(group) == topic], CLOSED)
@@ -129,30 +132,31 @@ class ChainState:
     # --- where moving stages pause
 
     def last_offsets(self, topic: str, id: str) -> dict[int, int]:
-        """How far all stages that leave a topic have to read it. `id`: of the topic."""
-        upstream, found = self.upstream(topic), list[tuple[int, notes.Noted]]()
+        """The offsets up to which all stages that leave a topic must read it. `id` is the topic's id."""
+        upstream, entries = self.upstream(topic), list[tuple[int, notes.Noted]]()
         for reader in self.leaving(topic):
             if self.at(reader, *CONNECTED) != self.at(reader, LEAVING, PAUSED):
                 raise Unavailable(f"waiting for {reader.group} to stop reading {topic} at the same record")
-            found += [pair for pair in self.at(reader, *CONNECTED).items() if pair[1].id == id]
+            entries += [pair for pair in self.at(reader, *CONNECTED).items() if pair[1].id == id]
         for group in self.wiring:
-            if not self.readers([group]):  # an older version has begun this change, and its stages left one by one
-                found += [pair for pair in self.at(Reader(group, topic), LEFT).items() if pair[1].id == id]
-        last = highest({number: one.reached} for number, one in found)
-        # The first to pause takes the end, and the others its offset: a program may write to the topic, too.
-        to_end = last.keys() - {number for number, one in found if upstream in ("", one.upstream)}
+            if not self.readers([group]):  # an older version began this change, and its stages left one by one
+                entries += [pair for pair in self.at(Reader(group, topic), LEFT).items() if pair[1].id == id]
+        last = highest({number: noted.reached} for number, noted in entries)
+        # The first stage to pause takes the end offset, and the others adopt it, because a program may also write to
+        # the topic.
+        to_end = last.keys() - {number for number, noted in entries if upstream in ("", noted.upstream)}
         if to_end:
             self._check_drained(topic)
         ends = self.offsets(topic, last, END)
         return {number: end if number in to_end else min(end, last[number]) for number, end in ends.items()}
 
     def has_paused_early(self, reader: Reader) -> bool:
-        """Whether a moving stage has to read more, because the chain was changed again after it had paused."""
+        """Whether a moving stage must read further, because the chain changed again after it paused."""
         paused, upstream = self.at(reader, PAUSED), self.upstream(reader.topic)
-        return any(upstream not in ("", one.upstream) for one in paused.values()) or any(
-            number in paused and one.id == paused[number].id and one.offset > paused[number].offset
+        return any(upstream not in ("", noted.upstream) for noted in paused.values()) or any(
+            number in paused and noted.id == paused[number].id and noted.offset > paused[number].offset
             for other in self.leaving(reader.topic)
-            for number, one in self.at(other, PAUSED).items()
+            for number, noted in self.at(other, PAUSED).items()
         )
 
     def check_paused(self, reader: Reader) -> None:
@@ -161,20 +165,21 @@ class ChainState:
             raise Unavailable(f"waiting for {reader.group} to stop reading {reader.topic}")
 
     def upstream(self, topic: str) -> str:
-        """A digest of the offsets of the stages that have paused before this topic; empty if none has to. While it
-        stays the same, no further records enter that part of the chain.
+        """A digest of the offsets of the paused stages upstream of this topic, or an empty string if none must pause.
+
+        While it is unchanged, no further records enter that part of the chain.
         """
-        found = self._moving_before(topic)
-        for one in found:
-            if self.skipped_writers(one):
-                raise Unavailable(f"waiting for {one.group} to take over from its predecessor")
-        found += [one for reader in self.leaving(topic) for one in self.skipped_writers(reader)]
+        pausing = self._moving_before(topic)
+        for stage in pausing:
+            if self.skipped_writers(stage):
+                raise Unavailable(f"waiting for {stage.group} to take over from its predecessor")
+        pausing += [stage for reader in self.leaving(topic) for stage in self.skipped_writers(reader)]
         offsets = set[tuple[str, str, int, int]]()
-        for one in found:
-            self.check_paused(one)
-            for name, own in self.notes(one.group).items():
-                offsets |= {(one.group, name, number, noted.offset) for number, noted in own.items()}
-        return hashlib.sha256(repr(sorted(offsets)).encode()).hexdigest()[:16] if found else ""
+        for stage in pausing:
+            self.check_paused(stage)
+            for name, own in self.notes(stage.group).items():
+                offsets |= {(stage.group, name, number, noted.offset) for number, noted in own.items()}
+        return hashlib.sha256(repr(sorted(offsets)).encode()).hexdigest()[:16] if pausing else ""
 
     def awaits(self, group: str) -> bool:
         """Whether a change waits for a stage between two moving ones, whose source has received its last record."""
@@ -189,19 +194,19 @@ class ChainState:
         return has_paused
 
     def _staying_before(self, topic: str) -> list[str]:
-        """The stages that keep their sources, and bring records to this topic directly or through each other."""
-        found, topics = list[str](), [topic]
-        pausing = {one.group for one in (*self.moving, *self.skipped)}
+        """The stages that keep their sources and feed this topic, directly or through each other."""
+        groups, topics = list[str](), [topic]
+        pausing = {current.group for current in (*self.moving, *self.skipped)}
         staying = [group for group in self.wiring if group not in pausing and self.joined(group)]
-        for one in topics:  # it grows meanwhile
-            writers = [group for group in staying if target_of_group(group) == one]
-            found += writers
+        for current in topics:  # grows during iteration
+            writers = [group for group in staying if target_of_group(group) == current]
+            groups += writers
             topics += {self.wiring[group] for group in writers} - {*topics}
-        return found
+        return groups
 
     def _moving_before(self, topic: str) -> list[Reader]:
         topics = {topic, *(self.wiring[group] for group in self._staying_before(topic))}
-        return [one for one in self.moving if target_of_group(one.group) in topics]
+        return [reader for reader in self.moving if target_of_group(reader.group) in topics]
 
     def _check_drained(self, topic: str) -> None:
         """Wait until all records of the paused stages have arrived in this topic."""
@@ -213,7 +218,7 @@ class ChainState:
 
 
 def id_of(client: KafkaClient, name: str) -> tuple[str, int]:
-    """The id of a topic, which is empty in old clusters, and how many partitions it has."""
+    """A topic's id and partition count. The id is empty in old clusters."""
 
     def describe() -> tuple[str, int]:
         try:
@@ -226,11 +231,11 @@ def id_of(client: KafkaClient, name: str) -> tuple[str, int]:
 
 
 def highest(offsets: Iterable[Mapping[int, int]]) -> dict[int, int]:
-    """By partition."""
-    found = dict[int, int]()
-    for some in offsets:
-        found |= {number: max(offset, found.get(number, 0)) for number, offset in some.items()}
-    return found
+    """The highest offset of each partition."""
+    result = dict[int, int]()
+    for mapping in offsets:
+        result |= {number: max(offset, result.get(number, 0)) for number, offset in mapping.items()}
+    return result
 
 
 def _is_target(topic: str, label: str) -> bool:

@@ -1,7 +1,7 @@
-"""The next step that brings a chain of stages nearer to its wiring. Only reads: `chain.py` writes it.
+"""Computes the next step that brings a chain of stages closer to its wiring. `chain.py` commits it.
 
-Each step turns a connected chain into another connected chain, and overwrites no note of a stage that is reading. So
-the wiring may change between any two steps.
+Each step turns one connected chain into another, and never overwrites the note of a stage that is reading. The wiring
+may therefore change between any two steps.
 """
 
 from __future__ import annotations
@@ -19,34 +19,38 @@ Step = dict[Reader, Notes]  # notes that are written together
 
 
 def next_step(chain: ChainState) -> Step:
-    """Empty when the chain is as it should be; Unavailable while stages have to read."""
+    """The next step, or an empty one if the chain has converged. Raises Unavailable while stages must still read."""
     return _resume(chain) or _add_partitions(chain) or _rename(chain) or _take_over(chain) or _switch(chain)
 
 
 def replaced(chain: ChainState) -> set[Reader]:
-    """The stages whose work others are about to continue, and that do not pause by themselves."""
-    found = chain.skipped - {*chain.moving}
-    return found.union(*(_predecessors(chain, group, *CONNECTED) for group in _joiners(chain)))
+    """The stages that others are about to replace, and that will not pause by themselves."""
+    skipped = chain.skipped - {*chain.moving}
+    return skipped.union(*(_predecessors(chain, group, *CONNECTED) for group in _joiners(chain)))
 
 
 def renoted(chain: ChainState, readers: Iterable[Reader], kind: str, before: str = PAUSED) -> Step:
-    """Stages get another note at the same offsets."""
-    found = {reader: chain.at(reader, before) for reader in readers}
-    return {reader: {at: one._replace(kind=kind) for at, one in own.items()} for reader, own in found.items() if own}
+    """Change the readers' notes from kind `before` to `kind`, at the same offsets."""
+    current = {reader: chain.at(reader, before) for reader in readers}
+    return {
+        reader: {partition: noted._replace(kind=kind) for partition, noted in own.items()}
+        for reader, own in current.items()
+        if own
+    }
 
 
 def _resume(chain: ChainState) -> Step:
-    """Stages that have paused for an earlier wiring read on."""
-    found = [Reader(*one) for one in chain.wiring.items() if one not in chain.skipped]
+    """Resume stages that paused for an earlier wiring."""
+    readers = [Reader(*connection) for connection in chain.wiring.items() if connection not in chain.skipped]
     for reader in chain.moving:
         with suppress(Unavailable):
             if chain.has_paused_early(reader):
-                found.append(reader)
-    return renoted(chain, found, JOINING)
+                readers.append(reader)
+    return renoted(chain, readers, JOINING)
 
 
 def _add_partitions(chain: ChainState) -> Step:
-    """A moving stage also reads partitions that were added while the instance for them did not run."""
+    """Extend a moving stage to partitions that were added while their instance was not running."""
     for reader in chain.moving:
         if not chain.at(reader, *READING):
             id, count = id_of(chain.client, reader.topic)
@@ -56,17 +60,19 @@ def _add_partitions(chain: ChainState) -> Step:
 
 
 def _rename(chain: ChainState) -> Step:
-    """A new stage continues a removed one of the same source and target, also while others move."""
+    """Let a new stage continue a removed one with the same source and target, even while others are moving."""
     for group in _joiners(chain):
         former = _predecessors(chain, group, *CONNECTED)
-        if {target_of_group(one.group) for one in former} == {target_of_group(group)} and not chain.readers([group]):
+        if {target_of_group(reader.group) for reader in former} == {target_of_group(group)} and not chain.readers(
+            [group]
+        ):
             return _join(chain, group)
     return {}
 
 
 def _take_over(chain: ChainState) -> Step:
-    """The stages that have read all that a skipped one has written read on in its place."""
-    for topic in sorted({one.topic for one in chain.moving}):
+    """Let stages that have drained a skipped stage's output continue from its position."""
+    for topic in sorted({stage.topic for stage in chain.moving}):
         try:
             _check_finished(chain, chain.leaving(topic))
         except Unavailable:
@@ -74,10 +80,10 @@ def _take_over(chain: ChainState) -> Step:
         step: Step = {}
         for reader in chain.leaving(topic):
             writers = chain.skipped_writers(reader)
-            for source in sorted({one.topic for one in writers}):
+            for source in sorted({stage.topic for stage in writers}):
                 heir = Reader(reader.group, source)
                 step |= {heir: _inherited(chain, heir, writers), **renoted(chain, [reader], LEFT)}
-            step |= renoted(chain, [one for one in writers if one.group not in chain.wiring], CLOSED)
+            step |= renoted(chain, [stage for stage in writers if stage.group not in chain.wiring], CLOSED)
         if step:
             return step
     return {}
@@ -85,9 +91,9 @@ def _take_over(chain: ChainState) -> Step:
 
 def _inherited(chain: ChainState, heir: Reader, writers: Iterable[Reader]) -> Notes:
     """The offsets of skipped stages, except where the heir has its own."""
-    found = [chain.at(one, PAUSED, CLOSED) for one in writers if one.topic == heir.topic]
-    id, own = next(iter(found[0].values())).id, chain.at(heir, *CONNECTED, "")
-    offsets = highest(_offsets(one, id) for one in (*found, chain.at(heir, LEFT)))
+    inherited = [chain.at(item, PAUSED, CLOSED) for item in writers if item.topic == heir.topic]
+    id, own = next(iter(inherited[0].values())).id, chain.at(heir, *CONNECTED, "")
+    offsets = highest(_offsets(item, id) for item in (*inherited, chain.at(heir, LEFT)))
     return _joining({number: offset for number, offset in offsets.items() if number not in own}, id)
 
 
@@ -96,12 +102,12 @@ def _joining(offsets: Mapping[int, int], id: str) -> Notes:
 
 
 def _switch(chain: ChainState) -> Step:
-    """All moving stages leave their sources, and all that continue the chain get their offsets."""
+    """Detach all moving stages from their sources, and assign offsets to the stages that continue the chain."""
     _check_finished(chain, chain.moving)
     step, fresh = renoted(chain, chain.moving, LEFT), set[str]()
     if not (step or replaced(chain) or any(_retire_closed(chain, group) for group in _joiners(chain))):
         return {}
-    for group in sorted(_joiners(chain), key=lambda one: len(chain.before(one))):
+    for group in sorted(_joiners(chain), key=lambda joiner: len(chain.before(joiner))):
         is_between = chain.wiring[group] in fresh and chain.readers([group, *chain.after(group)])
         step |= _retire_closed(chain, group)
         if is_between or continues(chain, group) or _stops(chain, group) or _predecessors(chain, group, PAUSED):
@@ -112,13 +118,13 @@ def _switch(chain: ChainState) -> Step:
 
 
 def _check_finished(chain: ChainState, readers: Iterable[Reader]) -> None:
-    """Wait until these have paused, and the stages before them. `_resume` has dealt with those that did so early."""
+    """Wait until these stages and those upstream have paused. `_resume` has handled any that paused early."""
     for reader in readers:
         chain.check_paused(reader)
         chain.upstream(reader.topic)
 
 
-# --- where a stage begins
+# --- initial offsets
 
 
 def _joiners(chain: ChainState) -> list[str]:
@@ -127,8 +133,8 @@ def _joiners(chain: ChainState) -> list[str]:
 
 def _join(chain: ChainState, group: str) -> Step:
     source, former = chain.wiring[group], _predecessors(chain, group, *CONNECTED)
-    for one in former:
-        chain.check_paused(one)
+    for predecessor in former:
+        chain.check_paused(predecessor)
     id, count = id_of(chain.client, source)
     offsets = chain.offsets(source, range(count), START) | first_offsets(chain, group, id)
     return {
@@ -139,48 +145,50 @@ def _join(chain: ChainState, group: str) -> Step:
 
 
 def _retire_closed(chain: ChainState, group: str) -> Step:
-    """Retire what is left of earlier stages in the place of this one."""
+    """Retire the closed notes of this stage and its predecessors."""
     return renoted(chain, [*chain.readers([group], CLOSED), *_predecessors(chain, group, CLOSED)], RETIRED, CLOSED)
 
 
 def first_offsets(chain: ChainState, group: str, id: str) -> dict[int, int]:
-    """Where a stage begins in its source, which has this id; without partitions that its line has never read."""
-    found = [_offsets(one, id) for one in _stops(chain, group)]
-    if any(found):  # records that others have passed on to the same target are not passed on again
-        beside = (one for one in chain.wiring if target_of_group(one) == target_of_group(group))
-        found += [_offsets(chain.at(Reader(one, chain.wiring[group]), *READING), id) for one in beside]
-    if former := [_offsets(chain.at(one, PAUSED), id) for one in _predecessors(chain, group, PAUSED)]:
-        found.append({number: min(one[number] for one in former if number in one) for number in highest(former)})
+    """A stage's initial offsets in its source, which has this id. Omits partitions that its path has never read."""
+    candidates = [_offsets(item, id) for item in _stops(chain, group)]
+    if any(candidates):  # do not repeat records that other stages have delivered to the same target
+        siblings = (item for item in chain.wiring if target_of_group(item) == target_of_group(group))
+        candidates += [_offsets(chain.at(Reader(item, chain.wiring[group]), *READING), id) for item in siblings]
+    if former := [_offsets(chain.at(item, PAUSED), id) for item in _predecessors(chain, group, PAUSED)]:
+        candidates.append(
+            {number: min(item[number] for item in former if number in item) for number in highest(former)}
+        )
     else:
-        found += [_offsets(chain.at(one, *ENDED), id) for one in _predecessors(chain, group, *ENDED)]
-    return highest(found)
+        candidates += [_offsets(chain.at(item, *ENDED), id) for item in _predecessors(chain, group, *ENDED)]
+    return highest(candidates)
 
 
 def continues(chain: ChainState, group: str) -> bool:
-    """Whether the stages before this one read what it has read itself. Then it needs all their records."""
-    return any(chain.at(Reader(group, chain.wiring[one]), PAUSED, LEFT) for one in chain.before(group))
+    """Whether an upstream stage now reads a former source of this one, which then needs all of its output."""
+    return any(chain.at(Reader(group, chain.wiring[upstream]), PAUSED, LEFT) for upstream in chain.before(group))
 
 
 def _stops(chain: ChainState, group: str) -> list[Notes]:
-    """Where stages of its line have stopped reading the source of this one."""
-    source, before, line = chain.wiring[group], chain.before(group), [group, *chain.after(group)]
-    found = list[Notes]()
-    if before and any(chain.at(Reader(one, topic), PAUSED, LEFT) for one in line for topic in chain.notes(one)):
-        line += before
-        found += [chain.at(Reader(one, source), LEFT) for one in chain.removed]  # old records have passed these
-    found += [chain.at(Reader(one, source), PAUSED, LEFT, *ENDED) for one in line]
-    return [one for one in found if one]
+    """The notes where stages on this stage's path stopped reading its source."""
+    source, before, path = chain.wiring[group], chain.before(group), [group, *chain.after(group)]
+    stops = list[Notes]()
+    if before and any(chain.at(Reader(item, topic), PAUSED, LEFT) for item in path for topic in chain.notes(item)):
+        path += before
+        stops += [chain.at(Reader(item, source), LEFT) for item in chain.removed]  # old records passed through these
+    stops += [chain.at(Reader(item, source), PAUSED, LEFT, *ENDED) for item in path]
+    return [item for item in stops if item]
 
 
 def _predecessors(chain: ChainState, group: str, *kinds: str) -> list[Reader]:
-    """The removed stages with such notes that brought the source of this one to its line, if that goes on after it."""
+    """The removed stages with such notes that fed this stage's source into its path. Empty for the last stage."""
     if not (after := chain.after(group)):
         return []
-    targets = {target_of_group(one) for one in (group, *after)}
-    found = (Reader(one, chain.wiring[group]) for one in chain.removed if target_of_group(one) in targets)
-    return [one for one in found if chain.at(one, *kinds)]
+    targets = {target_of_group(stage) for stage in (group, *after)}
+    candidates = (Reader(stage, chain.wiring[group]) for stage in chain.removed if target_of_group(stage) in targets)
+    return [stage for stage in candidates if chain.at(stage, *kinds)]
 
 
-def _offsets(found: Notes, id: str) -> dict[int, int]:
-    """Without those in an earlier topic of the same name."""
-    return {number: one.offset for number, one in found.items() if one.id in ("", id)}
+def _offsets(by_partition: Notes, id: str) -> dict[int, int]:
+    """The offsets in these notes, except those from an earlier topic of the same name."""
+    return {number: noted.offset for number, noted in by_partition.items() if noted.id in ("", id)}

@@ -1,7 +1,7 @@
-"""Which column of a table a field of a record goes to, and in which form. Pure.
+"""Maps record fields to column names. Pure.
 
-Records have any names, and databases do not: SQLite does not tell `a` from `A`, PostgreSQL cuts names after 63 bytes
-and keeps some for itself. A field must find the same column each time, also after a restart.
+Fields can have any name, but columns cannot: SQLite ignores case, and PostgreSQL truncates names to 63 bytes and
+reserves some. A field must always map to the same column, even after a restart.
 
 Read next: `tables.py`.
 """
@@ -16,7 +16,7 @@ HASH_CHARS = 8
 
 
 class Naming(NamedTuple):
-    """What a database allows as the name of a column."""
+    """A database's rules for column names."""
 
     bytes_max: int
     reserved: frozenset[str] = frozenset()
@@ -25,12 +25,12 @@ class Naming(NamedTuple):
         return name.encode()[:bytes_max].decode(errors="ignore")
 
     def distinct(self, field: str) -> str:
-        """A name that no other field gets."""
-        mark = hashlib.sha256(field.encode()).hexdigest()[:HASH_CHARS]
-        return f"{self._cut(field, self.bytes_max - HASH_CHARS - 1)}_{mark}"
+        """A column name that is unique to this field."""
+        suffix = hashlib.sha256(field.encode()).hexdigest()[:HASH_CHARS]
+        return f"{self._cut(field, self.bytes_max - HASH_CHARS - 1)}_{suffix}"
 
     def columns(self, fields: Collection[str], known: Collection[str]) -> list[str]:
-        """The column of each field of a record: one of those that are `known`, or the name for a new one."""
+        """The column for each field: one of the `known` columns, or the name of a new one."""
         chosen = {field: field for field in fields if field in known}
         chosen |= {field: name for field in fields if field not in chosen and (name := self.distinct(field)) in known}
         spelled = {name.casefold(): name for name in known}
@@ -38,7 +38,7 @@ class Naming(NamedTuple):
         for field in fields:
             if field not in chosen:
                 name = f"value_{field}" if not field or field in self.reserved else field
-                cut = self._cut(name, self.bytes_max)  # as in a table that a person has created
+                cut = self._cut(name, self.bytes_max)  # as in a table created by hand
                 is_usable = cut.casefold() not in taken and (cut == name or cut.casefold() in spelled)
                 chosen[field] = spelled.get(cut.casefold(), name) if is_usable else self.distinct(field)
                 taken.add(chosen[field].casefold())

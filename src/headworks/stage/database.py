@@ -7,49 +7,50 @@ from typing import Any, Protocol
 
 from headworks.errors import Refused
 
-COMPUTED = "generated always"  # instead of the type of a column that the database computes
+COMPUTED = "generated always"  # replaces the type of a generated column
 NO_UNIQUE_INDEX = "no_unique_index"  # the code of the Conflict for an upsert whose key has no such index
 
 
 class Database(Protocol):
-    """What differs between databases. Its errors are those of `headworks.errors`."""
+    """A database dialect and connection. Methods raise the errors of `headworks.errors`."""
 
-    mark: str  # stands for a value in a statement
+    mark: str  # the parameter placeholder
 
     def name(self, name: str) -> str:
-        """A column in a statement, or a part of the name of a table."""
+        """Quote a column name, or one part of a table name."""
 
     def connect(self) -> None:
-        """Connect, if that was not done yet. Unavailable when the address means another database by now."""
+        """Connect unless already connected. Raises Unavailable if the address now refers to another database."""
 
     def lock(self, group: str, partitions: Iterable[int], *, take_over: bool = False) -> None:
-        """Begin a transaction for these partitions of a stage. `take_over`: end one that another process has left open
-        for them, or say that it is in the way.
+        """Begin a transaction for these partitions of a stage.
+
+        With `take_over`, terminate another process's open transaction on them, or report that it is blocking.
         """
 
     def execute(self, statement: str, values: Sequence[Any] = ()) -> int:
-        """Run a statement in the open transaction, or begin one; the number of rows that it has changed."""
+        """Run a statement, beginning a transaction if necessary. Returns the number of changed rows."""
 
     def select(self, statement: str, values: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
-        """The rows that a statement finds."""
+        """Run a query and return its rows."""
 
     def columns(self, table: str) -> dict[str, str]:
-        """The columns of a table and their types; nothing when there is no such table."""
+        """A table's column types by name. Empty if the table does not exist."""
 
     def commit(self) -> None:
-        """End the transaction. Unavailable when it is unknown whether it counts."""
+        """Commit the transaction. Raises Unavailable if the outcome is unknown."""
 
     def close(self) -> None:
-        """Disconnect; what was not committed does not count."""
+        """Disconnect, rolling back any open transaction."""
 
 
 def quoted(name: str) -> str:
-    """A name in a statement."""
+    """Quote an identifier."""
     if "\0" in name:
         raise Refused("a field has a zero byte in its name")
     return '"' + name.replace('"', '""') + '"'
 
 
 def table_name(database: Database, name: str) -> str:
-    """A table in a statement, which may be in a schema: `plant.readings`."""
+    """Quote a table name, which may include a schema: `plant.readings`."""
     return ".".join(map(database.name, name.split(".")))

@@ -28,7 +28,6 @@ class DeadLetters:
         self._topics, self._report = DeadLetterTopics(client), report
 
     def add(self, source: str, partition: int, failures: Sequence[tuple[Record, str]]) -> None:
-        """See `DeadLetterQueue`."""
         headers = ((self._marker, source.encode()),) if self._marker else ()
         topic, now_ms = dead_letters.topic_for(source), time.time() * 1000
         letters = [dead_letters.dead(record, (source, partition), self._group, 1, why) for record, why in failures]

@@ -30,7 +30,6 @@ class RecordDecoder:
         self._avro = avro_decoder(os.environ) if route.source.in_kafka else None
 
     def for_batch(self, source: str, records: Sequence[Record]) -> Callable[[Record], Record] | None:
-        """See `Decoder`."""
         topics, avro = self._topics, self._avro
         if topics is None or (spec := topics.declaration(source)) is None or (schema := spec.schema) is None:
             return avro

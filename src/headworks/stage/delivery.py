@@ -1,10 +1,10 @@
-"""A delivery: it reads records, transforms them, and writes them to one target, for ever.
+"""A delivery: the loop that reads records, transforms them and writes them to one target.
 
-    open the target: it says how far we were, and locks out earlier processes
+    open the target: it returns the stored positions and fences earlier processes
     read → transform → write records and position together → read …
 
-After any error the delivery opens both ends again and continues where the target says. So an answer that was lost does
-no harm. A record that the target refuses is found by halving the batch, and becomes a dead letter.
+After any error, the delivery reopens both ends and resumes from the target's position, so a lost response is harmless.
+A record that the target rejects is isolated by bisecting the batch, and dead-lettered.
 
 Read next: `interface.py`.
 """
@@ -37,14 +37,14 @@ from headworks.stage.transform import Result, Sql, Transform, Unchanged
 from headworks.streams.log.record_batch import Record
 from headworks.unit.storing_node import StoringNode
 
-READ_S = 0.5  # the usual wait for records, and so for the end
+READ_S = 0.5  # the usual read timeout, which also bounds the delay of a stop
 IDLE_S_MAX = 20.0  # the wait of an idle delivery grows to this
-LOOK_S = 5.0  # between two looks at what waits
+LOOK_S = 5.0  # between backlog measurements
 USUAL_S = 10.0
 STALLED_S = 30.0  # a step that takes longer is reported
 BACKOFF_S, BACKOFF_S_MAX = 0.5, 30.0
 SMALL_RECORDS_MAX, SMALL_BYTES_MAX = 500, 128 * 1024  # a source with a backlog returns more at once
-SLOW_S = 20.0  # after a longer write the next ones have fewer records: Kafka aborts a transaction after a minute
+SLOW_S = 20.0  # a slower write shrinks the next ones, because Kafka aborts a transaction after a minute
 FULL_RECORDS = 1000  # with such a backlog, a pause would not make the next write larger
 LOGGED_LETTERS_MAX = 10  # per batch
 NOTHING = Backlog(0)
@@ -53,8 +53,9 @@ log = logging.getLogger("headworks")
 
 @dataclass(frozen=True)
 class Progress:
-    """What a delivery tells about itself, in records: `lost` before it has read them, and `late` for their window.
-    `problem`: why it does not move records now.
+    """A delivery's record counts. `lost` were deleted before being read, and `late` missed their window.
+
+    `problem` is the reason why the delivery is currently stalled.
     """
 
     delivered: int = 0
@@ -66,7 +67,7 @@ class Progress:
 
 
 class Delivery:
-    """Runs in a thread of its own. `name`: the target, for people."""
+    """Runs in its own thread. `name` is the target's display name."""
 
     def __init__(self, name: str, ends: Ends, transform: Transform) -> None:
         self.name = name
@@ -79,7 +80,7 @@ class Delivery:
         self._looked_at = 0.0
         self._busy_since: float | None = None  # None between two attempts
         self._is_resumed = False  # source and target agree on the position
-        self._buried: set[tuple[int, int]] = set()  # of the present batch, parts of which may be repeated
+        self._buried: set[tuple[int, int]] = set()  # dead-lettered from the current batch, which may be partly retried
         self._records_max = float("inf")  # of one write
         self._blocked_at: dict[int, Position] | None = None  # the stored positions when a write failed
         self._storing_node = StoringNode()
@@ -94,14 +95,14 @@ class Delivery:
 
     @property
     def doubt(self) -> str:
-        """What may be wrong with the source, the query or the target; mostly empty."""
+        """A warning about the source, the query or the target; usually empty."""
         if (since := self._busy_since) is not None and time.monotonic() - since > STALLED_S:
             causes = "a table may be locked, a program may be hung, or the network may be slow"
             return f"{self.name}: a step has taken over {STALLED_S:.0f} s; {causes}"
         return "; ".join(filter(None, (self._source.doubt, self._transform.doubt, getattr(self._target, "doubt", ""))))
 
     def run(self, over: threading.Event) -> None:
-        """Until `over` is set. An unexpected exception sets it too: the next run of the stage starts afresh."""
+        """Run until `over` is set. An unexpected exception also sets it, so that the stage restarts."""
         try:
             self._run(over)
         except BaseException:
@@ -132,7 +133,7 @@ class Delivery:
                 throttled_s = self._target.throttled_until - time.monotonic()
                 over.wait(max(backoff_s(failures, BACKOFF_S, BACKOFF_S_MAX), throttled_s))
         if self._is_resumed:
-            with suppress(Error):  # a stage that takes our place begins there
+            with suppress(Error):  # a replacement stage starts from this position
                 self._target.flush()
                 self._acknowledge(self._target.written)
                 self._source.keep(self._target.written)
@@ -147,8 +148,8 @@ class Delivery:
         self._respond()
 
     def _leave(self, former: FormerSource) -> None:
-        """Pass on the last records of what this stage has read until now."""
-        own, self._source = self._source, former
+        """Drain the stage's former source."""
+        current, self._source = self._source, former
         try:
             self._resume(self._target.open(former.name, former.open()))
             former.announce({number: self._target.written[number] for number in self._places}, self._reached())
@@ -159,27 +160,27 @@ class Delivery:
             self._reopen()  # readers of the target see the last transaction by then
             former.leave(self._places)
         finally:
-            self._source = own
+            self._source = current
 
     def _reached(self) -> dict[int, int]:
-        """By partition, the offset after the newest record that was passed on."""
-        return {number: one.offset for number, one in self._places.items()}
+        """The offset after the newest delivered record, by partition."""
+        return {number: position.offset for number, position in self._places.items()}
 
     def _flush(self) -> None:
-        """Write all that waits."""
+        """Write all buffered records."""
         self._target.flush()
 
     def _resume(self, known: Mapping[int, Position]) -> None:
-        """Continue where the target says, or where the source says that we have to."""
+        """Resume from the target's positions, unless the source overrides them."""
         self._places = self._source.resume(known)
         self._report_loss()  # before the position moves past the evidence
-        moved = {number: one for number, one in self._places.items() if known.get(number) != one}
-        if moved:  # before anything else, so that the target alone says from now on where we are
+        moved = {number: position for number, position in self._places.items() if known.get(number) != position}
+        if moved:  # store them first, so that the target remains the only authority on the position
             self._target.write([], moved)
             self._target.flush()
 
     def _step(self) -> Sequence[Batch]:
-        """Move what has arrived, and return it."""
+        """Deliver the available records and return their batches."""
         batches = self._read()
         if batches:
             with self._writing():
@@ -268,18 +269,18 @@ class Delivery:
             self._measure_backlog()
 
     def _throttle(self, moved: Sequence[Batch], over: threading.Event) -> None:
-        """Let records gather as long as the target asks, unless more of them are probably waiting."""
+        """Let records accumulate while the target is throttled, unless there is probably a backlog."""
         wait_s = self._target.throttled_until - time.monotonic()
         if wait_s > 0 and is_small(moved):
             over.wait(wait_s)
 
     def _write_due(self) -> None:
-        """Write what has waited long enough."""
+        """Write the buffered records that are due."""
         with self._writing() if self._target.delay_s else nullcontext():
             self._target.tick()
 
     def _deliver_all(self, batches: Sequence[Batch]) -> None:
-        """In one transaction if the target can do that, and takes all records."""
+        """Deliver the batches, in one transaction if the target supports that and accepts every record."""
         fits = sum([len(batch.records) for batch in batches]) <= self._records_max
         if len(batches) > 1 and self._target.takes_several and fits:
             with suppress(Refused):
@@ -311,7 +312,7 @@ class Delivery:
         self._update_progress(delivered=self.progress.delivered + count)
 
     def _deliver(self, batch: Batch) -> None:
-        """Write a batch, or what can be written of it."""
+        """Write a batch, dead-lettering the records that the target rejects."""
         if len(batch.records) > min(self._records_max, getattr(self._target, "records_max", self._records_max)):
             for half in halves(batch):
                 self._deliver(half)
@@ -340,7 +341,7 @@ class Delivery:
         return halves(batch) if len(batch.records) > 1 else [batch]
 
     def _transformed(self, batch: Batch) -> Result:
-        """What comes of the records, once each has the version that its topic's schema has now."""
+        """Decode a batch, upgrading records to their topic's current schema version, and transform it."""
         if (decode := self._decoding(batch)) is None:
             return self._transform.apply(self._source.name, batch.partition, batch.records)
         converted, failed = dict[int, Record](), dict[int, str]()
@@ -353,13 +354,13 @@ class Delivery:
         if not failed:
             return result
         numbers = list(converted)
-        return Result(result.records, {**failed, **{numbers[one]: reason for one, reason in result.failed.items()}})
+        return Result(result.records, {**failed, **{numbers[index]: reason for index, reason in result.failed.items()}})
 
     def _reopen(self) -> None:
-        """After the target has refused something. Meanwhile another process may have continued."""
-        if self._target.delay_s:  # it has no transaction to give up, and would forget the records that wait in it
+        """Reopen the target after a rejected write. Raises Conflict if another process has advanced it."""
+        if self._target.delay_s:  # it has no transaction to abort, and would lose its buffered records
             return
-        before = {number: one for number, one in self._target.written.items() if number in self._places}
+        before = {number: position for number, position in self._target.written.items() if number in self._places}
         self._target.close()
         if self._target.open(self._source.name, list(self._places)) != before:
             raise Conflict("another process of this stage wrote to the target concurrently")
@@ -381,10 +382,10 @@ class Delivery:
         if len(failures) > LOGGED_LETTERS_MAX:
             log.error("dead-lettered %s more records of %s", len(failures) - LOGGED_LETTERS_MAX, origin)
 
-    # --- what people see
+    # --- status reporting
 
     def _measure_backlog(self, *, at_once: bool = False) -> None:
-        """Find out now and then what waits."""
+        """Periodically measure the backlog and check for changed partitions."""
         now = time.monotonic()
         if at_once or now - self._looked_at > LOOK_S:
             self._looked_at = now
@@ -395,13 +396,13 @@ class Delivery:
                 raise Unavailable(f"the partitions of {self._source.name} have changed")
 
     def _report(self, error: Error, failures: int) -> None:
-        """Say what is wrong, once, and what waits meanwhile."""
+        """Log an error unless it is a repeat, and update the backlog."""
         problem = str(self._storing_node.named_in(error))
         if problem != self.progress.problem:
             level = logging.WARNING if isinstance(error, Unavailable) else logging.ERROR
             log.log(level, "%s: %s; retrying", self.name, problem)
         waiting = self.progress.waiting
-        with suppress(Error):  # the source may be away
+        with suppress(Error):  # the source may be unavailable
             if self._is_resumed:
                 self._source.keep(self._target.written)
             waiting = self._source.backlog(self._target.written or self._source.resume({}))
@@ -431,16 +432,16 @@ class Delivery:
 
 
 def is_small(batches: Sequence[Batch]) -> bool:
-    """Whether they have records, but few. Batches without any may be a backlog of aborted transactions."""
+    """Whether the batches have only a few records. Empty ones may be a backlog of aborted transactions."""
     records = [record for batch in batches for record in batch.records]
     if not 0 < len(records) <= SMALL_RECORDS_MAX:
         return False
-    parts = [part for one in records for part in (one.key, one.value, *(value for _, value in one.headers))]
+    parts = [part for item in records for part in (item.key, item.value, *(value for _, value in item.headers))]
     return sum([len(part) for part in parts if part]) <= SMALL_BYTES_MAX
 
 
 def halves(batch: Batch) -> list[Batch]:
-    """Two parts of a batch of several records."""
+    """Split a batch of several records in two."""
     middle = len(batch.records) // 2
     first = Batch(batch.partition, batch.records[:middle], batch.positions[:middle], batch.positions[middle - 1])
     return [first, Batch(batch.partition, batch.records[middle:], batch.positions[middle:], batch.following)]

@@ -27,7 +27,6 @@ class HttpPoller(LiveSource):
         self._every_s, self._due_at = duration(route.source.options["every"]), time.monotonic()
 
     def receive(self, wait_s: float) -> list[Record]:
-        """See `LiveSource`."""
         if (late_s := time.monotonic() - self._due_at) < 0:
             self._stopping.wait(min(wait_s, -late_s))
             return []
@@ -45,7 +44,6 @@ class HttpPoller(LiveSource):
             return [malformed(Record(None, body, (), time.time_ns() // 1_000_000), error.message)]
 
     def newest(self, count: int) -> list[Record]:
-        """See `Previewable`."""
         return records_in(self._endpoint.get(BODY_BYTES_MAX))[:count]
 
     def _set_doubt(self, doubt: str) -> None:

@@ -21,7 +21,7 @@ JSON = "application/json"
 
 
 class HttpTarget:
-    """See `Target`. Records must have the offsets of their source records."""
+    """`Target` for a URL. Records must have the offsets of their source records."""
 
     delay_s, takes_several, throttled_until = 0.0, False, 0.0
 
@@ -40,7 +40,6 @@ class HttpTarget:
         return self.written
 
     def write(self, records: Sequence[Record], places: Mapping[int, Position]) -> None:
-        """See `Target`."""
         for partition, position in places.items():  # only one if there are records
             unsent = self._unsent(records, f"{self._topic}-{digest(position.note)}-{partition}")
             for start in range(0, len(unsent), self.records_max):
@@ -81,11 +80,9 @@ class HttpTarget:
         self._accepted.update(records)
 
     def tick(self) -> None:
-        """See `Target`."""
         self.flush()
 
     def flush(self) -> None:
-        """See `Target`."""
         while self._uncommitted:
             partition, position = self._uncommitted.popitem()
             offsets = {(self._topic, partition): position.offset}
@@ -96,7 +93,6 @@ class HttpTarget:
             self.written[partition] = position
 
     def close(self) -> None:
-        """See `Target`."""
         self._uncommitted.clear()
         self._client.close()
 

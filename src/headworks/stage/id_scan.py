@@ -40,18 +40,15 @@ class IdScan:
         self._check_at, self._repeat_at, self._last_incident = 0.0, 0.0, ""
 
     def end(self) -> Position:
-        """See `Scan`."""
         highest = self.table.highest(self.table.not_null)
         return Position(0 if highest is None else max(0, self._integer(highest) + 1))
 
     def position_at(self, value: str) -> Position:
-        """See `Scan`."""
         if not (re.fullmatch(r"[0-9]{1,19}", value) and int(value) < 2**63):
             raise Refused(f"cannot read {self.table.name} from {value!r}: it is not a non-negative 64-bit integer")
         return Position(int(value))
 
     def unread(self, position: Position) -> Condition:
-        """See `Scan`."""
         return self.table.compare(">=", (position.offset,))
 
     def poll(self, position: Position) -> Iterator[Batch]:
@@ -132,7 +129,6 @@ class IdScan:
         return ""
 
     def audit(self, position: Position) -> Position:
-        """See `Scan`."""
         cursor = IdCursor.parse(position)
         (rows, floor), skipped = recount(self.table, self._behind(cursor), cursor.tally)
         if skipped:
@@ -140,7 +136,6 @@ class IdScan:
         return cursor._replace(tally=Tally(rows, None if floor is None else self._integer(floor))).position()
 
     def warnings(self) -> list[str]:
-        """See `Scan`."""
         name, by, warnings = self.table.name, self.table.by_name, []
         if self.table.count(self.table.compare("<", (0,)), 1):
             warnings.append(f"rows of {name} whose {by} is below 0 are not read")

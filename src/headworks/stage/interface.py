@@ -1,9 +1,8 @@
-"""What a stage needs of the places that it reads from and writes to.
+"""The interfaces of a stage's sources and targets.
 
-A source has partitions, and in each of them a position from which to go on. The target keeps the positions, because
-only the target can change them together with the records. All of this raises the errors of `headworks.errors`:
-`Unavailable` for what may work later, `Refused` for records that the target never takes, and others for what a person
-has to mend.
+A source has partitions, each with a position from which to resume. The target stores the positions, because only it can
+commit them together with the records. Methods raise the errors of `headworks.errors`: `Unavailable` for transient
+failures, `Refused` for records that the target will never accept, and others for problems that need an operator.
 """
 
 from __future__ import annotations
@@ -16,14 +15,14 @@ from headworks.streams.log.record_batch import Record
 
 
 class Position(NamedTuple):
-    """Where to go on in a partition. `note`: what else the source must know to do so."""
+    """The resume point in a partition. `note` holds any further state that the source needs."""
 
     offset: int
     note: str = ""
 
 
 class Batch(NamedTuple):
-    """Records that follow each other in a partition, with the position after each of them, and after all of it."""
+    """Consecutive records of a partition, with the position after each record and after the whole batch."""
 
     partition: int
     records: list[Record]
@@ -32,55 +31,54 @@ class Batch(NamedTuple):
 
 
 class Backlog(NamedTuple):
-    """What waits for a target. `since`: the time of the oldest waiting record, in seconds since 1970; 0: none waits."""
+    """The records waiting for a target. `since` is the Unix time of the oldest, or 0 if there are none."""
 
     records: int
     since: float = 0.0
 
 
 class Source(Protocol):
-    """Where records come from. Not for several threads at once. `name`: the topic or table."""
+    """A stage's input. Not thread-safe. `name` is the topic or table."""
 
     name: str
 
-    lost: int  # records that were removed before this stage has read them
-    doubt: str  # why it may miss records, for people; mostly empty
+    lost: int  # records that were deleted before this stage read them
+    doubt: str  # a warning that records may be missed; usually empty
 
     def open(self) -> list[int]:
-        """The partitions. Connects again if that is necessary."""
+        """Connect if necessary, and return the partitions."""
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
-        """Where to go on in each partition. `known`: what the target says; partitions that are missing there are
-        new.
-        """
+        """The resume position of each partition. `known` has the target's positions, and omits new partitions."""
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
-        """What follows, as far as one answer goes; after waiting for it."""
+        """Read the next batches, waiting up to `wait_s` for records."""
 
     def behind(self, places: Mapping[int, Position]) -> dict[int, bool]:
-        """By partition, whether there are records that were not read yet."""
+        """Whether each partition has unread records."""
 
     def backlog(self, places: Mapping[int, Position]) -> Backlog:
-        """What has not been read yet."""
+        """Measure the unread records."""
 
     def keep(self, places: Mapping[int, Position]) -> None:
-        """Note the positions for people, and for a target that has forgotten them."""
+        """Store a copy of the positions, for monitoring and in case the target loses them."""
 
     def close(self) -> None:
         """Disconnect. `open` connects again."""
 
 
 class FormerSource(Source, Protocol):
-    """A source that a stage leaves."""
+    """A source that a stage is leaving."""
 
     def announce(self, places: Mapping[int, Position], reached: Mapping[int, int]) -> None:
-        """Agree with the other stages on the last records: `read` and `behind` end there from now on. `places`: what
-        the target has; `reached`: by partition, the offset after the newest record that was passed on. The target has
-        to be opened again.
+        """Agree with the other stages on the final offsets, at which `read` and `behind` then stop.
+
+        `places` are the target's positions, and `reached` has the offset after the newest delivered record of each
+        partition. The target must then be reopened.
         """
 
     def leave(self, places: Mapping[int, Position]) -> None:
-        """The target has everything before these positions."""
+        """Record that the target has everything before these positions."""
 
 
 @runtime_checkable
@@ -151,10 +149,12 @@ class RolledBack(RefusedWrite):
 
 
 class Target(Protocol):
-    """Where records go. Not for several threads at once. `written`: how far each partition is there for good;
-    `delay_s`: so long records wait in any case; `takes_several`: one `write` may have records of several partitions;
-    `throttled_until`: before this monotonic time the target would rather not get a small write. A target may also
-    have a `doubt`, like a source, and a `records_max` that limits the source records of one write.
+    """A stage's output. Not thread-safe.
+
+    `written` has the durable position of each partition, and `delay_s` is how long the target buffers records. With
+    `takes_several`, one `write` may span partitions. Small writes should wait until the monotonic time
+    `throttled_until`. A target may also have a `doubt`, like a source, and a `records_max` that limits the source
+    records per write.
     """
 
     written: dict[int, Position]
@@ -163,20 +163,20 @@ class Target(Protocol):
     throttled_until: float
 
     def open(self, source: str, partitions: Sequence[int]) -> dict[int, Position]:
-        """Connect, and return `written` for these partitions of a source. From now on no earlier process of this stage
-        can write.
-        """
+        """Connect, fence earlier processes of this stage, and return `written` for these partitions of a source."""
 
     def write(self, records: Sequence[Record], places: Mapping[int, Position]) -> None:
-        """Write records, and how far their partitions are now: both or neither, now or soon. Refused when the target
-        never takes one of them; after any error except `RolledBack` it has to be opened again.
+        """Write records and their positions atomically, possibly after buffering them.
+
+        Raises Refused if the target will never accept one of the records. After any error except `RolledBack`, the
+        target must be reopened.
         """
 
     def tick(self) -> None:
-        """Write what has waited long enough. Called about every second."""
+        """Write the buffered records that are due. Called about once a second."""
 
     def flush(self) -> None:
-        """Write what waits, now."""
+        """Write all buffered records immediately."""
 
     def close(self) -> None:
         """Disconnect. `open` connects again."""

@@ -45,7 +45,6 @@ class LiveSource:
 
     @property
     def is_holding(self) -> bool:
-        """See `Holding`."""
         return bool(self._held)
 
     def sender_blocked_at(self) -> float:
@@ -60,11 +59,9 @@ class LiveSource:
         """Called when all received records are durable."""
 
     def open(self) -> list[int]:
-        """See `Source`."""
         return [0]
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
-        """See `Source`."""
         offset = known[0].offset if known else 0
         self._commit_at = -inf  # held records must not wait for a sender that has failed
         if self._pending and offset <= self._pending[-1].offset + 1:  # otherwise another process has moved it
@@ -74,7 +71,6 @@ class LiveSource:
         return {0: Position(offset, self.note)}
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
-        """See `Source`."""
         numbered = enumerate(self._pending or self._next_batch(wait_s), places[0].offset)
         self._pending = records = [Record(*record[:4], offset) for offset, record in numbered]
         following = Position(places[0].offset + len(records), self.note)
@@ -105,17 +101,14 @@ class LiveSource:
         return min(self._commit_at, self.sender_blocked_at())
 
     def acknowledge(self, places: Mapping[int, Position]) -> None:
-        """See `Acknowledging`."""
         if self._pending and places[0].offset > self._pending[-1].offset:
             self._pending = []
             self.confirm()
 
     def for_batch(self, source: str, records: Sequence[Record]) -> Callable[[Record], Record] | None:
-        """See `Decoder`."""
         return _reject_malformed if any(record.headers for record in records) else None
 
     def behind(self, places: Mapping[int, Position]) -> dict[int, bool]:
-        """See `Source`."""
         return {0: bool(self._pending or self._held)}
 
     def backlog(self, places: Mapping[int, Position]) -> Backlog:
@@ -127,7 +120,7 @@ class LiveSource:
         """See `Source`. Only the target stores the position."""
 
     def close(self) -> None:
-        """See `Source`."""
+        """Disconnect. A no-op unless a subclass holds a connection."""
 
 
 def _reject_malformed(record: Record) -> Record:

@@ -41,7 +41,6 @@ class ModbusSource(LiveSource):
         self._unit = current_run().unit
 
     def receive(self, wait_s: float) -> list[Record]:
-        """See `LiveSource`."""
         if not self._is_due(wait_s):
             return []
         try:
@@ -72,7 +71,6 @@ class ModbusSource(LiveSource):
         return rows
 
     def close(self) -> None:
-        """See `Source`."""
         self._device.close()
 
     def _is_due(self, wait_s: float) -> bool:

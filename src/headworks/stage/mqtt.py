@@ -67,7 +67,6 @@ class MqttSource(LiveSource):
         return super().resume(known)
 
     def receive(self, wait_s: float) -> list[Record]:
-        """See `LiveSource`."""
         try:
             if self._connection is None:
                 self._connection = MqttConnection(self._address, self._session["client"], is_persistent=True)
@@ -99,7 +98,6 @@ class MqttSource(LiveSource):
         """See `Suspendable`. After a disconnect, the broker would resend the batch that is being retried."""
 
     def sender_blocked_at(self) -> float:
-        """See `LiveSource`."""
         return inf if self._connection is None else self._connection.window.full_at
 
     def _subscribe(self, connection: MqttConnection) -> None:
@@ -120,7 +118,6 @@ class MqttSource(LiveSource):
         memory.remember(memory.SESSION, self.note)
 
     def confirm(self) -> None:
-        """See `LiveSource`."""
         if self._connection is not None:
             self._connection.acknowledge()
 
@@ -137,7 +134,6 @@ class MqttSource(LiveSource):
         return records[:count]
 
     def close(self) -> None:
-        """See `Source`."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None

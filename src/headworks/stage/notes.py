@@ -1,16 +1,16 @@
-"""What a stage notes at the offsets of its consumer group, as their metadata. Pure.
+"""The notes that a stage stores as the metadata of its consumer group's offsets. Pure.
 
-    stage NOTE            it reads here; NOTE is that of its position, and begins with the id of the topic
-    stage NOTE > …        the same, and a transaction in another cluster may have moved it on: `topic_target.py`
-    stage NOTE > 2        the same, and it may write with the transactional id of this partition: `topic_target.py`
-    leaving NOTE OFFSET   it is about to read elsewhere, and has passed on records up to this offset
-    paused NOTE DIGEST    it reads no more until a step of its chain says where; DIGEST: of the stages before it
-    joining NOTE          such a step has said that it reads here, and its target may not know that yet
-    left NOTE             it reads elsewhere now
-    closed NOTE           it was removed, and its readers continue from here; a process of it that still lives must stop
-    retired NOTE          it was removed, and another stage writes its target from here
+    stage NOTE            reading here; NOTE is the position's note, which begins with the topic id
+    stage NOTE > …        likewise, but a transaction in another cluster may have advanced it: `topic_target.py`
+    stage NOTE > 2        likewise, and it may write with this partition's transactional id: `topic_target.py`
+    leaving NOTE OFFSET   about to switch sources; has delivered records up to this offset
+    paused NOTE DIGEST    waiting for the next step of its chain; DIGEST covers the upstream stages' offsets
+    joining NOTE          assigned here by such a step; its target may not have this position yet
+    left NOTE             now reading another source
+    closed NOTE           removed; its readers continue from here, and any surviving process must stop
+    retired NOTE          removed; another stage writes its target from here
 
-An offset without such a note was set by a person. Read next: `chain.py`.
+An offset without such a note was set by an operator. Read next: `chain.py`.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ LEFT, CLOSED, RETIRED = READS_NO_MORE
 READING, ENDED = (HERE, LEAVING, JOINING), (CLOSED, RETIRED)
 CONNECTED = (*READING, PAUSED)
 RECEIPT = " > "
-WINDOW = "/"  # in the note of a position: what follows is about windows
+WINDOW = "/"  # separates the window state in a position's note
 
 
 class Noted(NamedTuple):
-    """An offset and its note. `kind` is empty when a person has set it. `reached`: what follows was not passed on."""
+    """An offset and its note. `kind` is empty if an operator set it. Records from `reached` on are undelivered."""
 
     offset: int
     kind: str
@@ -40,7 +40,7 @@ class Noted(NamedTuple):
 
     @property
     def id(self) -> str:
-        """Of the topic; empty if its cluster has no ids."""
+        """The topic id; empty if the cluster has no ids."""
         return topic_id(self.note)
 
 
@@ -48,7 +48,7 @@ Notes = dict[int, Noted]  # by partition
 
 
 def parse(committed: OffsetAndMetadata) -> Noted:
-    """What the metadata of an offset says."""
+    """Parse the metadata of a committed offset."""
     offset, (kind, _, rest) = committed.offset, committed.metadata.partition(" ")
     if kind not in (*CONNECTED, LEFT, *ENDED):
         return Noted(offset, "", "", offset)
@@ -68,10 +68,10 @@ def text(one: Noted) -> str:
 
 
 def of_kind(found: Notes, *kinds: str) -> Notes:
-    """Those of these kinds."""
-    return {number: one for number, one in found.items() if one.kind in kinds}
+    """Filter notes by kind."""
+    return {number: noted for number, noted in found.items() if noted.kind in kinds}
 
 
 def topic_id(note: str) -> str:
-    """The topic that a position with this note is in."""
+    """The topic id in a position's note."""
     return note.partition(WINDOW)[0]

@@ -42,8 +42,8 @@ EVERY_S = 3600.0
 RECORDS_MAX = 200_000  # of one file
 BYTES_MAX = 64 * 1024 * 1024  # of the records of one file
 GROUP_RECORDS_MAX, GROUP_BYTES_MAX = 8192, 2 * 1024 * 1024  # of a row group, which is decoded at once
-POSITIONS = b"headworks.positions"  # the metadata of a file: by partition [offset, note]
-NUMBER = b"headworks.number"  # that in its name
+POSITIONS = b"headworks.positions"  # file metadata: [offset, note] by partition
+NUMBER = b"headworks.number"  # file metadata: the sequence number in the file name
 
 
 class RecordBuffer:
@@ -91,8 +91,9 @@ class RecordBuffer:
 
 
 class ParquetTarget:
-    """`Target` for a folder. `name`: the stage, with which the names of the files begin. `over`: is set when the stage
-    ends. `doubt` lists the columns that this process has widened.
+    """`Target` for a directory. `name` is the file name prefix, and `over` is set when the stage stops.
+
+    `doubt` lists the columns that this process has widened.
     """
 
     def __init__(self, folder: str, name: str, every_s: float = EVERY_S, over: threading.Event | None = None) -> None:
@@ -109,7 +110,6 @@ class ParquetTarget:
         self._buffer, self._since = RecordBuffer(), 0.0
 
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
-        """See `Target`."""
         self.close()
         with self._translated_errors():
             self._folder.mkdir(parents=True, exist_ok=True)
@@ -120,7 +120,7 @@ class ParquetTarget:
     def load(self) -> dict[int, Position]:
         """Read the stored positions of all partitions, without locking the directory."""
         with self._translated_errors():
-            numbers = [int(found[1]) for name in os.listdir(self._folder) if (found := self._pattern.fullmatch(name))]
+            numbers = [int(match[1]) for name in os.listdir(self._folder) if (match := self._pattern.fullmatch(name))]
             self._number, self.written, self._schema = 0, {}, Columns(pa.schema([])).schema
             if self._last.exists():
                 self._continue(self._last, self._last.name, 0)
@@ -138,7 +138,9 @@ class ParquetTarget:
         try:
             schema = pq.read_schema(file)
             metadata = schema.metadata or {}
-            self.written = {int(one): Position(*place) for one, place in json.loads(metadata[POSITIONS]).items()}
+            self.written = {
+                int(partition): Position(*fields) for partition, fields in json.loads(metadata[POSITIONS]).items()
+            }
             self._number = number or int(metadata[NUMBER])
         except (ValueError, KeyError) as error:
             problem = f"cannot resume writing to {self._shown}: {name} is corrupt or was not written by this stage"
@@ -146,7 +148,6 @@ class ParquetTarget:
         self._schema = schema
 
     def write(self, records: Sequence[Record], places: Mapping[int, Position]) -> None:
-        """See `Target`."""
         if not self._buffer.count:
             self._since = time.monotonic()
         self._buffer.add(records)
@@ -157,7 +158,6 @@ class ParquetTarget:
             self._finish()
 
     def tick(self) -> None:
-        """See `Target`."""
         if self._buffer.count and time.monotonic() - self._since >= self.delay_s:
             self._finish()
 
@@ -201,7 +201,7 @@ class ParquetTarget:
             self._buffer.write(file, columns, metadata)
 
     def close(self) -> None:
-        """See `Target`. What has no file yet gets one if the stage ends, and is read again otherwise."""
+        """Buffered records are written if the stage is stopping. Otherwise they are dropped and read again."""
         try:
             if self._buffer.count and self._over is not None and self._over.is_set():
                 self._finish()
@@ -212,7 +212,7 @@ class ParquetTarget:
 
     @contextmanager
     def _translated_errors(self) -> Iterator[None]:
-        """Errors of the file system as ours."""
+        """Raise file system errors as Unavailable."""
         try:
             yield
         except BlockingIOError as error:

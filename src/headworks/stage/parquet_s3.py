@@ -45,7 +45,7 @@ def date_directory(timestamp_ms: int) -> str:
 
 
 class S3Target(ParquetTarget):
-    """See `Target`."""
+    """`Target` for a bucket."""
 
     def __init__(
         self,
@@ -62,7 +62,6 @@ class S3Target(ParquetTarget):
         self._staged: dict[str, str] = {}
 
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
-        """See `Target`."""
         self.close()
         self._bucket.check_conditional_writes(self._staging)
         self.load()

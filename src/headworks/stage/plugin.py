@@ -3,9 +3,9 @@
     def decode(record, scale="1"):                      # a `Message`, and the `options:` of the stage
         return {"value": {"level": record.value[0] * float(scale)}}
 
-An exception makes its record a dead letter, unless it is one of the machine: then the record is tried again. While the
-plugin is not installed, records wait. Python cannot exchange an imported package, so the stage ends when another
-version was installed, and its next run uses that.
+An exception dead-letters its record, unless it indicates an environmental failure, in which case the record is retried.
+Records wait while the plugin is not installed. Python cannot replace an imported package, so the stage exits when
+another version is installed, and its next run loads that version.
 
     python -m headworks.stage.plugin DIRECTORY PACKAGE     # for `hw plugin add`: fails unless all its plugins load
 
@@ -37,11 +37,11 @@ from headworks.unit.topics import message_of
 
 KEYS = ("key", "value", "time", "headers")
 REASON_CHARS_MAX = 500
-_calling = threading.Lock()  # each target has a thread, and a plugin need not know
+_calling = threading.Lock()  # each target has its own thread, and plugins need not be thread-safe
 
 
 class PluginTransform:
-    """See `Transform`. Raises NotFound or Refused when the plugin cannot be used with these options."""
+    """`Transform` for a plugin. Raises NotFound or Refused if it cannot be used with these options."""
 
     def __init__(self, home: str, name: str, options: Mapping[str, str]) -> None:
         self._home, self._options = home, {key.replace("-", "_"): text for key, text in options.items()}
@@ -49,7 +49,7 @@ class PluginTransform:
         self._identity, self._digest = _identity(self._plugin.folder), plugins.digest_of(self._plugin)
         self._function = load(self._plugin)
         try:
-            with suppress(ValueError):  # a compiled function may not tell its parameters
+            with suppress(ValueError):  # a compiled function may have no signature
                 inspect.signature(self._function).bind(None, **self._options)
         except TypeError as error:
             hint = f"check the options; the plugin is called as {self._plugin.function}(record, **options)"
@@ -57,67 +57,67 @@ class PluginTransform:
 
     @property
     def doubt(self) -> str:
-        """See `Transform`."""
         return "" if self._plugin.folder.is_dir() else f"the plugin `{self._plugin.name}` was removed"
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
-        """See `Transform`."""
         self._check_installed()
-        made, failed, name = list[Record](), dict[int, str](), self._plugin.name
+        results, failed, name = list[Record](), dict[int, str](), self._plugin.name
         for number, record in enumerate(records):
             try:
                 with _calling:
-                    answer = self._function(message_of(topic, partition, record), **self._options)
-                    made += [without_stale_types(result, record) for result in _records_of(answer, record)]
+                    returned = self._function(message_of(topic, partition, record), **self._options)
+                    results += [without_stale_types(result, record) for result in _records_of(returned, record)]
             except (Exception, SystemExit) as error:
-                if _is_of_machine(error):
+                if _is_environmental(error):
                     raise Unavailable(
                         f"the plugin `{name}` is temporarily unavailable: {_error_text(error)}"
                     ) from error
                 failed[number] = f"the plugin `{name}` failed: {_error_text(error)}"
-        return Result(made, failed)
+        return Result(results, failed)
 
     def _check_installed(self) -> None:
         if _identity(self._plugin.folder) == self._identity:
             return
         try:
-            now = plugins.find(self._home, self._plugin.name)
+            current = plugins.find(self._home, self._plugin.name)
         except NotFound as error:
             raise Unavailable(error.message, hint=error.hint) from None
-        if (now, plugins.digest_of(now)) != (self._plugin, self._digest):
+        if (current, plugins.digest_of(current)) != (self._plugin, self._digest):
             os.kill(os.getpid(), signal.SIGTERM)
-            raise Unavailable(f"the plugin `{now.name}` was replaced; the next run uses {now.package} {now.version}")
-        self._identity = _identity(now.folder)
+            raise Unavailable(
+                f"the plugin `{current.name}` was replaced; the next run uses {current.package} {current.version}"
+            )
+        self._identity = _identity(current.folder)
 
 
-def _is_of_machine(error: BaseException) -> bool:
-    """Whether it is not the fault of a record. Decoders such as gzip raise `OSError`, too, but without a number."""
-    has_number = isinstance(error, OSError) and error.errno is not None
-    return has_number or isinstance(error, ConnectionError | TimeoutError | ImportError | MemoryError)
+def _is_environmental(error: BaseException) -> bool:
+    """Whether the record is not at fault. Decoders such as gzip also raise `OSError`, but without an errno."""
+    has_errno = isinstance(error, OSError) and error.errno is not None
+    return has_errno or isinstance(error, ConnectionError | TimeoutError | ImportError | MemoryError)
 
 
-def _identity(folder: Path) -> tuple[int, int] | None:
+def _identity(directory: Path) -> tuple[int, int] | None:
     try:
-        found = folder.stat()
+        status = directory.stat()
     except OSError:
         return None
-    return found.st_ino, found.st_ctime_ns
+    return status.st_ino, status.st_ctime_ns
 
 
 def load(plugin: plugins.InstalledPlugin) -> Callable[..., Any]:
-    """Import its function. The packages of Headworks come before the dependencies of the plugin."""
+    """Import a plugin's function. Headworks' own packages take precedence over the plugin's dependencies."""
     try:
         site.addsitedir(str(plugin.folder))
-        point = EntryPoint(plugin.name, plugin.function, plugins.GROUP)
-        _import_from(plugin.folder, point.module.partition(".")[0])
-        function: Callable[..., Any] = point.load()
+        entry_point = EntryPoint(plugin.name, plugin.function, plugins.GROUP)
+        _import_from(plugin.folder, entry_point.module.partition(".")[0])
+        function: Callable[..., Any] = entry_point.load()
         if not callable(function):
             raise TypeError(f"{function!r:.80} is not a callable object")
         if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError("a plugin cannot be `async`")
     except (Exception, SystemExit) as error:
-        told = f"cannot load the plugin `{plugin.name}` of {plugin.package} {plugin.version}: {_error_text(error)}"
-        raise Refused(told, hint=f"check its entry point, {plugin.function}", code="broken_plugin") from None
+        message = f"cannot load the plugin `{plugin.name}` of {plugin.package} {plugin.version}: {_error_text(error)}"
+        raise Refused(message, hint=f"check its entry point, {plugin.function}", code="broken_plugin") from None
     return function
 
 
@@ -134,17 +134,17 @@ def _import_from(folder: Path, name: str) -> None:
         raise
 
 
-def _records_of(answer: Any, given: Record) -> Iterator[Record]:
-    """The records in what a plugin has returned. What they leave out is as in the given one."""
-    for one in () if answer is None else [answer] if isinstance(answer, Mapping | str | bytes) else answer:
-        if not isinstance(one, Mapping) or not one.keys() <= set(KEYS):
-            raise ValueError(f'expected a record like {{"key": …, "value": …}}, got {one!r:.80}')
-        headers = tuple((str(name), value_bytes(value)) for name, value in one.get("headers", {}).items())
+def _records_of(returned: Any, original: Record) -> Iterator[Record]:
+    """Convert a plugin's return value to records. Omitted fields are taken from the input record."""
+    for item in () if returned is None else [returned] if isinstance(returned, Mapping | str | bytes) else returned:
+        if not isinstance(item, Mapping) or not item.keys() <= set(KEYS):
+            raise ValueError(f'expected a record like {{"key": …, "value": …}}, got {item!r:.80}')
+        headers = tuple((str(name), value_bytes(value)) for name, value in item.get("headers", {}).items())
         yield Record(
-            value_bytes(one["key"]) if "key" in one else given.key,
-            value_bytes(one["value"]) if "value" in one else given.value,
-            headers if "headers" in one else given.headers,
-            round(float(one["time"]) * 1000) if "time" in one else given.timestamp_ms,
+            value_bytes(item["key"]) if "key" in item else original.key,
+            value_bytes(item["value"]) if "value" in item else original.value,
+            headers if "headers" in item else original.headers,
+            round(float(item["time"]) * 1000) if "time" in item else original.timestamp_ms,
         )
 
 
@@ -153,10 +153,10 @@ def _error_text(error: BaseException) -> str:
 
 
 def main(folder: str, package: str) -> int:
-    """Load all plugins of a package in a folder."""
+    """Load all plugins of a package in a directory."""
     try:
-        for one in plugins.plugins_in(Path(folder), package):
-            load(one)
+        for plugin in plugins.plugins_in(Path(folder), package):
+            load(plugin)
     except Error as error:
         print(error.message)
         return 1

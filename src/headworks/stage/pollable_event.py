@@ -22,13 +22,11 @@ class PollableEvent(threading.Event):
         return self._read_fd
 
     def set(self) -> None:
-        """See `threading.Event`."""
         super().set()
         with suppress(BlockingIOError):
             os.write(self.write_fd, b"\0")
 
     def clear(self) -> None:
-        """See `threading.Event`."""
         super().clear()
         with suppress(BlockingIOError):
             os.read(self._read_fd, 1 << 16)

@@ -1,4 +1,4 @@
-"""A PostgreSQL database as `Database`. It works through PgBouncer in transaction mode, too."""
+"""`Database` for PostgreSQL. It also works through PgBouncer in transaction mode."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from headworks.errors import Conflict, Denied, Error, Refused, Unavailable
 from headworks.stage.database import COMPUTED, NO_UNIQUE_INDEX, quoted
 
 CONNECT_S = 5
-ANSWER_MS = 30_000  # after so long without a sign of the server the connection counts as broken
-PROBE_S = 10  # without probes that time does not run while we wait for an answer
-LOCK_MS = 5000  # so long a new process waits for a transaction of its predecessor
+ANSWER_MS = 30_000  # the connection is considered broken after this long without an acknowledgement
+PROBE_S = 10  # without keepalives, that timeout does not run while waiting for a response
+LOCK_MS = 5000  # how long a new process waits for its predecessor's transaction
 
 OF_A_RECORD = (
     psycopg.DataError,
@@ -65,7 +65,7 @@ class PostgresqlDatabase:
         self._made: psycopg.Connection[tuple[Any, ...]] | None = None
 
     def name(self, name: str) -> str:
-        """See `Database`. The client takes a single `%` for a value."""
+        """Quote an identifier, and escape `%`, which psycopg would read as a placeholder."""
         return quoted(name).replace("%", "%%")
 
     def connect(self) -> None:
@@ -100,8 +100,8 @@ class PostgresqlDatabase:
             elif not self._lock_in_time(keys):
                 self._open.execute(_END_HOLDERS, keys)
                 if not self._lock_in_time(keys):
-                    told = f"cannot write to {self._name}: another process of this stage has a transaction open"
-                    raise Unavailable(told, hint="stop that process or terminate its database session")
+                    message = f"cannot write to {self._name}: another process of this stage has a transaction open"
+                    raise Unavailable(message, hint="stop that process or terminate its database session")
 
     def _lock_in_time(self, keys: tuple[int, list[int]]) -> bool:
         self._open.execute(f"set local lock_timeout = {LOCK_MS}".encode())
@@ -113,17 +113,15 @@ class PostgresqlDatabase:
         return True
 
     def execute(self, statement: str, values: Sequence[Any] = ()) -> int:
-        """See `Database`."""
         with self._translated_errors():
             return self._open.execute(statement.encode(), values).rowcount
 
     def select(self, statement: str, values: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
-        """See `Database`."""
         with self._translated_errors():
             return self._open.execute(statement.encode(), values).fetchall()
 
     def columns(self, table: str) -> dict[str, str]:
-        """See `Database`. A domain counts as the type that it is made of."""
+        """A domain is reported as its base type."""
         return {name: type for name, type, *_ in self._column_definitions(table)}
 
     def _column_definitions(self, table: str) -> list[tuple[Any, ...]]:
@@ -131,12 +129,10 @@ class PostgresqlDatabase:
         return self.select(_COLUMNS, (qualified(table), COMPUTED))
 
     def commit(self) -> None:
-        """See `Database`."""
         with self._translated_errors():
             self._open.commit()
 
     def close(self) -> None:
-        """See `Database`."""
         if self._made is not None:
             with suppress(psycopg.Error):
                 self._made.close()
@@ -144,7 +140,7 @@ class PostgresqlDatabase:
 
     @contextmanager
     def _translated_errors(self) -> Iterator[None]:
-        """Errors of PostgreSQL as ours."""
+        """Translate psycopg errors to those of `headworks.errors`."""
         try:
             yield
         except psycopg.Error as error:
@@ -153,12 +149,12 @@ class PostgresqlDatabase:
             raise Refused(f"{self._name} rejected the data: {error}") from error
 
     def _ours(self, error: psycopg.Error) -> Error:
-        told = str(error).strip().partition("\n")[0].removeprefix("ERROR:  ")
+        message = str(error).strip().partition("\n")[0].removeprefix("ERROR:  ")
         if isinstance(error, NOT_LET_IN):
-            return Denied(f"{self._name} denied access: {told}")
+            return Denied(f"{self._name} denied access: {message}")
         if isinstance(error, OF_A_RECORD):
-            return Refused(f"{self._name} rejected the data: {told}")
+            return Refused(f"{self._name} rejected the data: {message}")
         if isinstance(error, psycopg.ProgrammingError | psycopg.NotSupportedError):
             code = NO_UNIQUE_INDEX if isinstance(error, errors.InvalidColumnReference) else None
-            return Conflict(f"cannot use {self._name}: {told}", code=code)
-        return Unavailable(f"cannot reach {self._name}: {told}")
+            return Conflict(f"cannot use {self._name}: {message}", code=code)
+        return Unavailable(f"cannot reach {self._name}: {message}")

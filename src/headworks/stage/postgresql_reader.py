@@ -119,12 +119,10 @@ class PostgresqlReader(PostgresqlDatabase):
             self.execute(_SETTINGS)
 
     def select(self, statement: str, values: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
-        """See `Database`."""
         self._begin()
         return super().select(statement, values)
 
     def describe(self, name: str) -> TableDefinition:
-        """See `TableReader`."""
         columns, key, has_versions = [], {}, False
         for column, type_name, modifier, is_array, key_index, has_xmin in self.select(_COLUMNS, (_regclass(name),)):
             field_type, has_versions = FieldType(KINDS.get(type_name, "text")), has_xmin
@@ -136,7 +134,6 @@ class PostgresqlReader(PostgresqlDatabase):
         return TableDefinition(name, tuple(columns), tuple(key[index] for index in sorted(key)), has_versions)
 
     def traits(self, table: str, by: str) -> Traits:
-        """See `TableReader`."""
         if not (matches := self.select(_TRAITS, (_regclass(table), by))):
             raise Conflict(f"cannot read {table}: it has no column {by}")
         return Traits(*matches[0])

@@ -50,7 +50,6 @@ class PostgresqlValues:
     time_type = "timestamptz"
 
     def column_type(self, declared: FieldType | None, value: Any) -> str:
-        """See `ColumnTypes`."""
         if declared is None and type(value) is int:  # JSON writes 21.0 as 21, so fractions may follow
             return "numeric"
         field_type = declared or infer_type(value) or TEXT
@@ -68,7 +67,6 @@ class PostgresqlValues:
         return wider + binding.column.type.removeprefix(element)
 
     def conversion(self, binding: Binding, kind: type) -> Conversion | None:
-        """See `ColumnTypes`."""
         column, declared = binding.column, binding.declared
         if column.type.endswith("[]") and kind is list:
             element = column._replace(type=column.type.removesuffix("[]"))
@@ -88,7 +86,6 @@ class PostgresqlValues:
         return partial(_CONVERSIONS[column.type], binding)
 
     def time_conversion(self, column: TableColumn) -> Conversion:
-        """See `ColumnTypes`."""
         if column.type in (TIMESTAMPTZ, TIMESTAMP, "date"):
             return partial(_record_time, EPOCH if column.type == TIMESTAMPTZ else EPOCH.replace(tzinfo=None))
         if column.type in INTEGER_LIMITS:

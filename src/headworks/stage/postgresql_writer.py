@@ -31,7 +31,6 @@ class PostgresqlWriter(PostgresqlDatabase):
     overriding = "overriding system value"
 
     def describe(self, table: str) -> Table:
-        """See `TableWriter`."""
         columns = {
             name: TableColumn(name, type, tuple(map(int, _MODIFIER.findall(full_type))), has_default)
             for name, type, full_type, has_default in self._column_definitions(table)
@@ -58,12 +57,10 @@ class PostgresqlWriter(PostgresqlDatabase):
                     copy.write_row(row if is_full else [*map(dict(zip(run.columns, row, strict=True)).get, columns)])
 
     def execute_many(self, statement: str, rows: Sequence[Sequence[Any]]) -> None:
-        """See `TableWriter`."""
         with self._translated_errors(), self._open.cursor() as cursor:
             cursor.executemany(statement.encode(), rows)
 
     def rollback(self) -> None:
-        """See `TableWriter`."""
         with self._translated_errors():
             self._open.rollback()
 

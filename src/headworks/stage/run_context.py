@@ -15,7 +15,7 @@ from headworks.unit import Unit, this_run
 
 @dataclass
 class PendingIncidents:
-    """See `incidents.py`."""
+    """The state of `incidents.py`: incidents that have yet to be sent."""
 
     lock: threading.Lock = field(default_factory=threading.Lock)
     texts: dict[str, str] = field(default_factory=dict)  # by key
@@ -24,7 +24,7 @@ class PendingIncidents:
 
 @dataclass
 class Facts:
-    """See `memory.py`."""
+    """The state of `memory.py`: remembered values, and those that have yet to be sent."""
 
     lock: threading.Lock = field(default_factory=threading.Lock)
     known: dict[str, str] = field(default_factory=dict)

@@ -1,4 +1,4 @@
-"""Runs a stage: a thread for each target, and a status line about all of them for `hw ps` and `hw why`.
+"""Runs a stage with one thread per target, and reports a combined status line for `hw ps` and `hw why`.
 
 A stage stops after the batches that are being written. The next run writes the rest.
 """
@@ -66,7 +66,7 @@ def run_stage(over: PollableEvent, before_start: Callable[[], None] = lambda: No
     active = PollableEvent()
     for delivery in deliveries:
         delivery.on_active = active.set
-    threads = [threading.Thread(target=one.run, args=(over,), name=one.name, daemon=True) for one in deliveries]
+    threads = [threading.Thread(target=item.run, args=(over,), name=item.name, daemon=True) for item in deliveries]
     for thread in threads:
         thread.start()
     current_run().unit.ready()
@@ -87,7 +87,7 @@ def run_stage(over: PollableEvent, before_start: Callable[[], None] = lambda: No
 
 
 def settings() -> StageSpec:
-    """What this stage is to do."""
+    """Read and validate the stage's spec from its environment."""
     text = variable(VARIABLE)
     os.environ.pop(VARIABLE, None)  # programs and plugins do not get its credentials
     if not text:
@@ -95,7 +95,7 @@ def settings() -> StageSpec:
             "cannot run a stage outside a platform", hint="declare it under `stages:`; see `hw explain stages`"
         )
     spec = msgspec.json.decode(text, type=StageSpec)
-    if spec.sql and (problem := query_problem(spec.sql)):  # its file was changed; each record would be a dead letter
+    if spec.sql and (problem := query_problem(spec.sql)):  # its file has changed; every record would be dead-lettered
         raise Refused(f"cannot use the query: {problem[0]}", hint="fix the query; no records are consumed until then")
     return spec
 
@@ -106,9 +106,7 @@ def instance() -> int:
 
 
 class Reporter:
-    """Sends a line for `hw ps`, `hw status` and `hw why` when it has changed, and numbers for `hw topic lag` and the
-    metrics.
-    """
+    """Sends changes of the status line (`hw ps`, `hw status`, `hw why`) and counters (`hw topic lag`, metrics)."""
 
     def __init__(self, deliveries: Sequence[Delivery], spec: StageSpec, fallback: str) -> None:
         self._deliveries = deliveries
@@ -117,33 +115,40 @@ class Reporter:
         name = spec.position_name(variable("HEADWORKS_APP"), variable("HEADWORKS_UNIT"))
         source, targets = parse_address(spec.source).name, map(parse_address, spec.targets)
         self._targets = [
-            TargetState(one.shown, group_of(name, one), source, "starting", fallback=fallback) for one in targets
+            TargetState(target.shown, group_of(name, target), source, "starting", fallback=fallback)
+            for target in targets
         ]
 
     def send(self) -> None:
-        """The state of all deliveries; nothing when it is the same as before."""
+        """Send the state of all deliveries if it has changed."""
         now = time.time()
-        lines = [line for one in self._deliveries if (line := state(one.name, one.progress, now, one.delay_s))]
-        text = "; ".join([*lines, *{one.doubt for one in self._deliveries if one.doubt}])
+        lines = [
+            line
+            for delivery in self._deliveries
+            if (line := state(delivery.name, delivery.progress, now, delivery.delay_s))
+        ]
+        text = "; ".join([*lines, *{delivery.doubt for delivery in self._deliveries if delivery.doubt}])
         if text != self._sent:
             self._unit.status(text)
             self._sent = text
-        targets = [_updated(known, one) for known, one in zip(self._targets, self._deliveries, strict=True)]
+        targets = [
+            _updated(previous, delivery) for previous, delivery in zip(self._targets, self._deliveries, strict=True)
+        ]
         if targets != self._targets:
             self._targets = targets
             self._unit.talker.put(lambda outbox: outbox.state("targets", targets=msgspec.to_builtins(targets)))
 
 
-def _updated(known: TargetState, delivery: Delivery) -> TargetState:
+def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
     progress = delivery.progress
     counts = (progress.delivered, progress.dead, progress.late, progress.lost)
     problem, warning = progress.problem[:DETAIL_MAX], delivery.doubt[:DETAIL_MAX]
-    names = (known.target, known.group, known.source)
-    return TargetState(*names, problem, *progress.waiting, *counts, warning, delivery.delay_s, known.fallback)
+    names = (previous.target, previous.group, previous.source)
+    return TargetState(*names, problem, *progress.waiting, *counts, warning, delivery.delay_s, previous.fallback)
 
 
 def state(name: str, progress: Progress, now: float, delay_s: float) -> str:
-    """What is notable about a delivery; empty when all is well. `delay_s`: so long records may wait."""
+    """A delivery's status text, or an empty string if it is healthy. `delay_s` is the expected delay of records."""
     parts = []
     waiting = progress.waiting
     if waiting.records and (progress.problem or now - waiting.since > delay_s):
@@ -160,11 +165,11 @@ def state(name: str, progress: Progress, now: float, delay_s: float) -> str:
 
 
 def many(count: int) -> str:
-    """A number of records."""
+    """Format a record count."""
     return f"{count:,} record{'' if count == 1 else 's'}"
 
 
 def clock(at: float, now: float) -> str:
-    """A time of today, or a date."""
+    """Format a time, with its date if it is at least 12 hours ago."""
     form = "%H:%M" if now - at < 43200 else "%Y-%m-%d %H:%M"
     return time.strftime(form, time.localtime(at))

@@ -67,7 +67,6 @@ class SqliteReader(SqliteDatabase):
         return TableDefinition(name, tuple(columns), tuple(key[index] for index in sorted(key)))
 
     def traits(self, table: str, by: str) -> Traits:
-        """See `TableReader`."""
         is_view, sql = self._catalog_entry(table)
         leads_key = any(column.name == by for column in self.describe(table).primary_key[:1])
         is_indexed = leads_key or bool(self.select(_INDEXED, (_unqualified(table), by)))
@@ -77,7 +76,6 @@ class SqliteReader(SqliteDatabase):
         return Traits(f"{inode} {schema_version}", is_view, is_indexed, has_sequence)
 
     def key_expression(self, column: SourceColumn) -> str:
-        """See `TableReader`."""
         return f"source.{quoted(column.name)}"
 
     def is_future(self, column: SourceColumn, margin_s: int) -> str:
@@ -87,7 +85,6 @@ class SqliteReader(SqliteDatabase):
         return f"{value} like '____-%' and {day} > {clock} + {margin_s} / 86400.0"
 
     def rows(self, table: OrderedTable, where: Condition, direction: str, limit: int) -> Iterator[Row]:
-        """See `TableReader`."""
         columns, key_length = table.definition.columns, len(table.order)
 
         @lru_cache(maxsize=CACHED_HEADERS_MAX)

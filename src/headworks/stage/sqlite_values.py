@@ -46,7 +46,6 @@ class SqliteValues:
     time_type = "real"
 
     def column_type(self, declared: FieldType | None, value: Any) -> str:
-        """See `ColumnTypes`."""
         if declared is None:
             return {bool: "boolean", int: "", Decimal: ""}.get(type(value), "text")
         if declared.is_array:
@@ -60,7 +59,6 @@ class SqliteValues:
         return None
 
     def conversion(self, binding: Binding, kind: type) -> Conversion | None:
-        """See `ColumnTypes`."""
         column, declared = binding.column, binding.declared
         affinity = next((name for pattern, name in _AFFINITIES if re.search(pattern, column.type)), "numeric")
         if kind in (str, dict) and (column.type in BINARY or (declared == BYTES and affinity != "text")):
@@ -76,7 +74,6 @@ class SqliteValues:
         return partial(_integer if kind is int and affinity != "real" else _number, affinity, declared)
 
     def time_conversion(self, column: TableColumn) -> Conversion:
-        """See `ColumnTypes`."""
         return lambda time_ms: time_ms / 1000
 
 

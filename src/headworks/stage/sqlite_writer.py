@@ -31,18 +31,15 @@ class SqliteWriter(SqliteDatabase):
         )
 
     def append(self, table: Table, runs: Sequence[Run]) -> None:
-        """See `TableWriter`."""
         statements = {names: insert_statement(self, table.name, names) for names in {run.columns for run in runs}}
         for run in runs:
             self.execute_many(statements[run.columns], run.rows)
 
     def execute_many(self, statement: str, rows: Sequence[Sequence[Any]]) -> None:
-        """See `TableWriter`."""
         with self._translated_errors():
             self._open.executemany(statement, rows)
 
     def rollback(self) -> None:
-        """See `TableWriter`."""
         with self._translated_errors():
             self._open.rollback()
 

@@ -2,9 +2,9 @@
 
     stage · partition · position · note · epoch
 
-Each process of the stage raises the epoch when it begins, and writes only while it is still the same. So a process that
-was paused for an hour cannot write over what its successor has done. If it was paused inside a transaction,
-the successor ends that, where the database allows it: `Database.lock`.
+Each process of the stage increments the epoch when it starts, and writes only while the epoch is unchanged. A process
+that was suspended therefore cannot overwrite its successor's work. If it was suspended inside a transaction, the
+successor terminates that transaction where the database allows it (`Database.lock`).
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from headworks.stage.interface import Position
 from headworks.stage.route import Route
 
 POSITIONS = "headworks_positions"
-OWN_TABLE = -1  # instead of a partition: a stage has created the table that the note names
-COLUMNS = (  # name, type; both databases know these
+OWN_TABLE = -1  # a pseudo-partition: a stage created the table named in the note
+COLUMNS = (  # name and type, valid in both databases
     ("stage", "varchar(400) not null"),
     ("partition", "integer not null"),
     ("position", "bigint not null"),
@@ -39,18 +39,18 @@ class TablePositions:
         database, mark = self._database, self._database.mark
         create_positions(database)
         database.lock(self._group, partitions, take_over=True)
-        where, found = f"where stage = {mark} and partition = {mark}", dict[int, Position]()
+        where, positions = f"where stage = {mark} and partition = {mark}", dict[int, Position]()
         for number in partitions:
-            place = (self._group, number)
-            raised = f"update {POSITIONS} set epoch = epoch + 1 {where}"
-            if not database.execute(raised, place):
-                database.execute(f"insert into {POSITIONS} values ({mark}, {mark}, -1, '', 1)", place)
-            ((offset, note, epoch),) = database.select(f"select position, note, epoch from {POSITIONS} {where}", place)
+            key = (self._group, number)
+            increment = f"update {POSITIONS} set epoch = epoch + 1 {where}"
+            if not database.execute(increment, key):
+                database.execute(f"insert into {POSITIONS} values ({mark}, {mark}, -1, '', 1)", key)
+            ((offset, note, epoch),) = database.select(f"select position, note, epoch from {POSITIONS} {where}", key)
             self._epochs[number] = epoch
             if offset >= 0:
-                found[number] = Position(offset, note)
+                positions[number] = Position(offset, note)
         database.commit()
-        return found
+        return positions
 
     def begin(self, partitions: Iterable[int]) -> None:
         """Begin a write transaction."""
@@ -60,24 +60,24 @@ class TablePositions:
         """Move the positions in the open transaction. Raises Conflict unless they are still at `written`."""
         database, mark = self._database, self._database.mark
         where = f"where stage = {mark} and partition = {mark} and epoch = {mark} and position = {mark}"
-        moved = f"update {POSITIONS} set position = {mark}, note = {mark} {where}"
-        for number, one in places.items():
+        update = f"update {POSITIONS} set position = {mark}, note = {mark} {where}"
+        for number, position in places.items():
             before = written.get(number, Position(-1)).offset  # a connection to a pool outlives a failover
-            if not database.execute(moved, (*one, self._group, number, self._epochs[number], before)):
+            if not database.execute(update, (*position, self._group, number, self._epochs[number], before)):
                 reason = "a newer process of this stage has taken over, or the database has lost its latest commits"
                 raise Conflict(f"cannot write to {self._table}: {reason}")
 
     def created_table(self) -> bool:
         """Whether a stage created the target table, and may therefore alter it."""
         mark = self._database.mark
-        mine = f"select epoch from {POSITIONS} where partition = {OWN_TABLE} and (stage = {mark} or note = {mark})"
-        return bool(self._database.select(mine, (self._group, self._table)))
+        query = f"select epoch from {POSITIONS} where partition = {OWN_TABLE} and (stage = {mark} or note = {mark})"
+        return bool(self._database.select(query, (self._group, self._table)))
 
     def mark_created(self) -> None:
         """Record in the open transaction that the stage created the target table."""
         database, mark = self._database, self._database.mark
-        noted = f"insert into {POSITIONS} values ({mark}, {OWN_TABLE}, 0, {mark}, 0) on conflict do nothing"
-        database.execute(noted, (self._group, self._table))
+        insert = f"insert into {POSITIONS} values ({mark}, {OWN_TABLE}, 0, {mark}, 0) on conflict do nothing"
+        database.execute(insert, (self._group, self._table))
 
 
 def create_positions(database: Database) -> None:

@@ -22,7 +22,7 @@ SortKey = tuple[Any, ...]  # the value of `by`, followed by those of the key col
 
 
 class SourceColumn(NamedTuple):
-    """A column of the source table. `type` is None if the database does not tell."""
+    """A column of the source table. `type` is None if the database does not declare one."""
 
     name: str
     type: FieldType | None

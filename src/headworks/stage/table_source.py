@@ -94,14 +94,12 @@ class TableSource:
         self.doubt = "; ".join(self._warnings)
 
     def newest(self, count: int) -> list[Record]:
-        """See `Previewable`."""
         scan = self._create_scan(START)
         rows = scan.table.last_rows(scan.table.not_null, count)
         self._database.commit()
         return scan.records(rows, 0)
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
-        """See `Source`."""
         if known:
             return dict(known)
         if self._route.spec.start == "oldest":
@@ -152,7 +150,6 @@ class TableSource:
         return batch
 
     def behind(self, places: Mapping[int, Position]) -> dict[int, bool]:
-        """See `Source`."""
         return {0: self._count_unread(places[0], 1) > 0}
 
     def backlog(self, places: Mapping[int, Position]) -> Backlog:
@@ -170,7 +167,6 @@ class TableSource:
         """See `Source`. Only the target stores positions."""
 
     def close(self) -> None:
-        """See `Source`."""
         self._table, self._scan, self._page = None, None, iter(())
         self._database.close()
 

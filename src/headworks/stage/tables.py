@@ -36,7 +36,6 @@ class TableTarget:
         self.delay_s, self.takes_several, self.throttled_until = 0.0, True, 0.0
 
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
-        """See `Target`."""
         self._database.connect()
         positions = self._positions.claim(partitions)
         self._schema.refresh()
@@ -45,7 +44,6 @@ class TableTarget:
         return positions
 
     def write(self, records: Sequence[Record], places: Mapping[int, Position]) -> None:
-        """See `Target`."""
         with self._closing_on_error():
             self._begin(places)
             try:
@@ -64,10 +62,9 @@ class TableTarget:
         self._database.connect()
 
     def flush(self) -> None:
-        """See `Target`."""
+        """A no-op: writes are not buffered."""
 
     def close(self) -> None:
-        """See `Target`."""
         self._database.close()
 
     @contextmanager

@@ -95,11 +95,9 @@ class TimestampScan:
         raise Conflict(message, hint=f"restore the previous key; alternatively, {REPLAY_HINT}")
 
     def end(self) -> Position:
-        """See `Scan`."""
         return self._after_all(self._not_future)
 
     def position_at(self, value: str) -> Position:
-        """See `Scan`."""
         bound: str | float = value
         if not self.table.database.enforces_types:  # SQLite compares any values, so match the stored notation
             sample = self.table.highest(self.table.not_null)
@@ -119,12 +117,10 @@ class TimestampScan:
         return (self._start._replace(last=keys[0], tally=Tally()) if keys else self._start).position()
 
     def unread(self, position: Position) -> Condition:
-        """See `Scan`."""
         last = self._parse(position).last
         return self._not_future & self.table.compare(">", last) if last else self._not_future
 
     def poll(self, position: Position) -> Iterator[Batch]:
-        """See `Scan`."""
         cursor, unread, horizon = self._parse(position), self.unread(position), self._horizon
         if self._is_drained:
             if horizon.proposed is None:
@@ -169,7 +165,6 @@ class TimestampScan:
         return superseded
 
     def audit(self, position: Position) -> Position:
-        """See `Scan`."""
         cursor = self._parse(position)
         if not cursor.last:
             return position
@@ -185,7 +180,6 @@ class TimestampScan:
         return cursor._replace(tally=tally).position()
 
     def warnings(self) -> list[str]:
-        """See `Scan`."""
         table = self.table
         latest = f"select max({table.by}) as {table.database.name(table.by_name)} from {table.source}"
         is_future = table.database.is_future(table.order[0], FUTURE_MARGIN_S)

@@ -1,20 +1,20 @@
 """A topic as the target of a stage, in the platform's own cluster or in another one.
 
-The position of a stage is the offset of its consumer group. The transaction that writes the records commits it, at the
-cluster of the target:
+A stage's position is the offset of its consumer group. It is committed in the target's cluster, in the transaction that
+writes the records:
 
     source and target in one cluster    the group's offset in the source topic
-    in two clusters                     the group's offset in the target topic, which means an offset of the source
+    in two clusters                     the group's offset in the target topic, which stands for a source offset
 
-So the second needs as many partitions in the target as in the source.
+The second case therefore needs at least as many partitions in the target as in the source.
 
-Each partition has a transactional id of its own, so a stage can have several instances, and each takes its partitions
-away from those that had them before. A stage with one instance writes all partitions in one transaction, with a further
-id. It takes that id first, and instances of a stage with several take it last: so whatever their order, one of two
-processes that want the same partition is locked out.
+Each partition has its own transactional id, so a stage can have several instances, each of which fences the previous
+owners of its partitions. A single-instance stage writes all partitions in one transaction, under an additional id. It
+acquires that id first, and the instances of a multi-instance stage acquire it last, so one of two processes that
+contend for a partition is always fenced, in any interleaving.
 
-A window of one of several instances has records of all its partitions, and is written with the id of the first. Their
-offsets name that id beforehand, so a process that takes one of them over locks it out, too.
+With several instances, a window has records from all partitions of its instance, and is written under the id of the
+first. Their offsets record that id in advance, so a process that takes over any of them fences the writer too.
 
 Read next: `positions/`, which chooses the group; `topics.py`, for the source.
 """
@@ -41,7 +41,7 @@ from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
 from headworks.unit.topics import Topics
 
-FAULTS = {  # with these codes a cluster refuses single records
+FAULTS = {  # error codes with which a cluster rejects individual records
     f"kafka_{code}"
     for code in (error_codes.MESSAGE_TOO_LARGE, error_codes.INVALID_RECORD, error_codes.INVALID_TIMESTAMP)
 }
@@ -49,7 +49,7 @@ SCHEMA_HEADERS = ("hw-version", "hw-schema")
 
 
 class Written(NamedTuple):
-    """Where a record is in the target."""
+    """The location of a record in the target."""
 
     topic_id: str
     partition: int
@@ -71,30 +71,31 @@ class Receipts:
         self._client, self._group = client, group
 
     def note(self, topic: str, before: Mapping[int, Position], after: Mapping[int, Position], record: Written) -> None:
-        """A transaction with this record is about to move the positions in a topic."""
+        """Store a receipt for a transaction that contains `record` and is about to advance the positions."""
         for number, following in after.items():
             receipt = " ".join(map(str, (*following, *record)))
             text = f"{notes.HERE} {before[number].note}{notes.RECEIPT}{receipt}"
             self._client.commit_offsets(self._group, {(topic, number): before[number].offset}, text)
 
     def positions(self, topic: str, numbers: Sequence[int], counts: Callable[[Written], bool]) -> dict[int, Position]:
-        """How far these partitions have come. `counts`: whether the target has a record, and it is committed."""
-        found = {}
+        """Recover these partitions' positions. `counts` checks whether a record is committed in the target."""
+        positions = {}
         for (name, number), committed in self._client.committed(self._group).items():
-            one = notes.parse(committed)
-            if name != topic or number not in numbers or one.kind not in notes.READING:
+            noted = notes.parse(committed)
+            if name != topic or number not in numbers or noted.kind not in notes.READING:
                 continue
-            found[number] = Position(one.offset, one.note)
-            if " " in one.receipt:
-                offset, note, id, partition, first = one.receipt.split(" ")
+            positions[number] = Position(noted.offset, noted.note)
+            if " " in noted.receipt:
+                offset, note, id, partition, first = noted.receipt.split(" ")
                 if counts(Written(id, int(partition), int(first))):
-                    found[number] = Position(int(offset), note)
-        return found
+                    positions[number] = Position(int(offset), note)
+        return positions
 
 
 class Way(NamedTuple):
-    """`is_own`: the source is in the same cluster. `is_alone`: the stage has one instance. `receipts`: for a source
-    that is a topic of another cluster.
+    """How a stage reaches its target. With `is_own`, the source is in the same cluster.
+
+    With `is_alone`, the stage has one instance. `receipts` is set if the source is a topic in another cluster.
     """
 
     is_own: bool
@@ -103,9 +104,7 @@ class Way(NamedTuple):
 
 
 class TopicTarget:
-    """`Target` for a topic. `place`: the topic and the group. `spec`: how the topic is declared, if it is one of the
-    platform's.
-    """
+    """`Target` for a topic. `spec` is its declaration, if it is one of the platform's topics."""
 
     def __init__(self, client: KafkaClient, topic: str, group: str, way: Way, *, spec: TopicSpec | None = None) -> None:
         self._client, self._way, self._spec = client, way, spec
@@ -115,7 +114,7 @@ class TopicTarget:
         self._writers: dict[int, Transactions] = {}
         self.written: dict[int, Position] = {}
         self._renewed_at = 0.0
-        self._first: int | None = None  # partition of one of several instances
+        self._first: int | None = None  # this instance's first partition, if there are several instances
 
     @property
     def client(self) -> KafkaClient:
@@ -123,7 +122,6 @@ class TopicTarget:
         return self._client
 
     def open(self, source: str, partitions: Sequence[int]) -> dict[int, Position]:
-        """See `Target`."""
         self._source, self._positions_in = source, source if self._way.is_own else self._topic
         self._check_topic(max(partitions, default=0) + 1)
         self._writers = {}
@@ -133,56 +131,59 @@ class TopicTarget:
                 self._writers[part] = writer
         self._first = None if self._way.is_alone else min(partitions, default=None)
         noted = self._noted(partitions)
-        if others := {int(one.receipt) for one in noted.values() if one.receipt.isdecimal()} - {*partitions}:
+        if others := {int(item.receipt) for item in noted.values() if item.receipt.isdecimal()} - {*partitions}:
             for part in others:
                 self._client.transactions(transaction_of(self._group, part))
             noted = self._noted(partitions)
-        found = {number: Position(one.offset, one.note) for number, one in noted.items() if one.kind in notes.READING}
-        if self._way.receipts is not None and (forgotten := [one for one in partitions if one not in found]):
-            found |= self._way.receipts.positions(source, forgotten, self._counts)
-        self.written, self._renewed_at = found, 0.0
+        positions = {
+            number: Position(item.offset, item.note) for number, item in noted.items() if item.kind in notes.READING
+        }
+        if self._way.receipts is not None and (forgotten := [item for item in partitions if item not in positions]):
+            positions |= self._way.receipts.positions(source, forgotten, self._counts)
+        self.written, self._renewed_at = positions, 0.0
         if not self._way.is_alone:
             self.tick()
         return self.written
 
     def _noted(self, partitions: Sequence[int]) -> dict[int, Noted]:
         committed = self._client.committed(self._group, [(self._positions_in, number) for number in partitions])
-        return {number: notes.parse(one) for (_, number), one in committed.items()}
+        return {number: notes.parse(entry) for (_, number), entry in committed.items()}
 
     def _check_topic(self, count: int) -> None:
-        self._id, there = ensure_topic(self._client, self._topic, count)
-        if not self._way.is_own and there < count:
-            told = f"cannot write to {self._topic}: it has {there} partitions, but the source topic has {count}"
+        self._id, actual = ensure_topic(self._client, self._topic, count)
+        if not self._way.is_own and actual < count:
+            message = f"cannot write to {self._topic}: it has {actual} partitions, but the source topic has {count}"
             raise Conflict(
-                told,
+                message,
                 hint=f"increase {self._topic} to {count} partitions; each stores the position of one source partition",
             )
 
     def _counts(self, record: Written) -> bool:
-        """Whether the topic has this record, and it is committed."""
-        place = (self._topic, record.partition)
+        """Whether the record exists in the topic and is committed."""
+        partition = (self._topic, record.partition)
         if record.topic_id != self._id:
             return False
-        start, end = (self._client.offsets([place], at)[place] for at in (START, END))
+        start, end = (self._client.offsets([partition], edge)[partition] for edge in (START, END))
         if not start <= record.offset < end:
             return False
-        batches = self._client.fetch({place: record.offset})
-        return any(one.offset == record.offset for batch in batches for one in batch.records)
+        batches = self._client.fetch({partition: record.offset})
+        return any(fetched.offset == record.offset for batch in batches for fetched in batch.records)
 
     def write(self, records: Sequence[Record], places: Mapping[int, Position]) -> None:
-        """See `Target`."""
         if self._way.is_alone:
             self._write(self._writers[ALL], records, places)
         elif records:
             self._write(self._writers[min(places)], records, places)
         else:
-            for number, one in places.items():
-                self._write(self._writers[number], [], {number: one})
+            for number, position in places.items():
+                self._write(self._writers[number], [], {number: position})
 
     def _write(self, writer: Transactions, records: Sequence[Record], places: Mapping[int, Position]) -> None:
-        offsets = {(self._positions_in, number): one.offset for number, one in places.items()}
+        offsets = {(self._positions_in, number): position.offset for number, position in places.items()}
         first = "" if self._first is None else f"{notes.RECEIPT}{self._first}"
-        texts = {(self._positions_in, number): f"{notes.HERE} {one.note}{first}" for number, one in places.items()}
+        texts = {
+            (self._positions_in, number): f"{notes.HERE} {position.note}{first}" for number, position in places.items()
+        }
         try:
             signed = [self._signed(record) for record in records]
             if signed and self._way.receipts is not None:
@@ -201,7 +202,7 @@ class TopicTarget:
                 and error.code.startswith(("kafka_", "librdkafka"))
                 and error.code not in FAULTS
             ):
-                raise Unavailable(error.message, hint=error.hint) from error  # it is not the fault of a record
+                raise Unavailable(error.message, hint=error.hint) from error  # no record is at fault
             if isinstance(error, Refused):
                 raise RefusedWrite(error.message, self._find_rejected) from error
             raise
@@ -222,23 +223,22 @@ class TopicTarget:
         return self._find_rejected(groups[:middle], first) | self._find_rejected(groups[middle:], first + middle)
 
     def tick(self) -> None:
-        """See `Target`. Clusters forget offsets and transactional ids that are not used, so we write them again."""
+        """Periodically recommit the positions, because clusters expire unused offsets and transactional ids."""
         if self.written and abs(time.time() - self._renewed_at) > RENEW_S:
             self.write([], dict(self.written))
             self._renewed_at = time.time()
 
     def flush(self) -> None:
-        """See `Target`. Nothing waits here."""
+        """A no-op: writes are not buffered."""
 
     def _signed(self, record: Record) -> Record:
-        """With the version of the target's schema instead of that of the source."""
+        """Replace the source's schema version in a record with the target's."""
         if self._spec is None or self._spec.schema is None:
             return record
-        rest = tuple(one for one in record.headers if one[0] not in SCHEMA_HEADERS)
+        rest = tuple(header for header in record.headers if header[0] not in SCHEMA_HEADERS)
         return dead_letters.signed(record._replace(headers=rest), self._group, self._spec)
 
     def close(self) -> None:
-        """See `Target`."""
         self._writers = {}
         self._client.close()
 

@@ -1,8 +1,8 @@
-"""What a stage makes of records: nothing, SQL, a program, or a plugin (`plugin.py`).
+"""The transforms of a stage: none, SQL, a program, or a plugin (`plugin.py`).
 
-A program gets records as lines of JSON on its standard input, and writes those that come of them to its standard
-output. It is started for each batch and ends when it has read everything, as `jq` and `awk` do. So nothing waits in its
-buffers, and no record counts as done before the program has ended well.
+A program reads records as JSON Lines on stdin and writes its results to stdout. It is started for each batch and exits
+at end of input, like `jq` and `awk`. No output can therefore linger in its buffers, and no record counts as processed
+until the program has exited successfully.
 
 Read next: `streams/record_sql.py`.
 """
@@ -42,36 +42,35 @@ from headworks.streams.typed_records import (
 
 PROGRAM_S_MAX = 300.0  # for one batch
 STDERR_CHARS_MAX = 500
-STOPPED = {code for one in (signal.SIGTERM, signal.SIGINT) for code in (-one, 128 + one)}
-SIGNAL_S = 1.0  # a program may get the signal to stop so much earlier than its stage
+STOPPED = {code for number in (signal.SIGTERM, signal.SIGINT) for code in (-number, 128 + number)}
+SIGNAL_S = 1.0  # a program may receive the stop signal this much earlier than its stage
 log = logging.getLogger("headworks")
 
 
 class Result(NamedTuple):
-    """New records, and those that could not be transformed, by their number in the batch, each with the reason."""
+    """The output records, and the reason for each failed input by its index in the batch."""
 
     records: list[Record]
     failed: Mapping[int, str] = MappingProxyType({})
 
 
 class Transform(Protocol):
-    """Changes records."""
+    """Maps input records to output records."""
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
-        """The records that come of these. Refused when it fails as a whole, and one by one may help."""
+        """Transform a batch. Raises Refused if it fails as a whole, and smaller batches may succeed."""
 
     @property
     def doubt(self) -> str:
-        """What may be wrong with it, for people; mostly empty."""
+        """A warning for the operator; usually empty."""
 
 
 class Unchanged:
-    """Passes records on."""
+    """Passes records through."""
 
     doubt = ""
 
     def apply(self, _: str, __: int, records: Sequence[Record]) -> Result:
-        """See `Transform`."""
         return Result(list(records))
 
 
@@ -82,21 +81,19 @@ class Sql:
         self._query = RecordQuery(sql, types)
 
     def apply(self, _: str, __: int, records: Sequence[Record]) -> Result:
-        """See `Transform`."""
         if (results := self._query.apply_batch(records)) is not None:
             return Result(results)
-        made, failed = list[Record](), dict[int, str]()
+        outputs, failed = list[Record](), dict[int, str]()
         for number, record in enumerate(records):
             try:
                 for result in self._query.apply(record):
-                    made.append(without_stale_schema_ids(result, record))
+                    outputs.append(without_stale_schema_ids(result, record))
             except Refused as error:
                 failed[number] = error.message
-        return Result(made, failed)
+        return Result(outputs, failed)
 
     @property
     def doubt(self) -> str:
-        """See `Transform`."""
         names = ", ".join(f"`{name}`" for name in sorted(self._query.unknown))
         missing = [f"no record so far has the field {names}"] if names else []
         return "; ".join(missing + self._query.warnings)
@@ -109,7 +106,6 @@ class WithOffsets:
         self._transform = transform
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
-        """See `Transform`."""
         outputs, failed = list[Record](), dict[int, str]()
         for index, record in enumerate(records):
             result = self._transform.apply(topic, partition, [record])
@@ -120,12 +116,11 @@ class WithOffsets:
 
     @property
     def doubt(self) -> str:
-        """See `Transform`."""
         return self._transform.doubt
 
 
 class Program:
-    """A program that reads and writes lines of JSON. `over`: is set when the stage ends."""
+    """A program that reads and writes JSON Lines. `over` is set when the stage stops."""
 
     doubt = ""
 
@@ -135,29 +130,28 @@ class Program:
         self._command, self._env, self._over = list(command), env, over
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
-        """See `Transform`."""
         if not records:
             return Result([])
-        given = {RecordFields(partition, record).line(topic): record for record in records}
-        lines = b"".join(line + b"\n" for line in given)
+        inputs = {RecordFields(partition, record).line(topic): record for record in records}
+        lines = b"".join(line + b"\n" for line in inputs)
         try:
-            done = self._run(lines)
+            completed = self._run(lines)
         except OSError as error:
             raise Unavailable(f"cannot start {self._command[0]}: {error.strerror}") from error
         except subprocess.TimeoutExpired as error:
             raise Refused(f"{self._command[0]} timed out after {PROGRAM_S_MAX:.0f} s") from error
-        if self._over is not None and self._over.wait(SIGNAL_S if done.returncode in STOPPED else 0.0):
+        if self._over is not None and self._over.wait(SIGNAL_S if completed.returncode in STOPPED else 0.0):
             raise Unavailable(f"cannot finish a batch: {self._command[0]} was stopped with the stage")
-        told = done.stderr.decode("utf-8", "replace").strip()
-        if done.returncode:
-            told = told[-STDERR_CHARS_MAX:]
-            raise Refused(f"{self._command[0]} exited with status {done.returncode}{told and ': '}{told}")
-        if told:
-            log.warning("%s", told)
-        found = filter(None, map(bytes.strip, done.stdout.removeprefix(BOM_UTF8).split(b"\n")))
+        stderr = completed.stderr.decode("utf-8", "replace").strip()
+        if completed.returncode:
+            stderr = stderr[-STDERR_CHARS_MAX:]
+            raise Refused(f"{self._command[0]} exited with status {completed.returncode}{stderr and ': '}{stderr}")
+        if stderr:
+            log.warning("%s", stderr)
+        output_lines = filter(None, map(bytes.strip, completed.stdout.removeprefix(BOM_UTF8).split(b"\n")))
         input_types, results = {*map(raw_types, records)} - {None}, []
-        for line in found:
-            if (result := given.get(line)) is None:
+        for line in output_lines:
+            if (result := inputs.get(line)) is None:
                 result = record_of_line(line, records[-1].timestamp_ms)
                 if raw_types(result) in input_types:  # copied from a record that the program has changed
                     result = result._replace(headers=without_types(result.headers))
@@ -165,7 +159,7 @@ class Program:
         return Result(results)
 
     def _run(self, lines: bytes) -> subprocess.CompletedProcess[bytes]:
-        """A program that takes too long is killed with the processes that it has started."""
+        """Run the program. On a timeout, it is killed along with its descendants."""
         pipe = subprocess.PIPE
         with subprocess.Popen(self._command, env=self._env, stdin=pipe, stdout=pipe, stderr=pipe) as process:
             try:
@@ -178,29 +172,32 @@ class Program:
 
 
 def record_of_line(line: bytes, time_ms: int) -> Record:
-    """The record that a program has written. `time_ms`: its time if the program does not say one."""
+    """Parse a line of program output. `time_ms` is the default timestamp."""
     try:
-        told = decode_exact(line)
+        fields = decode_exact(line)
     except (msgspec.DecodeError, ValueError, ArithmeticError, RecursionError) as error:
         raise Refused(
             f"the program wrote a line that is not valid JSON: {line[:80].decode('utf-8', 'replace')}"
         ) from error
-    if not isinstance(told, dict) or "value" not in told:
+    if not isinstance(fields, dict) or "value" not in fields:
         shown = line[:80].decode("utf-8", "replace")
         raise Refused(f'the program wrote a line without "value": {shown}', hint='write {"key": …, "value": …}')
     try:
-        time_ms = time_ms if told.get("time") is None else milliseconds(told["time"])
-        headers = told.get("all_headers") or list((told.get("headers") or {}).items())
-        made = tuple((str(name), value_bytes(value, encode_exact)) for name, value in headers)
+        time_ms = time_ms if fields.get("time") is None else milliseconds(fields["time"])
+        headers = fields.get("all_headers") or list((fields.get("headers") or {}).items())
+        encoded_headers = tuple((str(name), value_bytes(value, encode_exact)) for name, value in headers)
         return Record(
-            value_bytes(told.get("key"), encode_exact), value_bytes(told["value"], encode_exact), made, time_ms
+            value_bytes(fields.get("key"), encode_exact),
+            value_bytes(fields["value"], encode_exact),
+            encoded_headers,
+            time_ms,
         )
     except (TypeError, ValueError, AttributeError) as error:
         raise Refused(f"the program wrote a record with invalid `headers` or `base64`: {error}") from error
 
 
 def value_bytes(value: Any, encode: Callable[[Any], bytes] = encode_json) -> bytes | None:
-    """A value of a line as the record has it."""
+    """Encode a JSON value as a record's key, value or header."""
     if value is None or isinstance(value, bytes):
         return value
     if isinstance(value, str):

@@ -44,7 +44,7 @@ class Submission(NamedTuple):
 
 
 class WebhookSource(LiveSource):
-    """See `LiveSource`."""
+    """`LiveSource` for HTTP POST requests."""
 
     def __init__(self, route: Route) -> None:
         super().__init__(route)
@@ -61,7 +61,6 @@ class WebhookSource(LiveSource):
     # --- the delivery's thread
 
     def open(self) -> list[int]:
-        """See `Source`."""
         if self._server.ident is None:
             self._server.start()
         elif not self._server.is_alive():
@@ -69,7 +68,6 @@ class WebhookSource(LiveSource):
         return super().open()
 
     def receive(self, wait_s: float) -> list[Record]:
-        """See `LiveSource`."""
         with self._changed:
             self._is_available = True
             self._changed.wait_for(lambda: self._queued, wait_s)
@@ -77,7 +75,6 @@ class WebhookSource(LiveSource):
         return [record for submission in self._writing for record in submission.records]
 
     def confirm(self) -> None:
-        """See `LiveSource`."""
         while self._writing:
             self._writing.pop().is_stored.set_result(True)
 

@@ -65,7 +65,6 @@ class WindowDelivery(Delivery):
 
     @property
     def doubt(self) -> str:
-        """See `Delivery`."""
         doubts = [super().doubt, *self._query.warnings]
         if (group := self._awaited) and time.monotonic() - self._unblocked_at > BLOCKED_S:
             stage = stage_of_group(group).removeprefix("main.")
@@ -93,7 +92,7 @@ class WindowDelivery(Delivery):
 
     def _reached(self) -> dict[int, int]:
         """Closed windows may have records that follow the first one of an open window."""
-        return {number: max(place.offset, self._windows.seen(number)) for number, place in self._places.items()}
+        return {number: max(position.offset, self._windows.seen(number)) for number, position in self._places.items()}
 
     def _flush(self) -> None:
         """Close all windows for a change of the chain. Their remaining records will form second results."""

@@ -86,7 +86,7 @@ class FirstStart:
 
 
 class ClaimedTarget:
-    """See `Target`. Positions within the source's own cluster need no claim: they share its history."""
+    """`Target` with a claim. Positions within the source's own cluster need no claim: they share its history."""
 
     def __init__(
         self, route: Route, create: Callable[[Route], Target], home: Callable[[], StageHome] = fetch_home
@@ -106,7 +106,6 @@ class ClaimedTarget:
         return getattr(self._target, name)
 
     def open(self, source: str, partitions: Sequence[int]) -> dict[int, Position]:
-        """See `Target`."""
         self._probe.check_shared()
         if self._slots is None:
             positions = self._target.open(source, partitions)
@@ -276,7 +275,6 @@ class ClaimedTarget:
                 route.report(f"both `from` and the address in `to` changed, so {source} is read as a new source")
 
     def write(self, records: Sequence[Record], places: Mapping[int, Position]) -> None:
-        """See `Target`."""
         if self._slots is not None:
             self._probe.check_epoch()
         self._target.write(records, places)
@@ -292,6 +290,5 @@ class ClaimedTarget:
             self._renewed_at = time.time()
 
     def close(self) -> None:
-        """See `Target`."""
         with closing(self._probe):
             self._target.close()

@@ -17,23 +17,20 @@ from headworks.stage.route import Route
 
 
 class ParquetSlots:
-    """See `SlotStore`."""
+    """`SlotStore` for a Parquet directory."""
 
     def __init__(self, route: Route) -> None:
         self._directory, self._default_key = Path(route.target.place), route.target_group
 
     def open(self, partitions: int) -> None:
-        """See `SlotStore`."""
         with self._translated_errors():
             self._directory.mkdir(parents=True, exist_ok=True)
 
     def open_existing(self) -> bool:
-        """See `SlotStore`."""
         with self._translated_errors():
             return self._directory.is_dir()
 
     def list_keys(self) -> list[str]:
-        """See `SlotStore`."""
         prefix = file_prefix(self._default_key)
         with self._translated_errors():
             names = [name.removeprefix(".") for name in os.listdir(self._directory)]
@@ -46,7 +43,6 @@ class ParquetSlots:
         return stage + tag + self._default_key.removeprefix(stage)
 
     def read(self, key: str) -> Slot:
-        """See `SlotStore`."""
         with self._translated_errors():
             return Slot(key, self._claim_text(key), ParquetTarget(str(self._directory), file_prefix(key)).load())
 
@@ -71,7 +67,7 @@ class ParquetSlots:
             return is_unchanged
 
     def close(self) -> None:
-        """See `SlotStore`."""
+        """A no-op: no files stay open."""
 
     @contextmanager
     def _translated_errors(self) -> Iterator[None]:

@@ -11,41 +11,36 @@ from headworks.stage.route import Route
 
 
 class S3Slots:
-    """See `SlotStore`."""
+    """`SlotStore` for a bucket."""
 
     def __init__(self, route: Route) -> None:
         self._bucket, self._default_key = Bucket(route.target), route.target_group
 
     def open(self, partitions: int) -> None:
-        """See `SlotStore`."""
+        """A no-op: a bucket needs no setup."""
 
     def open_existing(self) -> bool:
-        """See `SlotStore`."""
         return True
 
     def list_keys(self) -> list[str]:
-        """See `SlotStore`."""
         prefix, names = f"{STATE}/{file_prefix(self._default_key)}", self._bucket.names(STATE)
         tags = {match[0] for name in names if name.startswith(prefix) and (match := TAG.match(name, len(prefix)))}
         return [self.key_with(tag) for tag in sorted(tags)]
 
     def key_with(self, tag: str) -> str:
-        """See `SlotStore`."""
         stage = stage_of_group(self._default_key)
         return stage + tag + self._default_key.removeprefix(stage)
 
     def read(self, key: str) -> Slot:
-        """See `SlotStore`."""
         claim, _ = self._bucket.read(_claim_name(key))
         return Slot(key, claim.decode(errors="replace"), S3Target(self._bucket, file_prefix(key)).load())
 
     def swap_claim(self, key: str, expected: str, text: str) -> bool:
-        """See `SlotStore`."""
         claim, etag = self._bucket.read(_claim_name(key))
         return claim == expected.encode() and bool(self._bucket.swap(_claim_name(key), text.encode(), etag))
 
     def close(self) -> None:
-        """See `SlotStore`."""
+        """A no-op: there is no connection to close."""
 
 
 def _claim_name(key: str) -> str:

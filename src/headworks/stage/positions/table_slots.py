@@ -17,27 +17,24 @@ _CLAIM_LOCK = 2**31 - 1  # advisory locks are numbered by partition, without a s
 
 
 class TableSlots:
-    """See `SlotStore`."""
+    """`SlotStore` for a database."""
 
     def __init__(self, database: Database, route: Route) -> None:
         self._database, self._default_key, self._table = database, route.target_group, plain_table(route.target)
         self._file = route.target.place if route.target.kind == "sqlite" else ""
 
     def open(self, partitions: int) -> None:
-        """See `SlotStore`."""
         self._database.connect()
         create_positions(self._database)
         self._database.commit()
 
     def open_existing(self) -> bool:
-        """See `SlotStore`."""
         if self._file and not os.path.exists(self._file):
             return False
         self._database.connect()
         return bool(self._database.columns(POSITIONS))
 
     def list_keys(self) -> list[str]:
-        """See `SlotStore`."""
         database, prefix = self._database, f"{stage_of_group(self._default_key)}.to."
         matches = f"substr(stage, 1, {len(prefix)}) = {database.mark}"
         rows = database.select(
@@ -58,11 +55,9 @@ class TableSlots:
         return not self._database.columns(f"{schema}.{self._table}")
 
     def key_with(self, tag: str) -> str:
-        """See `SlotStore`."""
         return self._default_key + tag
 
     def read(self, key: str) -> Slot:
-        """See `SlotStore`."""
         database = self._database
         rows = database.select(
             f"select partition, position, note from {POSITIONS} where stage = {database.mark}", [key]
@@ -72,7 +67,6 @@ class TableSlots:
         return Slot(key, next((note for number, _, note in rows if number == CLAIM), ""), positions)
 
     def swap_claim(self, key: str, expected: str, text: str) -> bool:
-        """See `SlotStore`."""
         database, mark = self._database, self._database.mark
         database.lock(key, [_CLAIM_LOCK], take_over=True)
         changed = database.execute(
@@ -84,5 +78,4 @@ class TableSlots:
         return bool(changed)
 
     def close(self) -> None:
-        """See `SlotStore`."""
         self._database.close()

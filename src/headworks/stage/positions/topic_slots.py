@@ -16,31 +16,26 @@ _PREFIX = f"{notes.HERE} "  # the embedded broker neither expires such an offset
 
 
 class TopicSlots:
-    """See `SlotStore`."""
+    """`SlotStore` for a topic."""
 
     def __init__(self, route: Route) -> None:
         self._client, self._default_key, self._topic = route.client(route.target), route.target_group, route.target.name
 
     def open(self, partitions: int) -> None:
-        """See `SlotStore`."""
         ensure_topic(self._client, self._topic, partitions)
 
     def open_existing(self) -> bool:
-        """See `SlotStore`."""
         return self._topic in self._client.topics()
 
     def list_keys(self) -> list[str]:
-        """See `SlotStore`."""
         stage, endings = stage_of_group(self._default_key), (SUFFIX, f".{self._topic}")
         groups = [group for group in self._client.list_groups() if stage_of_group(group) == stage]
         return sorted({group.removesuffix(SUFFIX) for group in groups if group.endswith(endings)})
 
     def key_with(self, tag: str) -> str:
-        """See `SlotStore`."""
         return self._default_key + tag
 
     def read(self, key: str) -> Slot:
-        """See `SlotStore`."""
         return Slot(key, self._claim_text(key), committed_positions(self._client, key, self._topic))
 
     def _claim_text(self, key: str, *, stable: bool = False) -> str:
@@ -61,7 +56,6 @@ class TopicSlots:
         return self._claim_text(key, stable=True) == text  # Kafka applies a commit after acknowledging it
 
     def close(self) -> None:
-        """See `SlotStore`."""
         self._client.close()
 
 
