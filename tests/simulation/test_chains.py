@@ -106,7 +106,8 @@ class World:
         source = TopicSource(self.cluster, self.sources[name], group, about, is_own=is_own)
         target = TopicTarget(self.cluster, name, group, Way(True, count == 1)) if is_own else Table(self)
         stage = Delivery(name, Ends(source, target, ListedDeadLetters()), SimpleNamespace(apply=apply))
-        process = greenlet(lambda: stage.run(SimpleNamespace(is_set=bool, wait=lambda _: self.sleep(0.05))))
+        never_over = SimpleNamespace(is_set=bool, set=bool, wait=lambda _: self.sleep(0.05))
+        process = greenlet(lambda: stage.run(never_over))
         process.source, process.stage, self.processes[name, number] = self.sources[name], stage, process
 
     def turn(self, hanging=""):
