@@ -1,11 +1,10 @@
-"""Stages between PostgreSQL, topics, SQLite, Parquet and a cluster of Apache Kafka, while all of their processes are
-killed in turn: is a record lost, written twice, or out of order?
+"""Checks for lost, duplicated or reordered records in a chain of stages while its processes are killed in turn.
 
     python benchmarks/channel_kills.py                 # 500 kills: more than half an hour
     python benchmarks/channel_kills.py --kills 24
 
-It needs Java, Maven and PostgreSQL, and fails if a record is wrong. The chain and the order of the kills:
-tests/support/channel_kills.py.
+The chain connects PostgreSQL, topics, SQLite, Parquet and an Apache Kafka cluster; see tests/support/channel_kills.py.
+Needs Java, Maven and PostgreSQL, and fails on any incorrect record.
 """
 
 from __future__ import annotations

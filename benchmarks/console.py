@@ -1,12 +1,11 @@
-"""The console with very many units, large logs and many open tabs: how soon a page answers, and what that costs.
+"""The response time and cost of the console with many units, large logs and many open tabs.
 
     python benchmarks/console.py                                                       # full size: four minutes
     python benchmarks/console.py --units 50 --tabs 3 --megabytes 10 --seconds 5 --rounds 1          # half a minute
 
-The units are idle `sleep` processes on a real platform, the browser is Chromium without a window. Times are taken in
-the page: from the user's input until the result is there and the browser is about to paint.
-On a busy machine everything takes longer; the number of requests and the processor time stay the same. Read
-next: tables.py.
+The units are idle `sleep` processes on a real platform, and the browser is headless Chromium. Latency is measured in
+the page, from user input until the result is about to be painted. Machine load increases latency, but not the request
+count or CPU time. Read next: tables.py.
 """
 
 from __future__ import annotations

@@ -1,12 +1,11 @@
-"""Consumers get one release after the other while records flow, and processes are killed in the middle: is a record
-lost, handled twice, or out of order?
+"""Checks for lost, duplicated or reordered records while consumers are upgraded and killed under load.
 
     python benchmarks/consumer_upgrades.py                                        # ten million records, 200 swaps
     python benchmarks/consumer_upgrades.py --records 500000 --swaps 40 --kills 10
 
-Two instances of a deployed service read a topic and write another one, with `topics.transactions`. Each swap is a new
-release, which replaces both, one after the other. `kill -9` comes as soon as the first new instance runs, and ends this
-one, the system process or the broker, in turn: tests/support/consumer_upgrades.py.
+Two instances of a deployed service read one topic and write another, with `topics.transactions`. Each swap is a rolling
+update. As soon as the first new instance runs, SIGKILL hits that instance, the system process or the broker, in
+rotation. See tests/support/consumer_upgrades.py.
 """
 
 from __future__ import annotations

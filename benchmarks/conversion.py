@@ -1,10 +1,10 @@
-"""What it costs a reader to convert records of an older version of a topic's schema.
+"""The cost to a reader of converting records from an older version of a topic's schema.
 
     python benchmarks/conversion.py [--records 10000] [--rounds 7]
 
-A Python program reads the same records from the embedded broker again and again: without a schema, compared with a
-schema, and converted by one or two steps of SQL. The ways take turns in each round. What counts is the least processor
-time of the reader, so that other programs matter less.
+A Python program repeatedly reads the same records from the embedded broker: without a schema, checked against a schema,
+and converted by one or two SQL steps. The variants alternate in each round. The reader's minimum CPU time is reported,
+to reduce noise from other programs.
 """
 
 from __future__ import annotations

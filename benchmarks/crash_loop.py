@@ -4,10 +4,10 @@
     python benchmarks/crash_loop.py --seconds 10
     python benchmarks/crash_loop.py --pause 0.1    # ten crashes a second
 
-One service exits at once, has reached its limit of failures, and is started again once a second, as runit and s6 do
-(`backoff_max: 1s`; the default is once a minute). Its 100 siblings are killed one after the other, and the time counts
-from the signal until the first instruction of the next run. Short periods with and without the crash loop take turns
-in random order, so other work on the machine affects both alike.
+One service exits immediately, has reached its failure limit, and is restarted once a second, as under runit and s6
+(`backoff_max: 1s`; the default is once a minute). Its 100 siblings are killed in turn, and timed from the signal to the
+first instruction of the next run. Short periods with and without the crash loop alternate in random order, so
+background load affects both equally.
 """
 
 from __future__ import annotations

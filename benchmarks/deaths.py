@@ -1,13 +1,13 @@
-"""Crash anywhere: kill -9 of the system process and of boot, and what of that was lost or done twice.
+"""Crash recovery: counts lost and duplicated work after SIGKILL of the system process and of boot.
 
     python benchmarks/deaths.py                               # more than 10,000 deaths: two minutes
     python benchmarks/deaths.py --seeds 100 --kills 9         # half a minute
 
-*Simulated*: the production loop on random platforms while people start, stop and deploy and schedules come due. It dies
-before and after any of its calls into the world, boot dies now and then, and each promise is read off the machine's own
-record (tests/simulation). *Real*: the processes of a platform, killed at each named step of a request, which begins a
-task or restarts a service (tests/support/request_deaths.py). How boot dies at each step of a start and a stop, and what
-the next one makes of that, is in tests/faults/boot/test_boot_adopt.py.
+*Simulated*: the production loop runs random platforms with operator requests, deployments and schedules. It crashes
+before and after any external call, boot crashes occasionally, and the invariants are checked against the machine's own
+record (tests/simulation). *Real*: a platform's processes are killed at each failpoint of a request that starts a task
+or restarts a service (tests/support/request_deaths.py). tests/faults/boot/test_boot_adopt.py covers crashes of boot at
+each step of a start and a stop.
 """
 
 from __future__ import annotations

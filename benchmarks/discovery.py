@@ -1,12 +1,12 @@
-"""Discovery: how soon another node finds a new instance of a service, and forgets a dead one.
+"""Discovery: how quickly another node sees a new instance of a service, and drops a dead one.
 
     python benchmarks/discovery.py                 # about a minute
     python benchmarks/discovery.py --starts 3
 
-Two real nodes on this machine, each behind its nginx. A service with `publish: {name: …}` is started on the second one,
-and writes down when it listens. Then it is killed, and not restarted. On the first node, which publishes a service of
-its own, a browser asks for the name, and a program lists the processes of the app in the shared store. In the end the
-second node is stopped with SIGSTOP, so it falls silent as after a power cut.
+Two real nodes run on this machine, each behind its own nginx. A service with `publish: {name: …}` starts on the second
+node, records when it listens, and is then killed without a restart. On the first node, which publishes a service of its
+own, a browser requests the name and a program lists the app's processes in the cluster store. Finally, the second node
+receives SIGSTOP to mimic a power cut.
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
-"""Failover: how long after the failure of a node its programs run on another one.
+"""Failover: the time from a node's failure until its programs run on another node.
 
     python benchmarks/failover.py                      # 100 failures with each store: ten minutes
     python benchmarks/failover.py --failures 5 --stores embedded
 
-Real nodes on this machine have an ordinary and an exclusive service, with the usual lease of 6 s. At a random moment
-all processes of the node that runs them are stopped with SIGSTOP. So it falls silent as after a power cut: its
-connections stay open, and nothing tells the others. Each program writes down when it has started, and the time counts
-from the signal until then. Then the node is killed and started again, and the other one fails.
+Real nodes on this machine run an ordinary and a singleton service, with the default lease of 6 s. At a random moment,
+all processes of the hosting node receive SIGSTOP. This mimics a power cut: connections stay open, and peers are not
+notified. Time is measured from the signal to the start that each program records. The node is then killed and
+restarted, and the other node fails next.
 
-With the embedded store a third node keeps it, and never fails. With PostgreSQL there are two nodes, and the one that
-fails is the leader: the other one has to be elected first. Several platforms work side by side, since they mostly wait.
+The embedded store is hosted by a third node that never fails. With PostgreSQL there are two nodes and the leader fails,
+so failover includes an election. Several platforms run concurrently, since they mostly wait.
 """
 
 from __future__ import annotations

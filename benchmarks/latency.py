@@ -1,4 +1,4 @@
-"""How soon a record reaches the program that handles it, at 1,000 records a second: directly, and through a stage.
+"""End-to-end record latency at 1,000 records a second, directly and through a stage.
 
     python benchmarks/latency.py                    # a minute each: steady, an upgrade, changes of the chain
     python benchmarks/latency.py --only steady --seconds 10
@@ -7,14 +7,13 @@
     producer ─► raw ─┬─► handler
                      └─► stage with SQL ─► good ─► handler
 
-Both paths run at the same time, with topics that sync each write to the disk: first with one partition, the default,
-then with three. Each record is due at its own millisecond and is timed from then, so a producer that has to wait makes
-the figures worse, not better. The upgrade is a new release, which replaces both handlers and the stage at once. The
-changes are five calls of `hw apply`: they insert two stages before that one, reorder them, bypass one and remove both.
-Each record must arrive exactly once then.
+Both paths run concurrently on topics that sync every write, first with one partition (the default), then with three.
+Each record is timed from its scheduled millisecond, which avoids coordinated omission. The upgrade is a release that
+replaces both handlers and the stage at once. The changes are five calls of `hw apply`, which insert two upstream
+stages, reorder them, bypass one and remove both. Every record must still arrive exactly once.
 
-Before that, the same records are appended to a plain file and synced, and timed in the same way. No durable path can be
-faster than that. The direct path waits for the disk once, the path through the stage three times.
+The baseline appends the same records to a plain file and syncs it, a lower bound for any durable path. The direct path
+waits for the disk once, the path through the stage three times.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""On what a benchmark ran, and what processes cost, read from /proc."""
+"""Describes the benchmark machine and reads the resource usage of processes from /proc."""
 
 from __future__ import annotations
 

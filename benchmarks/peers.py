@@ -1,9 +1,9 @@
-"""Supervisors to compare with: how each is installed into a folder, configured, started and asked.
+"""Installs, configures, starts and queries the supervisors that Headworks is compared with.
 
-Everyone gets the same children and its own defaults, except where the defaults would make N children impossible
-(limits of open files or of services). A peer that cannot be installed raises, and becomes a line of the table's notes.
+All get the same children and their own defaults, except for limits on open files or services that would prevent N
+children. A failed installation raises, and is reported in the table's notes.
 
-Who calls this: supervision.py.
+Used by supervision.py.
 """
 
 from __future__ import annotations

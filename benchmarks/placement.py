@@ -1,12 +1,11 @@
-"""Placement: how long the leader calculates where the instances of very many units run.
+"""Placement: the time that the leader needs to assign the instances of many units.
 
     python benchmarks/placement.py                              # 1,000 nodes and 50,000 units: ten seconds
     python benchmarks/placement.py --nodes 100 --units 5000
 
-The function of the product gets nodes of three sizes at two sites, and units that need different amounts of memory; a
-third of them may run at one site only. It places all of them, then one more, then those of a dead node. Last a leader
-that has just been elected calculates all of it once from what the store has. The times are those of the processor, so
-what else the machine does is left out.
+The production function gets nodes of three sizes at two sites, and units with varying memory needs, a third of them
+restricted to one site. It places all units, then one more, then those of a dead node. Finally, a newly elected leader
+recomputes everything from the store. Figures are CPU time, so background load is excluded.
 """
 
 from __future__ import annotations

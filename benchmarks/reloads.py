@@ -1,14 +1,13 @@
-"""Reloads under load: a web service is replaced again and again while clients ask it. How many requests fail?
+"""Reloads under load: the number of failed requests while a web service is replaced repeatedly.
 
     python benchmarks/reloads.py                  # 20 swaps: four minutes
     python benchmarks/reloads.py --swaps 500      # an hour
 
-The socket is held by the supervisor (here: `listen:`), so connections wait in it until they are accepted. The two
-programs that are served (in Python, and the same in JavaScript, since PM2 shares sockets only among programs of Node)
-come in two manners: one ends at the signal once it has answered what it had taken, one simply dies. The latter breaks
-off what it was about to answer, with any supervisor. Each request is a connection of its own. A swap is what a person
-types for it, until that command returns: with us 5 s or more, because the first new process must run that long before
-the second one is replaced. Peers make few swaps, since they are slow.
+The supervisor holds the socket (`listen:` in Headworks), so connections queue until they are accepted. The server is
+written in both Python and JavaScript, since PM2 shares sockets only among Node programs. One variant drains its
+requests on the stop signal; the other exits immediately, which drops requests in flight under any supervisor. Each
+request uses a new connection. A swap lasts until the reload command returns. For Headworks that is at least 5 s, the
+time that the first new process must run before the second is replaced. Peers make few swaps, since they are slow.
 """
 
 from __future__ import annotations

@@ -1,15 +1,14 @@
-"""Scheduling: very many schedules at once, and how soon a child begins when its time has come.
+"""Scheduling: the cost of many schedules, and the delay from the scheduled time to the start of a child.
 
     python benchmarks/scheduling.py                                      # everything: three minutes
     python benchmarks/scheduling.py --schedules 50000 --seconds 5        # one minute
 
-First the loop of the system process with a world in which nothing happens: no processes, no disk. It is given its
-schedules and fires 1,000 of them a second; shown is how long it takes to load them, what memory they need and how late
-they are. APScheduler does the same in the same way, with 50,000 jobs in memory. For both the clock is the processor
-time that they have used, and jumps over the times in which they wait: what else the machine does is left out.
+First, the loop of the system process runs without processes or disk and fires 1,000 schedules a second. The benchmark
+reports load time, memory and lateness. APScheduler does the same with 50,000 jobs in memory. Both use a clock that
+counts CPU time and skips waits, so background load is excluded.
 
-Then a whole platform, on the real clock: 200 tasks a second come due, and one waits for an entry of the store. Each
-child writes down the time as its first act.
+Then a whole platform runs on the real clock: 200 tasks a second come due, and one waits for a store entry. Each child
+records the time as soon as it starts.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""The shared store beside plain writes into the same server, each a commit of its own.
+"""The cluster store compared with plain, individually committed writes to the same server.
 
     python benchmarks/shared_store.py [postgresql | zookeeper] [--rounds 4]
 
-Both take turns. A transaction of the store reads and changes an entry and adds to its history; a plain write only
-inserts a row, or creates a znode with kazoo. The store combines the transactions that wait into one commit. Each writer
-of rows has its own connection, each writer of znodes a thread.
+The two alternate. A store transaction reads and updates an entry and appends to its history; a plain write only inserts
+a row, or creates a znode with kazoo. The store groups pending transactions into one commit. Each row writer has its own
+connection, and each znode writer its own thread.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""A platform that is disturbed for as long as you like: what is lost by that, and what grows.
+"""Soak test: data loss and resource growth of a platform under continuous faults.
 
     python benchmarks/soak.py                     # an hour
     python benchmarks/soak.py --minutes 0.2       # a look
 
-Services print, crash and write records. One task is due every two seconds, another takes each record. Every few seconds
-the system process, boot, the broker or a service is killed with -9 or hangs for a moment, or a user restarts or
-changes something. In the second half our own processes are left alone, so that it shows whether they grow.
+Services print, crash and write records. One task is due every two seconds, and another processes each record. Every few
+seconds the system process, boot, the broker or a service is killed or briefly suspended, or a user restarts or changes
+something. The second half spares the Headworks processes, to expose leaks.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""How soon programs start, beside a loop that does nothing else, and beside another version of Headworks.
+"""Start latency, compared with a bare spawn loop and with another version of Headworks.
 
     python benchmarks/starts.py                                  # three minutes
     python benchmarks/starts.py --other ../earlier/.venv/bin/hw  # did a change make it slower?
 
-The loop shows what the machine can do at that moment, so the ratios hold on fast and slow days. The children are those
-of supervision.py. The loop waits for its children with `wait`, which is a little quicker than with a pidfd.
+The loop measures the machine's current speed, so ratios are comparable between runs. The children are those of
+supervision.py. The loop reaps them with `wait`, which is slightly faster than a pidfd.
 """
 
 from __future__ import annotations

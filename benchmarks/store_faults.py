@@ -1,9 +1,9 @@
-"""A million events on each engine of the shared store, while servers are killed, frozen and cut off.
+"""A million events on each cluster store engine, while servers are killed, frozen and partitioned.
 
     python benchmarks/store_faults.py [--engines etcd zookeeper] [--events 1000000] [--faults 200] [--in-pairs]
 
-Ends with status 1 if an event was lost, duplicated or reordered, or if any answer fits no correct store.
-`--liar DropsBatches` shows that it does. Progress goes to stderr. The method is in tests/support/store_faults.py.
+Exits with status 1 if an event was lost, duplicated or reordered, or if a response violates the store's contract.
+`--liar DropsBatches` demonstrates a failure. Progress goes to stderr. The method is in tests/support/store_faults.py.
 """
 
 from __future__ import annotations

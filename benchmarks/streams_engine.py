@@ -1,8 +1,8 @@
-"""How fast the log engine is by itself: no sockets, one thread, a temporary home.
+"""The throughput of the log engine alone: no sockets, one thread, a temporary home.
 
     python benchmarks/streams_engine.py [--folder DIR] [--seconds 2]
 
-Prints one line per measure. `syncs/s` is what the disk can do in the same minute; the rest is to be read beside it.
+Prints one line per measurement. `syncs/s` is the disk's sync rate in the same minute, the baseline for the rest.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Supervision of very many units, and of very bad ones. There are no peers: none of them claims to manage that.
+"""Supervision of very many units, and of misbehaving ones. No peer claims to support this, so none is compared.
 
     python benchmarks/supervision_scale.py                                             # full size: four minutes
     python benchmarks/supervision_scale.py --crowd 1000 --units 200 --trials 100 --storm 5         # one minute
 
-Each measure runs once, on a platform of its own; what it means stands beside its function.
-The children are those of supervision.py.
+Each measurement runs once, on its own platform, and is described at its function. The children are those of
+supervision.py.
 """
 
 from __future__ import annotations

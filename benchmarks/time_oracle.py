@@ -1,8 +1,8 @@
-"""The cron engine against the brute-force oracle, whole: every distinct zone, every change of its clock 1970-2037.
+"""The full sweep of the cron engine against the brute-force oracle: every distinct zone and transition, 1970-2037.
 
-For each zone: ± 36 h around each change and one whole year, with all expressions and policies of support/time_oracle.
-Expected are 0 differences. It takes about two hours of one core. Each finished zone is a line of a file in build/, so
-an interrupted run continues, and several can share the work. Other code or other rules of zones begin a new file:
+For each zone it covers ± 36 h around each transition and one whole year, with all expressions and policies of
+support/time_oracle, and expects no differences. It takes about two hours on one core. Finished zones are recorded in a
+file in build/, so runs can resume and share the work. A change to the code or the zone rules starts a new file:
 
     python benchmarks/time_oracle.py                      # all, or what is left of it
     python benchmarks/time_oracle.py --quick              # each kind of change once, no years: half an hour

@@ -1,12 +1,12 @@
-"""A web service gets good and bad releases while clients ask it: what do they notice, and how soon is the old one back?
+"""The errors that clients see, and the time to roll back, when a web service gets good and bad releases under load.
 
     python benchmarks/upgrades.py                        # ours, circus and PM2: ten minutes
     python benchmarks/upgrades.py --peers --good 3 --bad 3
 
-A release is a file that the program reads when it starts. Bad ones crash at once, answer wrongly, or hang before they
-listen. Headworks gets each with `hw deploy`, and its `app.yaml` names a smoke test. The others replace programs, but
-know no releases. So a script does for them what people do: reload, ask the same smoke test ten times, and if one of
-these fails, write the old release again and reload once more.
+A release is a file that the program reads at startup. Bad releases crash immediately, respond incorrectly, or hang
+before they listen. Headworks gets each with `hw deploy`, and its `app.yaml` declares a smoke test. The peers have no
+notion of releases, so a script reloads, runs the same smoke test ten times, and on any failure restores the old release
+and reloads again.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Live values and the units' channel: how many readings a second, and how soon a subscriber sees them.
+"""The throughput and latency of live values sent over a unit's channel.
 
     python benchmarks/values.py [--seconds 5]
 
-A whole platform is started. One unit sends readings as fast as its client takes them, over its channel; then one at a
-time, while a subscriber on the same socket notes when each arrives.
+On a whole platform, one unit sends readings as fast as its client accepts them. It then sends them one at a time, while
+a subscriber on the same socket records each arrival.
 """
 
 from __future__ import annotations
