@@ -1,6 +1,6 @@
-"""What all tests share: the settings of pytest and hypothesis, and a short-lived home.
+"""Shared test setup: pytest and Hypothesis settings, and a temporary home.
 
-Shared code of the tests of one part is in tests/support/<part>.py.
+Helpers for each component are in tests/support/<part>.py.
 """
 
 from __future__ import annotations

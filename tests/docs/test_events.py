@@ -1,4 +1,4 @@
-"""docs/reference/events.md names every kind of event that the code writes, and no other."""
+"""docs/reference/events.md lists exactly the event kinds that the code emits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/contributors/formats/home.md has the same names as `headworks/home.py`, and so has boot."""
+"""The names in docs/contributors/formats/home.md and in boot match `headworks/home.py`."""
 
 from __future__ import annotations
 

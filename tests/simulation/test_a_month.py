@@ -1,4 +1,4 @@
-"""Thirty days of schedules on machines that crash, rest and have their clocks set.
+"""Thirty days of schedules on machines with crashes, downtime and clock steps.
 
 Each instant of each schedule is covered once.
 """

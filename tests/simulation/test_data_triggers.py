@@ -1,4 +1,4 @@
-"""Records and runs under deaths of the loop: each matching record is in exactly one run, or still waits."""
+"""When the loop crashes, each matching record still belongs to exactly one run or remains pending."""
 
 from __future__ import annotations
 

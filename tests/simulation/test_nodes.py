@@ -1,7 +1,4 @@
-"""Units move between nodes, while everything on the nodes and between them fails: no exclusive unit ever runs on
-two of them, and each scheduled time is run once. Units that wait for those of other nodes never start too early or
-twice, and do not wait for ever.
-"""
+"""Under node and network faults, singletons never overlap, schedules fire once, and cross-node dependencies hold."""
 
 from __future__ import annotations
 

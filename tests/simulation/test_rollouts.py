@@ -1,4 +1,4 @@
-"""A broken change costs one instance of a service, a good one reaches all in turn, also after deaths of ours."""
+"""A bad change affects one instance of a service and a good one reaches all in turn, even when Headworks crashes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The share of a node changes while its loop is killed: instances come and go, and those that stay run on."""
+"""A node's assignment changes while its loop crashes. Instances that remain assigned keep running."""
 
 from __future__ import annotations
 

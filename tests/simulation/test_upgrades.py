@@ -1,4 +1,4 @@
-"""Wherever a process dies during an upgrade, the app has exactly the new release in the end, or exactly the old one."""
+"""After a crash at any point of an upgrade, the app ends up entirely on the new release or on the old one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""axe-core, which finds barriers in web pages: contrast that is too low, controls without a name.
+"""axe-core, which finds accessibility defects in web pages, such as low contrast and unlabelled controls.
 
 page.add_init_script(path=axe_core())        # before the page is loaded; the console serves nothing of it
 assert barriers(page) == []

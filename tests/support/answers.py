@@ -1,7 +1,6 @@
-"""What commands answer as data, what a unit finds in its environment and gets from its channel, as lines of text to
-compare with an older version: `hw ps --json units[].pid int`.
+"""Describes JSON output, unit environments and channel responses as lines, for comparison with an older version.
 
-`python -m support.answers` starts a platform of its own and prints the lines.
+An example line is `hw ps --json units[].pid int`. `python -m support.answers` starts its own platform and prints them.
 """
 
 from __future__ import annotations

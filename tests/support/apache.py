@@ -1,11 +1,11 @@
-"""A real Apache Kafka and its programs: a suite that passes there asks for what Kafka does, not for what we do.
+"""A real Apache Kafka and its tools, to verify that a suite tests Kafka's behaviour rather than ours.
 
     if why_not(): pytest.skip(why_not())
     with apache() as address: ...                            a running Kafka, as "127.0.0.1:port"
     java("org.apache.kafka.tools.TopicCommand", "--list", …)  one of its programs, run to its end
 
-Its jars come through Maven, once, into build/apache-kafka/. It runs as one process (KRaft), with its data in a
-temporary folder and all its sockets on free ports of the loopback.
+Maven fetches the jars once, into build/apache-kafka/. Kafka runs as one process (KRaft), with its data in a temporary
+directory and its sockets on free loopback ports.
 """
 
 from __future__ import annotations

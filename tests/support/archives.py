@@ -1,4 +1,4 @@
-"""Archives for tests: written entry by entry, also those that no program would write."""
+"""Builds archives entry by entry, including malformed ones."""
 
 from __future__ import annotations
 

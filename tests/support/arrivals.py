@@ -1,13 +1,13 @@
-"""Numbered records at the places that stages write to: what is lost on the way, there twice, or out of order?
+"""Detects lost, duplicated and reordered records in the targets of stages.
 
     with watching({"archive": in_topic(bootstrap, "archive")}) as seen:
         …                                                  # write the numbers 0, 1, 2 … as the field `n`
         wait_for(lambda: seen["archive"].count >= 1000)
     assert not seen["archive"].faults(range(1000))
 
-The key of a record is `n % KEYS`. Each reader returns the numbers that have come since it was last called.
+The key of a record is `n % KEYS`. Each reader returns the numbers that arrived since its last call.
 
-Who uses this: `channel_kills.py`, tests/faults/stages/.
+Used by `channel_kills.py` and tests/faults/stages/.
 """
 
 from __future__ import annotations

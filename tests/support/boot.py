@@ -1,4 +1,4 @@
-"""A real boot in a home of its own, for tests: started, asked, killed and cleaned away.
+"""Starts, queries, kills and cleans up a real boot process in its own home.
 
 `Node` speaks to boot as the tools do, through `headworks.host`.
 """

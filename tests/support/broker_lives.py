@@ -1,8 +1,8 @@
-"""A broker that is killed again and again while stock clients continue using it, and a record of what they were told.
+"""Repeatedly kills a broker under load from stock clients, and records the responses that they received.
 
-Each life is a fork of a process that has imported everything already, so it begins in a moment. The clients are
-confluent-kafka's: idempotent and transactional producers, and a group that reads and commits. They get no help: what a
-death costs them is what it would cost any client.
+Each broker is forked from a process with everything imported, so it starts quickly. The clients are confluent-kafka's:
+idempotent and transactional producers, and a group that reads and commits. They have no special recovery code, so a
+crash affects them as it would any client.
 
     with Lives(home) as lives, Clients(lives.address, seed) as clients:
         for _ in range(100):

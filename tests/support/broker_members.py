@@ -1,4 +1,4 @@
-"""Members of a group without a broker: what clients do, as plain calls with a clock of the test's own."""
+"""Consumer group members without a broker: client behaviour as plain calls, on a fake clock."""
 
 from __future__ import annotations
 

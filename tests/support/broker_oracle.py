@@ -1,7 +1,7 @@
-"""Another implementation of the Kafka protocol, to check ours: kafka-python's, with messages full of chance.
+"""Generates random messages with kafka-python, as an independent check of our Kafka protocol code.
 
 `message(name, kind, version, draw)` builds a request or a response in which every field of that version has a value.
-Tagged fields stay away: they are optional, and we send none.
+Tagged fields are omitted: they are optional, and we send none.
 """
 
 from __future__ import annotations

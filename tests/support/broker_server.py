@@ -1,4 +1,4 @@
-"""A broker as a process of its own, for tests that talk to it by sockets; and a client that speaks plain frames."""
+"""A broker in a separate process, and a client that sends it raw frames over a socket."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What tests say often to a broker, over a `Wire`."""
+"""Common broker requests, sent over a `Wire`."""
 
 from __future__ import annotations
 

@@ -5,14 +5,14 @@
         tab.open("units")                                        # as a click on the menu does
         expect(tab.page.get_by_role("link", name="web")).to_be_visible()
 
-Start one browser for all tests of a file, since that takes a while. Each tab has cookies of its own, and is logged in
-as an operator. At the end the test fails if the page has logged an error, has sent a request to any other
-host, or has broken its Content-Security-Policy. What a test causes on purpose it names first: `tab.allow("503")`.
+Browser startup is slow, so share one per test module. Each tab has its own cookies and is logged in as an operator. The
+test fails if the page logged an error, contacted another host, or violated its Content-Security-Policy. Declare
+expected errors first: `tab.allow("503")`.
 
-`page` is Playwright's: its `expect` waits until something is so. Look at `tab.picture("name")` when a page is new:
-with CONSOLE_PICTURES=1, as at night, it writes build/pictures/name.png.
+`page` is a Playwright page, so `expect` waits for its condition. Check a new page with `tab.picture("name")`, which
+writes build/pictures/name.png if CONSOLE_PICTURES=1, as in the nightly run.
 
-With CONSOLE_BEHIND_NGINX=1, as at night, each tab reaches the console below a path of a real nginx.
+With CONSOLE_BEHIND_NGINX=1, also set nightly, each tab reaches the console under a path prefix of a real nginx.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The network of nodes on the loopback, whose cables a test can pull.
+"""A loopback network between nodes that a test can partition.
 
-All connections between nodes, and to the server of their store, pass a relay. While a node is unplugged, nothing gets
-to it or from it, and neither side is told. A thread carries the bytes, so the test itself may block.
+All connections between nodes, and to their store's server, pass through a relay. Traffic to and from an unplugged node
+silently stops. The relay runs in a thread, so the test may block.
 """
 
 from __future__ import annotations

@@ -1,6 +1,4 @@
-"""A unit's side of the channel, for tests: the socket and token of a run that lives, and curl as a shell would use
-it.
-"""
+"""A unit's side of the channel: the socket and token of a live run, and a curl client."""
 
 from __future__ import annotations
 

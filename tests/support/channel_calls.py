@@ -1,7 +1,7 @@
-"""A unit that makes every call of its channel and sends every message, with the bodies that docs/reference/channel.md
-has. It prints a line of JSON for each answer: what was asked, and what came. `answers.py` runs it.
+"""A unit, run by `answers.py`, that sends every request and message in docs/reference/channel.md.
 
-It imports nothing of Headworks, so it is the same program for every version.
+It prints each request and its response as a line of JSON. It imports nothing from Headworks, so it works unchanged with
+every version.
 """
 
 from __future__ import annotations

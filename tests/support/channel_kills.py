@@ -4,12 +4,12 @@
                                            └─uplink─► Apache Kafka, three nodes ─downlink─► back
     ticks ─sums (a window)─► sums
 
-PostgreSQL is behind PgBouncer in transaction mode. Each round kills a node of Kafka, a stage, the broker and the system
-process; nodes and stages take turns. Nothing waits until the chain has caught up. A kill comes as soon as a transaction
-that passes through the victim has written its first records: a reader of uncommitted records, or PostgreSQL's table of
-locks, shows that. If these records are written a second time later, the kill has aborted the transaction.
+PostgreSQL is behind PgBouncer in transaction mode. Each round kills a Kafka node, a stage, the broker and the system
+process, rotating through nodes and stages, without waiting for the chain to catch up. A kill comes as soon as a
+transaction through the victim has written its first records, as seen by a read-uncommitted consumer or in PostgreSQL's
+lock table. If those records are written again later, the kill aborted the transaction.
 
-Who uses this: tests/faults/stages/test_links.py, benchmarks/channel_kills.py.
+Used by tests/faults/stages/test_links.py and benchmarks/channel_kills.py.
 """
 
 from __future__ import annotations

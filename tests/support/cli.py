@@ -1,11 +1,11 @@
-"""The command `hw` in tests: called as a person calls it, on a platform in a home of its own.
+"""Runs `hw` as a user would, against a platform in its own home.
 
     with site() as here:
         here.write(SLEEPER)
         here.hw("up", "-d").good()
         assert "sleeper" in here.hw("ps").out
 
-Whatever a test started is ended when the block is left, however it is left.
+Everything that the test started is stopped when the block exits, even on failure.
 """
 
 from __future__ import annotations

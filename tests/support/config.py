@@ -1,6 +1,6 @@
-"""What the tests of the configuration share: loading text, and stories of mistakes.
+"""Helpers for configuration tests: loading text, and stories of errors.
 
-A story file holds stories one after the other:
+A story file holds a sequence of stories:
 
     === title
     text of platform.yaml
@@ -9,8 +9,8 @@ A story file holds stories one after the other:
     ---
     what a person sees
 
-`PYTHONPATH=tests python -m support.config` writes what is seen now into the files; read the difference before you
-commit it.
+`PYTHONPATH=tests python -m support.config` rewrites the files with the current output. Review the diff before
+committing.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The console without a browser: requests as programs, and foreign pages, send them."""
+"""Sends requests to the console without a browser, as scripts and cross-origin pages would."""
 
 from __future__ import annotations
 

@@ -1,13 +1,12 @@
-"""A deployed app whose consumers get one release after the other while records flow, some killed in the middle of it.
+"""Repeatedly upgrades the consumers of a deployed app under load, and kills processes during some upgrades.
 
     found = upgrade_consumers(records=1000, swaps=4, kills=3)
     assert not found.faults
 
-Each swap replaces both instances of a service, one after the other: by a new release, by the one before, or by the same
-one again (`hw restart`). A kill comes when the first new run has begun: of this one, of the system process or of the
-broker, in turn.
+Each swap is a rolling update of two instances: to a new release, the previous one, or the same one (`hw restart`). Once
+the first new run has started, a kill hits that run, the system process or the broker, in rotation.
 
-Who uses this: tests/system/apps/test_consumer_upgrades.py, benchmarks/consumer_upgrades.py.
+Used by tests/system/apps/test_consumer_upgrades.py and benchmarks/consumer_upgrades.py.
 """
 
 from __future__ import annotations

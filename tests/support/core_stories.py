@@ -1,8 +1,7 @@
-"""Stories of the core: what people write and read in `tests/stories/core/*.txt`.
+"""The language of the core stories in `tests/stories/core/*.txt`.
 
-A story is a list of blocks, told to one platform. A block is a command, a line `----`, and what followed. Everything
-behind `#` is for the reader. With `REWRITE_STORIES=1` the answers are written again: read the difference before you
-commit it.
+A story is a list of blocks that are applied to one platform. A block is a command, a line `----`, and the expected
+output. `#` starts a comment. `REWRITE_STORIES=1` regenerates the output; review the diff before committing.
 
     want service|task NAME [key=value …]   configure a unit (keys below); lines before one `----` go together
     want pool NAME SLOTS                   declare a pool

@@ -1,7 +1,7 @@
-"""Machines of a test's own: each has the programs of this one, but its own disk, network, systemd and users.
+"""Isolated machines that share the host's programs but have their own disk, network, systemd and users.
 
-They reach each other through one cable, or through a router that hides the second one, and nothing else. What they
-change is in memory, and gone with them.
+They can reach only each other, directly or through a router that hides the second one. Their changes are kept in memory
+and discarded.
 
     with debian_machines(tmp_path) as (first, second), traffic(first) as seen:
         first.run("/opt/kit/boot.sh")

@@ -1,4 +1,4 @@
-"""Disks of a test's own: small ones that can be filled, and some that take no writes at all.
+"""Private disks for tests: small ones that can be filled, and ones that reject all writes.
 
 with mounted(here.home, "size=24m,mode=700"):
     fill(here.home / "filler")

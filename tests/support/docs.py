@@ -1,13 +1,13 @@
-"""The documentation as tests see it: its pages, their links, and the blocks that a reader can follow.
+"""Parses the documentation into pages, links and executable blocks.
 
-A fenced block is followed when its first line says so:
+A fenced block is executed if its first line has an annotation:
 
     ```yaml file=platform.yaml    the text is written to that file of the page's folder
     ```console run                the lines that begin with `$ ` are run there, the others are what they print
 
-Printed lines must come in this order; a number stands for any number, `…` for anything, several spaces for one.
-A command ends with 0, or with what `# exit code 2` behind it says. `append=platform.yaml` adds the text to the file.
-These words may also stand in a comment above the block: `<!-- file=platform.yaml -->`.
+Output lines must appear in order. A number matches any number, `…` matches anything, and runs of spaces count as one. A
+command must exit with status 0 unless it ends in a comment such as `# exit code 2`. `append=platform.yaml` appends the
+text to the file. Annotations may also be in a comment above the block: `<!-- file=platform.yaml -->`.
 """
 
 from __future__ import annotations

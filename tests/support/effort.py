@@ -1,4 +1,4 @@
-"""How much work something is, in numbers that do not depend on how busy the machine is."""
+"""Measures work in units that do not depend on machine load."""
 
 from __future__ import annotations
 

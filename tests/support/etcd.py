@@ -1,11 +1,11 @@
-"""etcd for tests: a real cluster of one or three members on the loopback, with its files in a temporary folder.
+"""A real etcd cluster of one or three members on the loopback, with its data in a temporary directory.
 
     with etcd_cluster(3) as cluster:
         cluster.address("plant")                etcd://127.0.0.1:PORT,…/plant
         cluster.members[0].kill(); cluster.members[0].start()
         cluster.members[0].run("endpoint", "status")        what etcdctl answers
 
-The programs are those in PATH, or Debian's, unpacked. Next: `store_etcd.py`, which opens stores there.
+The binaries come from PATH or from unpacked Debian packages. Read next: `store_etcd.py`, which opens stores there.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Programs that write down when they run, and a checker that reads what they have written.
+"""Programs that record when they run, and a checker for those records.
 
-Each line has the unit's name, its home and run, the planned time, its fencing token, and CLOCK_BOOTTIME. Nothing of
-Headworks is asked: only what really ran counts.
+Each line has the unit's name, home and run, the scheduled time, the fencing token, and CLOCK_BOOTTIME. The checker
+never queries Headworks, so only actual execution counts.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Firefox without a window, for a few tests that the console works in it as in Chromium.
+"""Headless Firefox, for a few cross-browser tests of the console.
 
-Playwright drives only a Firefox of its own. That of the distributions speaks WebDriver BiDi: JSON over a WebSocket.
+Playwright drives only its own Firefox build, so this uses WebDriver BiDi (JSON over a WebSocket) with the system's.
 
     with firefox() as browser:
         browser.open(url)

@@ -1,4 +1,4 @@
-"""A host name with two addresses of the loopback, of which only the second one leads to a server."""
+"""A host name that resolves to two loopback addresses, of which only the second has a server."""
 
 from __future__ import annotations
 

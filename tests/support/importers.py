@@ -1,10 +1,10 @@
-"""Stories of imports: a foreign file, and what a person sees of `hw import`.
+"""Import stories: a file in another tool's format, and the output of `hw import`.
 
-A story file holds stories one after the other: `=== name.toml: title`, the text, `---`, what is seen. A line `@@ name`
-in the text begins another file beside the first; with `@@+ name` it is imported together with it.
+Each story in a file consists of `=== name.toml: title`, the input, `---`, and the output. A line `@@ name` in the input
+starts another file in the same directory; with `@@+ name`, that file is imported too.
 
-`PYTHONPATH=tests python -m support.importers` writes what is seen now into the files and into the manual; read the
-difference before you commit it.
+`PYTHONPATH=tests python -m support.importers` writes the current output into the files and the manual. Review the diff
+before committing.
 """
 
 from __future__ import annotations

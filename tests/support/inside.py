@@ -1,4 +1,4 @@
-"""The broker in this process, without a socket: what it does with requests is all in `Broker`, which knows of none.
+"""An in-process broker without sockets. `Broker` handles all requests independently of the transport.
 
     with Inside(folder) as inside, inside.cluster() as cluster:
         Writer(cluster).append("orders", [Record(None, b"soup")])

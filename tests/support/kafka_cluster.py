@@ -1,15 +1,15 @@
-"""Three nodes of Apache Kafka with TLS and passwords, as users have them.
+"""A production-like Apache Kafka cluster: three nodes with TLS and passwords.
 
     if why_not(): pytest.skip(why_not())       # of support.apache
     with kafka_cluster() as cluster:
         cluster.plain, cluster.tls, cluster.sasl       addresses of three listeners: "127.0.0.1:port,127.0.0.1:port,…"
         cluster.kill(2); cluster.start(2)              nodes are 1, 2 and 3
 
-`tls` asks for a certificate of the client (`client.pem`, with its key), `sasl` encrypts as well and asks for a name and
-password: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. The files are in `cluster.folder`. Topics get one copy unless a client
-asks for more, as by Kafka's own defaults.
+`tls` requires a client certificate (`client.pem`, with its key). `sasl` is also encrypted and requires a user name and
+password: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. The files are in `cluster.folder`. Topics have one replica by default,
+as in Kafka.
 
-A start takes 30 seconds of processor time and the nodes 600 MB of memory, so all tests of a file share a cluster.
+Startup takes 30 seconds of CPU time and the nodes use 600 MB, so all tests in a module share a cluster.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A line between Kafka clients and a broker of one node, which counts its bytes and breaks at a chosen moment.
+"""A proxy between Kafka clients and a single-node broker that counts bytes and injects faults.
 
     with kafka_line(address) as line:
         line.address                   where clients connect; the broker's answers name it instead of the broker
@@ -7,7 +7,7 @@
         line.fail(ListOffsets)         the next such request ends its connection
         line.fail(ListOffsets, 6)      … or its answer has this error code
 
-A line that is cut is silent, as with a pulled cable; with `hangs_up=True` it ends connections instead.
+A cut link is silent, like a pulled cable. With `hangs_up=True`, it closes connections instead.
 """
 
 from __future__ import annotations

@@ -1,11 +1,10 @@
-"""kafka-python's own integration tests, from its source package; fetched once, into build/clients/, at the first use.
+"""kafka-python's integration tests, fetched from its source package into build/clients/ on first use.
 
-The package leaves out a module and a folder that its tests look for before they connect to a broker that runs already:
-stand-ins for both are put there.
+The package omits a module and a directory that its tests need even with an external broker, so both are stubbed.
 
-The client (3.0.13) can lose a wish: a consumer that subscribes while it is still asking for the metadata of the topics
-it had before takes that answer for the new one, and asks again only when its metadata is five minutes old. That happens
-with Apache Kafka as well (14 of 40 trials that aimed at that moment). Here it asks every second.
+The client (3.0.13) has a race: a consumer that subscribes during a metadata request for its previous topics accepts the
+stale response, and does not refresh for five minutes. This also happens with Apache Kafka (14 of 40 targeted trials).
+Here the client refreshes every second.
 """
 
 from __future__ import annotations

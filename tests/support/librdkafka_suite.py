@@ -1,8 +1,8 @@
 """librdkafka's own integration tests, from the sources in its npm package; built once, into build/clients/.
 
-The library itself is not built: the tests are linked with the one that confluent-kafka has brought along. `test.c`
-names all tests of the suite, so its references are made weak, and only the chosen ones have to be compiled. One line of
-it is changed: topics are made with one copy, since there is one node.
+The tests link against the library bundled with confluent-kafka. `test.c` references every test, so those references are
+made weak and only the selected tests are compiled. One line is patched to create topics with one replica, since there
+is one node.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The source of a stage that has its records in a list, so that a real target is tried without a broker."""
+"""A stage source backed by a list, for testing real targets without a broker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Scenes of the live view: what it knows of a platform, without one.
+"""Builds scenes, the state of the live view, without a running platform.
 
 scene = a_scene(a_unit("web"), a_unit("db", "backoff"))
 scene = after(scene, "down", "down", "x")

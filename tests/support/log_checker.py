@@ -1,4 +1,4 @@
-"""Was anything lost, duplicated, reordered, shown although aborted, or changed after it was seen? Pure."""
+"""A pure checker for records that were lost, duplicated, reordered, visible after an abort, or changed once read."""
 
 from __future__ import annotations
 

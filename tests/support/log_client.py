@@ -1,4 +1,4 @@
-"""The log in this process, behind the interface of `broker_clients.py`: so the suite of the broker runs without one."""
+"""Adapts an in-process log to the interface of `broker_clients.py`, so the broker's suite runs without a broker."""
 
 from __future__ import annotations
 

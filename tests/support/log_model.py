@@ -1,4 +1,4 @@
-"""What a partition should do, in the simplest way: a list of records with their fate."""
+"""The reference model of a partition: a list of records and their outcomes."""
 
 from __future__ import annotations
 

@@ -2,8 +2,8 @@
 
 python -m support.log_victim <home> <socket> [flaw]
 
-For each line on stdin it forks a child (so that a new life costs milliseconds), prints its pid, and waits for its end.
-The child serves one connection. A frame is 4 bytes of length and a pickle; the commands are the functions named `do_`.
+For each line on stdin it forks a child, so restarts take milliseconds, prints its pid, and waits for it to exit. The
+child serves one connection. A frame is a 4-byte length and a pickle; the commands are the `do_` functions.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Clients that keep writing to a log whose process is killed again and again, and remember what they were told.
+"""Clients that keep writing to a log while its process is repeatedly killed, and record the responses.
 
-Each partition has an idempotent producer and a transactional one. A producer has at most five batches under way; after
-a death it sends again what was not acknowledged, in the same order with the same sequences, as Kafka's clients do. The
-transactional one is now and then replaced by itself with a higher epoch, which aborts what was open.
+Each partition has an idempotent and a transactional producer, each with at most five batches in flight. After a crash
+they resend unacknowledged batches in order with the same sequence numbers, as Kafka's clients do. The transactional
+producer occasionally restarts with a higher epoch, which aborts its open transaction.
 
     with Station(home) as station:
         station.live(kill_after=30)      # one life: so many acknowledgements, then SIGKILL

@@ -1,4 +1,4 @@
-"""Several machines as one platform: real nodes, each in a home of its own, that reach each other on the loopback."""
+"""A cluster of real nodes, each in its own home, connected over the loopback."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Random months for the simulation: tasks and services that follow the clock, and a machine on which little goes well.
+"""Generates random months for the simulation: scheduled tasks and services on an unreliable machine.
 
-Schedules are coarse, so that thirty days cost a fraction of a second; every kind of time trigger is among them, also
-over the days on which clocks are changed. Read next: `simulated.py` (the machine), `promises.py` (what must hold).
+Schedules are coarse, so thirty days take a fraction of a second. They cover every kind of time trigger, including
+across clock transitions. Read next: `simulated.py` (the machine), `promises.py` (the invariants).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A real nginx with the configuration of a test, and servers that it passes connections on to."""
+"""A real nginx with a test's configuration, and upstream servers for it."""
 
 from __future__ import annotations
 

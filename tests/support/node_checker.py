@@ -1,4 +1,4 @@
-"""The checker of nodes: apps whose programs write down what they do, and four statements about what they have written.
+"""The cluster checker: apps that record their activity, and four invariants over those records.
 
 * An exclusive service never lives twice at a time.
 * Each planned time is run once.

@@ -1,4 +1,4 @@
-"""Programs that write and read numbered records on real nodes, and what they leave behind."""
+"""Programs that write and read numbered records on real nodes, and their output."""
 
 from __future__ import annotations
 

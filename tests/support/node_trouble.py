@@ -1,4 +1,4 @@
-"""The faults of the checker of nodes (`node_checker.py`): one after the other, without waiting for their effect."""
+"""The faults for `node_checker.py`, injected in sequence without waiting for their effects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Homes that are nodes of one platform, made without any process of it; and real nodes on the loopback."""
+"""Cluster node homes that are created without starting any process, and real nodes on the loopback."""
 
 from __future__ import annotations
 

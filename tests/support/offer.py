@@ -1,7 +1,7 @@
-"""What this version offers to programs, scripts and files, as lines of text, to compare it with an older version.
+"""Describes this version's public interface as lines of text, for comparison with an older version.
 
-Each line names one thing: `hw logs option --since TEXT`, `platform.yaml services.*.restart.delay string`. `offers` may
-only grow. `needs`, what a caller has to give, may only shrink where the older version had the same thing.
+Each line is one item: `hw logs option --since TEXT`, `platform.yaml services.*.restart.delay string`. `offers` may only
+grow. `needs`, the required inputs, may only shrink for items that the older version had.
 
 `python -m support.offer` prints the lines of the commit that is checked out. `offers/COMMIT/` holds those of an older
 one, and what `answers.py` printed there.

@@ -1,8 +1,8 @@
-"""A command on a 'kernel' that lacks some system calls: `python older_kernel.py ERRNO NUMBER,… command…`.
+"""Runs a command as if the kernel lacked some system calls: `python older_kernel.py ERRNO NUMBER,… command…`.
 
-A seccomp filter on this process and all that descend from it answers them with that error, as Linux before 5.3 and the
-profiles of some containers do. It needs no rights, and nothing outside notices. For x86-64 and arm64, where the calls
-of processes' descriptors have the same numbers.
+A seccomp filter makes those calls fail with ERRNO in this process and its descendants, as on Linux before 5.3 and in
+some containers. It needs no privileges and affects nothing else. It supports x86-64 and arm64, where the pidfd calls
+have the same numbers.
 """
 
 from __future__ import annotations

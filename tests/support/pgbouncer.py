@@ -1,4 +1,4 @@
-"""PgBouncer in transaction mode before a PostgreSQL of `support/postgresql.py`: sessions share connections."""
+"""PgBouncer in transaction mode in front of a `support/postgresql.py` server, so sessions share connections."""
 
 from __future__ import annotations
 

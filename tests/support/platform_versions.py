@@ -1,8 +1,7 @@
-"""Versions of Headworks for tests of its own upgrade: wheels of an earlier commit, of the present code, and of broken
-code.
+"""Wheels for testing upgrades of Headworks itself: an earlier commit, the current code, and broken code.
 
-The packages that Headworks depends on are those of the test environment, so nothing is downloaded. The earlier commit
-asks for those that the present code needs: an upgrade takes over what is installed, and would have to download others.
+Dependencies come from the test environment, so nothing is downloaded. The earlier commit declares the current
+dependencies, because an upgrade reuses the installed packages and would have to download any others.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Ports for programs that tests start, and homes whose broker has a port of its own.
 
-Tests run in several processes at a time. A port that was free a moment ago could belong to another test by the time its
-program listens, or while that program is killed and starts again. So a port is given to one process only: it locks the
-port's byte of a file that all share, and the kernel releases the lock when the process ends.
+Tests run in parallel processes, so another test could take a free port before its program listens, or while it
+restarts. Each process therefore reserves a port by locking its byte in a shared file. The kernel releases the lock when
+the process exits.
 """
 
 from __future__ import annotations

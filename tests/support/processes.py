@@ -1,7 +1,6 @@
-"""Starting and ending processes in tests: by pid, with the whole tree, also when the test fails.
+"""Starts processes for tests and terminates their whole trees by pid, even when the test fails.
 
-A pid alone may have been given to another process meanwhile, so everything here holds a psutil.Process, which knows the
-start time too.
+Pids can be reused, so everything here holds a psutil.Process, which also checks the start time.
 """
 
 from __future__ import annotations

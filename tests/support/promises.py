@@ -1,7 +1,7 @@
-"""What must hold for every simulated machine, read off its own record of processes and notes.
+"""The invariants of every simulated machine, checked against its own record of processes and notes.
 
-`always` are safety: no schedule of deaths may break them. `finally_` are liveness: once the faults are over, the
-platform is as wanted.
+`always` checks safety, which must hold under any sequence of crashes. `finally_` checks liveness: once the faults stop,
+the platform reaches its desired state.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
     with mail_server() as server:       # server.port, server.mails
     with http_server() as server:       # server.url, server.posts
 
-Each can refuse: `refusals` are answered first, one to each attempt.
+To inject failures, set `refusals`: each attempt consumes one before any request succeeds.
 """
 
 from __future__ import annotations

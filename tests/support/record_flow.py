@@ -1,15 +1,14 @@
-"""Numbered records that go from one topic to another, through programs that are killed and replaced: what is lost on
-the way, done twice, or out of order?
+"""Detects lost, duplicated and reordered records between two topics while their consumers are killed and replaced.
 
     with closing(RecordFlow(client, "orders", "bills")) as flow:
         flow.write(1000)                                   # under each key the numbers begin with 0
         wait_for(flow.has_arrived, "all records")
         assert not flow.faults()
 
-`WORKER` is the program between them, as users write it. Its arguments: both topics, and after how many records it is to
-be killed, in the middle of a transaction (0: never).
+`WORKER` is a typical user program between the topics. Its arguments are the two topics and the number of records after
+which it is killed mid-transaction (0 for never).
 
-Who uses this: tests/clients/broker/test_replaced_consumers.py, tests/support/consumer_upgrades.py.
+Used by tests/clients/broker/test_replaced_consumers.py and tests/support/consumer_upgrades.py.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A line to a server of any protocol, which a test can cut, or make silent. It runs in the event loop of the test."""
+"""A protocol-agnostic relay that a test can disconnect or silence. It runs in the test's event loop."""
 
 from __future__ import annotations
 

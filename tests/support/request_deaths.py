@@ -1,7 +1,6 @@
-"""Requests to a platform whose system process dies by kill -9 at named points (headworks/host/failpoints.py), and what
-became of them.
+"""Sends requests while the system process is killed at failpoints (headworks/host/failpoints.py), and checks them.
 
-Who uses this: tests/faults/system_process/test_request_deaths.py, benchmarks/deaths.py.
+Used by tests/faults/system_process/test_request_deaths.py and benchmarks/deaths.py.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A reverse proxy in front of the console: publishes it below a path, and logs in its users.
+"""A reverse proxy that serves the console under a path prefix and authenticates its users.
 
-It does what nginx does with the settings of docs/guides/console-and-logs.md: it removes the path, passes WebSockets on,
-and names the user in a header. It has no buffers of its own, and one request a connection.
+Like nginx with the settings of docs/guides/console-and-logs.md, it strips the prefix, forwards WebSockets, and passes
+the user in a header. It does not buffer, and serves one request per connection.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Nodes that do what the leader's shares say, as values: for tests of `core/cluster/`.
+"""Pure models of nodes that follow the leader's assignments, for tests of `core/cluster/`.
 
-Each step of time, the leader may decide, and each living node does one thing. An upgrade takes a node some steps, and
-a bad release is rolled back there.
+In each time step, the leader may decide, and each live node takes one action. An upgrade takes several steps, and a
+node rolls back a bad release locally.
 """
 
 from __future__ import annotations

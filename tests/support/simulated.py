@@ -1,12 +1,11 @@
 """A simulated machine for the production loop: clock, boot, disk and processes, all from one seed.
 
-The loop under test is `headworks.system.loop.loop.run` itself with everything below it. It dies wherever the machine
-says so: before and after each call it makes into the world, and in the middle of its effects; then a new one reads what
-was committed and continues. Boot can die as well: its children live on, and the ends of those that it did not bear
-itself are unknown.
+The code under test is `headworks.system.loop.loop.run` and everything below it. The machine can crash it before and
+after each external call and in the middle of its effects; a new loop then resumes from the committed state. Boot can
+crash too: its children survive, and the exit status of adopted children is unknown.
 
-`Machine` keeps its own record of every process that ever existed, and `violations` reads the promises off that record,
-not off the loop's opinion.
+`Machine` keeps its own record of every process. `violations` checks the invariants against that record, not against the
+loop's state.
 """
 
 from __future__ import annotations

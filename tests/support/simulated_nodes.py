@@ -1,10 +1,10 @@
-"""Several simulated nodes of one platform, with one shared store, in simulated time: all from one seed.
+"""Simulates a cluster of nodes and its store in simulated time, from one seed.
 
-On each node the production loop runs, with the members, leases, task records and awaited units of `system/nodes/`.
-Around them everything fails: system processes and whole nodes die, boot freezes, links to the shared store break or
-lose answers, wall clocks differ, and the units move from node to node.
+Each node runs the production loop, with the members, leases, task records and awaited units of `system/nodes/`. System
+processes and whole nodes crash, boot freezes, links to the cluster store break or lose responses, wall clocks differ,
+and units move between nodes.
 
-`World` keeps its own record of every process that ever existed. `violations` reads the promises off that record.
+`World` keeps its own record of every process. `violations` checks the invariants against that record.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""A topic for the simulated machine, its reader, and an account of which run got which record.
+"""A topic for the simulated machine, its reader, and a record of which run received each record.
 
-The reader remembers nothing that the loop has not committed, as the real one (system/triggers/input_watcher.py): it
-looks, tells what matches, and tells it again when it looks before that was written down.
+Like the real reader (system/triggers/input_watcher.py), it keeps no state that the loop has not committed. It reports
+matching records, and reports them again if it polls before the commit.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""How much of each long proof is run: some of it every day, much more at night.
+"""The sizes of the long-running tests: small by default, much larger in the nightly run.
 
-`./test --nightly` sets the large numbers (the table is in scripts/stages.py) and a first seed that differs from day to
-day. It prints that seed: the same TEST_SEED tries the same seeds again.
+`./test --nightly` sets the large sizes (see scripts/stages.py) and a base seed that changes daily. It prints that seed;
+set TEST_SEED to reproduce the run.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""An ssh server on a port of the loopback, with keys of its own: for what people see who work on another machine.
+"""An SSH server on a loopback port with its own keys, for testing remote use.
 
-It is Debian's program, unpacked but not installed. As root it wants a user and a folder for itself: both are only in
-the mount namespace that it gets.
+It is Debian's package, unpacked but not installed. As root it needs its own user and directory, which exist only in its
+mount namespace.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Where the example is. Its programs are imported by their own names, as they import each other."""
+"""Locates the station example. Its programs are imported as top-level modules, as they import each other."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Stores for tests: every engine behind one face, so that a test cannot know which one it has.
+"""Test stores: every engine behind one interface, so that tests are independent of the engine.
 
-`store_history.py` records what clients of a store saw and checks it; `store_workload.py` makes them busy;
-`store_mutants.py` has the engines that lie.
+`store_history.py` records and checks client histories, `store_workload.py` generates load, and `store_mutants.py` has
+deliberately broken engines.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The shared store in etcd as `support.store.Engines` has the others. Each test has its own root in one cluster."""
+"""The etcd implementation of `support.store.Engines`. Each test has its own root in a shared cluster."""
 
 from __future__ import annotations
 

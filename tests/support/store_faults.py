@@ -1,10 +1,10 @@
-"""A long run on one engine: three nodes write and watch while one fault follows the other. What did they miss?
+"""A long run on one engine, in which three nodes write and watch through a sequence of faults.
 
     report = await run("etcd", FaultPlan(events=1_000_000, faults=200))
 
-An event is the change of one key. Each watcher must get every event that a writer was told is stored, or that another
-watcher got: once, and in order. Besides that count, all answers go through the checks of `store_history.py`, with what
-the first watcher got as the log. A list of all entries at the end must be the result of that log.
+An event is a change to one key. Each watcher must receive, once and in order, every event that was acknowledged to a
+writer or seen by another watcher. All responses also go through the checks of `store_history.py`, with the first
+watcher's events as the log. A final listing of all entries must match that log.
 
 The servers and the faults are in `store_servers.py`; benchmarks/store_faults.py is the command.
 """

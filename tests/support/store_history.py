@@ -1,15 +1,14 @@
-"""What the clients of a store saw, and whether any correct store could have shown it to them.
+"""Records the history of a store's clients, and checks that a correct store could have produced it.
 
-Every transaction tells its revision, so no search for an order is needed: the store's own log gives the order, and
-the checks ask whether each answer fits it. All of them are sorts and look-ups: a history of n operations costs n
-log n.
+Every transaction returns its revision, so the store's log gives the order without a search, and the checks verify each
+response against it. They use only sorts and lookups, so n operations cost O(n log n).
 
     C1  the log itself is sound                     C2  every write is there once, every failure never
     C3  no answer is older than what was known      C4  compares were decided on the state they name
     C5  reads show the state they name              C6  watches are slices of the log
     C7  leases end in time and at once              C8  one leader at a time, with growing tokens
 
-`store_mutants.py` proves that each check bites.
+`store_mutants.py` proves that each check can fail.
 """
 
 from __future__ import annotations

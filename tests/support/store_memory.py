@@ -1,8 +1,8 @@
-"""The reference engine: the contract in the fewest words. The embedded engine must answer as it does.
+"""The reference engine: a minimal implementation of the contract, which the embedded engine must match.
 
-Everything is a dictionary and a list of past batches, and nothing awaits between looking and changing, so each
-transaction is alone by construction. When another engine answers differently, this one is right, or the contract
-suite has a gap. Listing sorts all keys: simple, not fast.
+The state is a dictionary and a list of past batches. Nothing awaits between a read and a write, so transactions are
+isolated by construction. If another engine responds differently, either that engine is wrong or the contract suite has
+a gap. Listing sorts all keys, for simplicity.
 """
 
 from __future__ import annotations

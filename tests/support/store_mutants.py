@@ -1,7 +1,6 @@
-"""Engines that lie, each in one way, each a subclass of a real engine: `lying(ReadsStale, Sqlite)`.
+"""Mutant engines, each a subclass of a real engine with one defect: `lying(ReadsStale, Sqlite)`.
 
-The checker in `store_history.py` is only worth something if it catches every one of them. `workload` names what has
-to run for the lie to show.
+The checker in `store_history.py` must catch all of them. `workload` is the workload that exposes the defect.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The shared store in PostgreSQL as `support.store.Engines` has the others. All tests of a process share a server and a
-database, which is emptied for each test.
+"""The PostgreSQL implementation of `support.store.Engines`.
 
-Its texts are sorted as in English, not by bytes, which is what most databases do.
+The tests of a process share one server and database, which is emptied for each test. Like most databases, it uses an
+English collation rather than byte order.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""A store behind a real WebSocket: a server on a Unix socket, the way to connect to it, and lines with faults.
+"""A store behind a real WebSocket: a server on a Unix socket, a connector, and faulty links.
 
-As a program it keeps a store of its own, so that tests can stop and kill it:
+Run as a program, it hosts its own store, which tests can suspend and kill:
 
     python -m support.store_remote <folder> <socket>
 """

@@ -1,8 +1,8 @@
-"""The servers of each engine as they run in production, three nodes with lines of their own, and what can go wrong.
+"""Production-like servers for each engine, three nodes with separate links, and the faults to inject.
 
-All servers sync their disks. A fault is a coroutine: when it returns, everything runs again.
+All servers sync to disk. A fault is a coroutine that returns once everything is running again.
 
-Next: `store_faults.py`, which keeps the nodes busy meanwhile.
+Read next: `store_faults.py`, which generates the load.
 """
 
 from __future__ import annotations

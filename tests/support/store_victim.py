@@ -1,5 +1,4 @@
-"""A process that owns a store and writes without pause, until it is killed. Each acknowledged write is one line on
-stdout.
+"""A process that writes to its own store until it is killed, and prints a line for each acknowledged write.
 
 python -m support.store_victim <folder> <round>
 """

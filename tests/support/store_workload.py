@@ -1,7 +1,7 @@
-"""Clients that keep a store busy and write down what they saw, for `store_history.check`.
+"""Clients that generate load on a store and record their history for `store_history.check`.
 
-Three workloads: `transact` (reads, writes, compares, watches), `hold` (leases), `lead` (elections). What each
-client does follows from its number, so a failure can be done again. `others`: further connections to the same store,
+The workloads are `transact` (reads, writes, compares, watches), `hold` (leases) and `lead` (elections). A client's
+number determines its actions, so failures are reproducible. `others` are additional connections to the same store,
 among which the clients are divided.
 """
 

@@ -1,4 +1,4 @@
-"""The shared store in ZooKeeper as `support.store.Engines` has the others: each test gets a tree of its own."""
+"""The ZooKeeper implementation of `support.store.Engines`. Each test has its own tree."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A machine of a test's own, on which a real systemd runs: process 1 of its own namespaces.
+"""An isolated machine that runs a real systemd as PID 1 of its own namespaces.
 
-It sees our files, but its own /run, /etc, units, control groups and platforms of root, and no processes but ours; it
-cannot change settings of the kernel. All of it is gone with its first process.
+It shares the host's files, but has its own /run, /etc, units, cgroups, root platforms and processes, and cannot change
+kernel settings. Everything is discarded when its PID 1 exits.
 
     with systemd() as inside:
         subprocess.run([*inside, "systemctl", "start", "web"])

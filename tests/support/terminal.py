@@ -1,6 +1,6 @@
-"""Terminals in tests: `hw` on a pseudo terminal, as a person sees it.
+"""Runs `hw` on a pseudo-terminal.
 
-`text` is everything that was written since the last `until`, `shown` what stands on the screen now.
+`text` is the output since the last `until`, and `shown` is the current screen.
 """
 
 from __future__ import annotations

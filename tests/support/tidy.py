@@ -1,6 +1,6 @@
-"""The house rules as functions: text in, sentences about what breaks a rule out.
+"""The repository's conventions as functions that take text and return violations.
 
-tests/tidy/ runs each over the repository, and over a known-bad sample, to prove that it bites.
+tests/tidy/ runs each on the repository, and on a known-bad sample to prove that it can fail.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Rules about names in the source: what can be found by its name, and has one name.
+"""Naming rules for the source: definitions must be searchable by name, and have only one name.
 
 They look at the whole package at once, unlike those of tidy.py. tests/tidy/test_names.py runs them.
 """

@@ -1,5 +1,4 @@
-"""Dated cases for calendars, roll rules, blackouts and windows, written by hand from a paper calendar before the code
-was.
+"""Cases for calendars, roll rules, blackouts and windows, worked out by hand before the code was written.
 
 The business calendar is Monday to Friday without the bank holidays of England in 2026. Wall times are London's, where
 clocks go forward on 29 March at 01:00 and back on 25 October at 02:00.

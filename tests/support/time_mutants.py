@@ -1,4 +1,4 @@
-"""Known-bad engines: copies of the cron modules with one mistake each, to prove that the oracle still bites."""
+"""Mutants of the cron modules with one bug each, to prove that the oracle detects errors."""
 
 from __future__ import annotations
 

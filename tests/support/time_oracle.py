@@ -1,11 +1,9 @@
-"""A second opinion on cron: slow, plain, and sharing no code with the engine.
+"""A brute-force cron oracle that shares no code with the engine.
 
-It walks over UTC in small steps, asks the standard library what the clocks of a zone show at each, and writes down
-which wall times were seen once, twice or never. An expression is judged by asking its text about each date and each
-time of day. Nothing here is clever, which is the point.
+It steps through UTC, converts each instant with the standard library, and records which wall times occur once, twice or
+never. It matches an expression's text against each date and time of day. It is deliberately naive.
 
-`differences` compares an engine with it; `EXPRESSIONS` is what both are asked. The whole sweep:
-benchmarks/time_oracle.py.
+`differences` compares an engine with it on `EXPRESSIONS`. benchmarks/time_oracle.py runs the full sweep.
 """
 
 from __future__ import annotations

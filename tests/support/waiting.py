@@ -1,7 +1,7 @@
-"""Waiting for a condition with a deadline: what tests do instead of sleeping.
+"""Polls for a condition with a deadline. Tests use this instead of sleeping.
 
-The deadline is generous, because a busy machine is slow and must not fail a test. A wait that ends without its
-condition fails with the last value seen, and with the last error when the condition kept raising.
+The deadline is generous, so that a busy machine does not fail a test. A timeout reports the last value seen, or the
+last error if the condition kept raising.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Calls of `hw` without the time of its start: a process that has imported the commands already forks for each call.
+"""Runs `hw` without its startup cost, by forking a process that has already imported the commands.
 
     done = call(["ps", "--json"], env, folder, timeout_s)    None when the caller has to start the program itself
 
-A start takes 0.3 s of processor time, nearly all of it for imports, and the tests call `hw` thousands of times. A fork
-is a process of its own as well, with the given arguments, folder, environment and streams, and runs the same entry
-point. It would not notice a missing import: `Site.starts` says which tests start the program itself.
+Startup takes 0.3 s of CPU time, mostly for imports, and the tests call `hw` thousands of times. Each fork runs the same
+entry point with the given arguments, directory, environment and streams. It cannot detect a missing import, so
+`Site.starts` selects the tests that start the real program.
 
 `python -m support.warm_hw 5` is the process that forks; 5 is its end of the socket.
 """

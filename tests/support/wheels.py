@@ -1,6 +1,6 @@
-"""A folder of wheels, as people carry it to machines without internet: Headworks, and all that it needs.
+"""A wheelhouse with Headworks and its dependencies, as used for offline installation.
 
-The packages are those of the environment in which the tests run, packed again. So nothing is fetched.
+The packages are repacked from the test environment, so nothing is downloaded.
 """
 
 from __future__ import annotations

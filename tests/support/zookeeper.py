@@ -4,8 +4,8 @@
     with zookeeper(members=3) as ensemble: ensemble.kill(2); ensemble.start(2)
     with zookeeper(secure=True) as server: server.tls_url()  TLS with certificates of clients, and SASL
 
-It is that of Debian. TEST_ZOOKEEPER_JARS=FOLDER names another, with all the jars that it needs. The data is in
-temporary folders, in memory where there is one, and all sockets are on free ports of the loopback.
+The default is Debian's build. TEST_ZOOKEEPER_JARS=FOLDER selects another, and must hold all its jars. The data is in
+temporary directories, in memory if possible, and all sockets are on free loopback ports.
 """
 
 from __future__ import annotations

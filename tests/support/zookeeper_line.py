@@ -1,4 +1,4 @@
-"""A line between clients and ZooKeeper that is slow, or that breaks at a chosen request.
+"""A proxy between clients and ZooKeeper that adds latency, or disconnects at a chosen request.
 
     async with line(port) as way:
         way.port                       where clients connect

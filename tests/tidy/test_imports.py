@@ -1,4 +1,4 @@
-"""The architecture is a test: the contracts of .importlinter hold, and each notices when it is broken."""
+"""The import contracts in .importlinter hold, and each detects a violation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What has one implementation is not written a second time. Boot has its own, since it imports nothing of ours."""
+"""Shared helpers are not reimplemented. Boot is exempt, since it imports nothing else from Headworks."""
 
 from __future__ import annotations
 

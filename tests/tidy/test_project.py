@@ -1,4 +1,4 @@
-"""What the project promises to those who install it: few dependencies, permissive licences, a told history."""
+"""The project's packaging promises: few dependencies, permissive licences and a changelog."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The house rules hold in every file. What they are and why: CONTRIBUTING.md; how they look: tests/support/tidy.py."""
+"""Every file follows the conventions in CONTRIBUTING.md, as implemented in tests/support/tidy.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Types and style, as mypy and ruff see them."""
+"""Runs mypy and ruff."""
 
 from __future__ import annotations
 

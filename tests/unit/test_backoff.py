@@ -1,4 +1,4 @@
-"""The waits between attempts."""
+"""Backoff delays between attempts."""
 
 from __future__ import annotations
 

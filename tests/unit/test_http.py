@@ -1,4 +1,4 @@
-"""Answers of the API as bytes."""
+"""Encoding of API responses."""
 
 from __future__ import annotations
 

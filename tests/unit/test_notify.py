@@ -1,4 +1,4 @@
-"""Signs of life of the platform's own processes."""
+"""Heartbeats of the platform's own processes."""
 
 from __future__ import annotations
 

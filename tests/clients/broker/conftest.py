@@ -1,4 +1,4 @@
-"""Servers for the tests of clients: our broker for each module, one Apache Kafka for all. Topics are used once."""
+"""Servers for client tests: an embedded broker per module and one shared Apache Kafka. Topics are never reused."""
 
 from __future__ import annotations
 

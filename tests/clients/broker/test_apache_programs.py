@@ -1,4 +1,4 @@
-"""Apache Kafka's own programs against our broker, with the command lines that its documentation teaches."""
+"""Apache Kafka's command-line tools against our broker, invoked as in Kafka's documentation."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""What users of Kafka count on: one suite, run by three clients against our broker and against Apache Kafka.
+"""The Kafka contract: one suite, run by three clients against our broker and against Apache Kafka.
 
-Names of topics and groups are used once, so the tests of one server do not disturb each other.
+Topic and group names are never reused, so tests can share a server.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Data triggers on a cluster of others: what they see of our broker over the wire, they see of Apache Kafka."""
+"""Data triggers on an external cluster behave the same with our broker and with Apache Kafka."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What only several nodes show: the client for external clusters on three nodes of Apache Kafka."""
+"""Multi-node behaviour of the client for external clusters, on three Apache Kafka nodes."""
 
 from __future__ import annotations
 

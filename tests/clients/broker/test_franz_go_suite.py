@@ -1,6 +1,6 @@
-"""franz-go's own tests against our broker: some in each run, and with KGO_TESTS=. all that are not left out.
+"""franz-go's test suite against our broker: a sample by default, and all applicable tests with `KGO_TESTS=.`.
 
-What is left out, and why: docs/reference/kafka.md.
+docs/reference/kafka.md explains the exclusions.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`hw topic export`, `import` and `empty` do the same with our broker and Apache Kafka, wherever an import ended."""
+"""`hw topic export`, `import` and `empty` behave alike on our broker and Kafka, even after an interrupted import."""
 
 from __future__ import annotations
 

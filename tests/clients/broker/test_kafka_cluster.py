@@ -1,4 +1,4 @@
-"""A platform whose topics are in a Kafka cluster of three nodes, with TLS and a password, as its users have it."""
+"""A platform whose topics are in a production-like Kafka cluster: three nodes, TLS and a password."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""kafka-python's own integration tests against our broker. What is left out stands in docs/reference/kafka.md."""
+"""kafka-python's integration tests against our broker. docs/reference/kafka.md lists the exclusions."""
 
 from __future__ import annotations
 

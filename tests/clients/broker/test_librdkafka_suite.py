@@ -1,6 +1,6 @@
-"""librdkafka's own integration tests against our broker: some in each run, and with LIBRDKAFKA_TESTS=all the others.
+"""librdkafka's integration tests against our broker: a sample by default, and the rest with LIBRDKAFKA_TESTS=all.
 
-What is left out, and why: docs/reference/kafka.md.
+docs/reference/kafka.md explains the exclusions.
 """
 
 from __future__ import annotations

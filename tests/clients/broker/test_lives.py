@@ -1,4 +1,4 @@
-"""The broker as a process: its address, its signs of life, many clients, and what is left after kill -9."""
+"""The broker as a process: its address, heartbeats, many clients, and recovery after SIGKILL."""
 
 from __future__ import annotations
 

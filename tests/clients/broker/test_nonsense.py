@@ -1,4 +1,4 @@
-"""Requests that were changed at random, of every kind: each may cost its connection, and nothing else."""
+"""Fuzzes every request type. A malformed request may close its own connection, and affects nothing else."""
 
 from __future__ import annotations
 

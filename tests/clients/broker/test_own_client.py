@@ -1,4 +1,4 @@
-"""Our clients with the embedded broker and with Apache Kafka: what `hw topic` and units do is the same with both."""
+"""The clients behind `hw topic` and units behave the same with the embedded broker and with Apache Kafka."""
 
 from __future__ import annotations
 

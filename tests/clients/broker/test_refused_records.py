@@ -1,4 +1,4 @@
-"""A cluster refuses one record among many: the error is about that record, so a stage makes a dead letter of it."""
+"""When a cluster rejects one record of many, the error identifies that record, so a stage can dead-letter it."""
 
 from __future__ import annotations
 

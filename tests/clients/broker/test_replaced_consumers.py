@@ -1,6 +1,4 @@
-"""A consumer is replaced while its predecessor still lives, and killed in the middle of a transaction: the next one
-reads on at once, no record is lost, and none is handled twice. With the names that Headworks gives to each instance.
-"""
+"""A consumer that is replaced or killed mid-transaction resumes at once, and handles each record exactly once."""
 
 from __future__ import annotations
 

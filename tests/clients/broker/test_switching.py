@@ -1,4 +1,4 @@
-"""One line of its configuration moves the running station to a real Apache Kafka, and another one back."""
+"""A one-line configuration change moves the running station example to Apache Kafka, and back."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Traps that others have paid for, each as frames on the wire. Another implementation makes the requests."""
+"""Known pitfalls of the Kafka protocol, tested on the wire with requests from an independent implementation."""
 
 from __future__ import annotations
 

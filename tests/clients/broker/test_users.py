@@ -1,4 +1,4 @@
-"""Clients with a name and a password, over TLS and on the loopback: unchanged ones against the embedded broker."""
+"""Password authentication of stock clients to the embedded broker, over TLS and on the loopback."""
 
 from __future__ import annotations
 

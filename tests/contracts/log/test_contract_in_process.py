@@ -1,4 +1,4 @@
-"""What users of Kafka count on holds without a broker too: the suite of `clients/broker`, on the log itself."""
+"""Runs the Kafka contract suite of `clients/broker` directly on the log, without a broker."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Groups, transactions and topics that come into being by use hold in one process too, without any socket.
+"""Groups, transactions and automatic topic creation on an in-process broker, without sockets.
 
-The same suite as in `clients/broker`. What the log does by itself: `test_contract_in_process.py`.
+The suite is that of `clients/broker`. `test_contract_in_process.py` covers the log alone.
 """
 
 from __future__ import annotations

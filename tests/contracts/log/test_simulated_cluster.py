@@ -1,4 +1,4 @@
-"""The cluster on which chains of stages are simulated answers as the broker does."""
+"""The simulated cluster that is used for chains of stages responds like the real broker."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Every test in this folder runs on every engine.
+"""Every test in this directory runs on every engine.
 
-The engines of servers are fixtures of their own: an object with the methods of `support.store.Engines`. Revisions grow
-on each of them, not always by one, and transactions stay within `store.limits`.
+Each server-backed engine is a fixture with the methods of `support.store.Engines`. On all engines, revisions increase,
+though not always by one, and transactions stay within `store.limits`.
 """
 
 from __future__ import annotations

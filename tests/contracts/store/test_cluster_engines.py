@@ -1,4 +1,4 @@
-"""The shared store is opened by its address, on a real server."""
+"""Opens the cluster store by its address, on a real server."""
 
 from __future__ import annotations
 

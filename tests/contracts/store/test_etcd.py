@@ -1,6 +1,6 @@
-"""What only the engine on etcd has to get right: backups, full databases, logins and certificates.
+"""Behaviour specific to the etcd engine: backups, full databases, authentication and certificates.
 
-Clusters whose members die: `tests/faults/store/test_etcd_members.py`.
+Member failures are in `tests/faults/store/test_etcd_members.py`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Busy clients on every engine, their history checked; and every lying engine caught by the same checks."""
+"""Checks the histories of concurrent clients on every engine, and that the checks catch every mutant engine."""
 
 from __future__ import annotations
 

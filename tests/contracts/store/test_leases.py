@@ -1,4 +1,4 @@
-"""Leases: never early, bounded late, all at once; and leadership on top of them."""
+"""Leases expire atomically, never early and with bounded delay. Also covers leader election."""
 
 from __future__ import annotations
 

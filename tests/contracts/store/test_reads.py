@@ -1,4 +1,4 @@
-"""Lists with their edges and pages."""
+"""Listing entries: range boundaries and pagination."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a transaction does, is answered, and refuses: sections 1.1 to 1.3 of the store's contract."""
+"""The effects, responses and errors of transactions: sections 1.1 to 1.3 of the store's contract."""
 
 from __future__ import annotations
 

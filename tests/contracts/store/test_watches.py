@@ -1,4 +1,4 @@
-"""Watches: in order, once, complete, whole, resumable, loud about gaps, and alone with their slowness."""
+"""Watches are ordered, exactly-once, atomic and resumable; they report gaps and isolate slow consumers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Values that are also in a Redis: platforms see each other's readings, and none is lost while it is away."""
+"""Values mirrored to Redis: platforms see each other's readings, and none is lost during a Redis outage."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Readings on their way to Redis: how many may wait, and that what Redis has does not overtake or repeat them."""
+"""The queue of readings for Redis: its limit, and that data from Redis neither overtakes nor repeats them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A boot of its own for each test of this folder."""
+"""Gives each test in this directory its own boot process."""
 
 from collections.abc import Iterator
 

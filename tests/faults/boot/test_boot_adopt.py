@@ -1,4 +1,4 @@
-"""kill -9 of boot, at every point of a start: no child is lost, none is doubled. Real processes."""
+"""SIGKILL of boot at every point of a start neither loses nor duplicates a child. Uses real processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A program gets one stop signal, and its whole grace. Real processes that count what they are told."""
+"""A program gets one stop signal and its full grace period. Uses real processes that count their signals."""
 
 from __future__ import annotations
 

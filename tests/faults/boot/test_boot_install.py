@@ -1,4 +1,4 @@
-"""Installing and starting boot, by many at once; the client of the system process; a full disk. Real processes."""
+"""Concurrent installation and startup of boot, the system process's client, and a full disk, with real processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs with a lease are killed at its end, whatever happens to boot. Real processes, and the clock of the machine."""
+"""A run is killed when its lease expires, whatever happens to boot. Uses real processes and the real clock."""
 
 from __future__ import annotations
 

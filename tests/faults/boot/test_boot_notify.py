@@ -1,4 +1,4 @@
-"""What a run may say to boot, and the listening sockets it gets. Real processes."""
+"""Notifications from a run to boot, and the listening sockets that a run inherits. Uses real processes."""
 
 from __future__ import annotations
 

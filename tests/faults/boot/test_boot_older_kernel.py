@@ -1,4 +1,4 @@
-"""Boot where the kernel has no descriptors of processes: it signals and watches all the same."""
+"""Boot signals and monitors processes on kernels without pidfds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Boot alone takes everything down in order, leaves no orphan and ends with 0. Real processes."""
+"""Boot on its own shuts everything down in order, leaves no orphans and exits with status 0."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a program finds when boot starts it, and what is told of its end. Real processes."""
+"""The environment in which boot starts a program, and how its exit is reported. Uses real processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A stop ends the whole run, down to the last grandchild that hid. Real processes."""
+"""A stop terminates the whole process tree of a run, including detached grandchildren. Uses real processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A stop command asks a program to end. Real processes, and a boot that is killed meanwhile."""
+"""Stop commands with real processes, including when boot is killed during the stop."""
 
 from __future__ import annotations
 

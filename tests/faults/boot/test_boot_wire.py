@@ -1,4 +1,4 @@
-"""Bad, slow, silent and strange clients affect only their own connections. Real processes."""
+"""Malformed, slow and silent clients affect only their own connections. Uses real processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The launcher starts a new version at most three times, then the last one that has proved itself.
+"""The launcher tries a new version at most three times, then falls back to the last known good one.
 
 The versions are small programs, and boot is the real one. Real versions: system/releases/test_platform_upgrade.py.
 """

@@ -1,4 +1,4 @@
-"""The broker's own files are damaged: only clients whose records were hit lose anything."""
+"""Corruption of the broker's files affects only the clients whose records were damaged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The broker is killed, stopped and left without power while stock clients use it. The long run: BROKER_KILLS=2000."""
+"""Broker kills, pauses and power cuts under load from stock clients. The long run: BROKER_KILLS=2000."""
 
 from __future__ import annotations
 

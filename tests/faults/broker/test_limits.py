@@ -1,4 +1,4 @@
-"""The broker stays within what the machine gives it: open files and memory. No client loses records because of that."""
+"""The broker stays within its limits on open files and memory, without losing records."""
 
 from __future__ import annotations
 

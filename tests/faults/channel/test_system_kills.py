@@ -1,7 +1,6 @@
-"""The system process is killed or replaced again and again while a unit talks with it. The unit must not
-notice.
+"""A unit's channel is unaffected when the system process is repeatedly killed or replaced.
 
-A dozen times every day, a thousand times at night (`CHANNEL_KILLS`).
+A dozen kills by default, and a thousand in the nightly run (`CHANNEL_KILLS`).
 """
 
 from __future__ import annotations

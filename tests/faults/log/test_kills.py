@@ -1,4 +1,4 @@
-"""The engine is killed, paused and left without power while clients write; and the checker is judged itself.
+"""Kills, pauses and power cuts of the log engine under write load, and tests of the checker itself.
 
 The long run: LOG_KILLS=5000 pytest tests/faults/log/test_kills.py --timeout 0
 """

@@ -1,6 +1,6 @@
-"""Three nodes on this machine, of which everything is killed or stopped in turn: no exclusive service ever lives twice,
-each planned time is run once, nothing acknowledged is lost, and no node is emptied (`support/node_checker.py`). At
-night also cables are pulled, disks fill, clocks differ, leaders move, PostgreSQL fails over, backups are restored.
+"""Three local nodes under kills and pauses, checked against the invariants of `support/node_checker.py`.
+
+The nightly run adds partitions, full disks, clock skew, leader changes, PostgreSQL failovers and restores.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Boot dies between a start and its answer, and then the node loses the lease: the run has begun all the same."""
+"""Boot crashes before it acknowledges a start, and the node then loses the lease, although the run has started."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The output of units that the configuration does not have any more can be removed, but not while a run writes."""
+"""The output of units that are no longer configured can be removed, except while a run is writing."""
 
 from __future__ import annotations
 

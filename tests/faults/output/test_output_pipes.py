@@ -1,4 +1,4 @@
-"""What programs print reaches the log whole and in its order, also when one of our processes is killed."""
+"""Program output reaches the log complete and in order, even when a Headworks process is killed."""
 
 from __future__ import annotations
 

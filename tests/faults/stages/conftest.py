@@ -1,4 +1,4 @@
-"""One broker for all tests of a file; each has topics of its own."""
+"""One broker per test module. Each test uses its own topics."""
 
 from __future__ import annotations
 

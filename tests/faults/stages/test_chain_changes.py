@@ -1,4 +1,4 @@
-"""A chain of stages is changed while records run through it: none is lost, none is doubled, and their order stays."""
+"""Changing a chain of stages under load neither loses, duplicates nor reorders records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Stages of a chain take over from each other, step by step, in the orders that real processes meet only by chance."""
+"""Handover between the stages of a chain, stepped through interleavings that real processes rarely hit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Databases lose their last commits, are slow, or hide their writers: a stage loses no row over it."""
+"""A stage loses no rows when databases lose their last commits, are slow, or hide their writers."""
 
 from __future__ import annotations
 

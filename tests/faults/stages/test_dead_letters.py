@@ -1,4 +1,4 @@
-"""No dead letter stops a unit, and one that is sent back reaches only the reader that gave it up."""
+"""Dead letters never stop a unit, and a replayed one reaches only the reader that dead-lettered it."""
 
 from __future__ import annotations
 

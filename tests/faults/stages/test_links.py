@@ -1,4 +1,4 @@
-"""Links to a central Kafka: for days without a connection, and with few bytes on the wire."""
+"""Links to a central Kafka cluster: outages of several days, and bandwidth usage."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A link gets through its backlog also when the line needs longer for a batch than a record may take."""
+"""A link drains its backlog even when transferring a batch takes longer than the timeout of a record."""
 
 from __future__ import annotations
 

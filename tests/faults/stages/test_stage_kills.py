@@ -1,4 +1,4 @@
-"""A stage that is killed at any moment loses no record and writes none twice, whatever it writes to."""
+"""A stage that is killed at any moment neither loses nor duplicates records, with any target."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A stage whose topics do not fit, are created again, or refuse records. The test takes each step."""
+"""Steps a stage through topics that are incompatible, are recreated, or reject records."""
 
 from __future__ import annotations
 

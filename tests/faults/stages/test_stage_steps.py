@@ -1,4 +1,4 @@
-"""Exactly once at the moments that a kill or a pause meets only by chance: the test takes each step of a stage."""
+"""Exactly-once delivery, with a stage stepped through the moments that a random kill or pause rarely hits."""
 
 from __future__ import annotations
 

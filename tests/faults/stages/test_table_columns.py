@@ -1,4 +1,4 @@
-"""Tables as users have them, and records as devices send them: no single record stops a stage, and none is changed."""
+"""Realistic tables and device records: no single record stops a stage, and none is altered."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The station's promise: kill its programs and the broker with -9 at any moment, and no reading is lost or doubled."""
+"""The station example neither loses nor duplicates readings when its programs and the broker are killed."""
 
 from __future__ import annotations
 

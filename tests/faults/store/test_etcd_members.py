@@ -1,6 +1,4 @@
-"""An etcd cluster whose members are killed or suspended while clients are busy on it. What the clients saw is checked,
-and engines that lie are caught all the same.
-"""
+"""Checks client histories while etcd members are killed or suspended, and that mutant engines are still caught."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No room: definite failures, nothing lost, and everything works again once there is room."""
+"""On a full disk, writes fail definitively and nothing is lost. The store recovers when space is freed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""kill -9 of the process that owns the store, under load, again and again on the same file."""
+"""Repeated SIGKILL of the store's process under load, on the same file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The long run of benchmarks/store_faults.py can fail: it counts what an engine that lies has done."""
+"""The long run of benchmarks/store_faults.py detects and counts the errors of a mutant engine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The shared store in PostgreSQL while its server is killed, loses connections, or loses commits."""
+"""The cluster store on PostgreSQL while its server is killed, loses connections, or loses commits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The process that keeps the store is killed, or stands still, while another process uses it."""
+"""The process that hosts the store is killed or suspended while another process uses it."""
 
 from __future__ import annotations
 

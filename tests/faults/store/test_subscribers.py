@@ -1,4 +1,4 @@
-"""A thousand subscribers on three nodes get a thousand changes, while the server that leads is lost."""
+"""A thousand subscribers on three nodes receive a thousand changes while the leading server fails."""
 
 from __future__ import annotations
 

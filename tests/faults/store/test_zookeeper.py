@@ -1,6 +1,4 @@
-"""The shared store on ZooKeeper: people who look at its tree or change it, logins, lost answers, restored snapshots,
-and members that are killed.
-"""
+"""The ZooKeeper store: manual reads and edits, logins, lost responses, restored snapshots and killed members."""
 
 from __future__ import annotations
 

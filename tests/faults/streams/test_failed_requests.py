@@ -1,4 +1,4 @@
-"""Single requests to a Kafka cluster fail, as when a node dies. The client waits or says so, and never guesses."""
+"""When individual requests to a Kafka cluster fail, the client waits or reports the error, and never guesses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A machine that refuses the simplest things: a sentence with the reason, no traceback, and nothing left running."""
+"""When basic OS operations fail, `hw` prints the reason without a traceback and leaves nothing running."""
 
 from __future__ import annotations
 

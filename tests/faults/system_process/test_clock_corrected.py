@@ -1,6 +1,4 @@
-"""A machine starts with a wrong time, which is corrected while its platform runs. The machine's clock stays:
-boot and the system process of this home see another one.
-"""
+"""A wrong clock is corrected while the platform runs. Only boot and the system process see the fake clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The wall clock is set, forwards and back again: each planned instant counts once, and nothing else notices.
+"""When the wall clock steps forward and back, each scheduled time counts once and nothing else is affected.
 
 Only the clock of the system process is set, never that of the machine: see `support/shifted_clock.py`.
 """

@@ -1,5 +1,4 @@
-"""One damaged byte in each file of a home that is down: the platform starts, its units run, and people are told what
-was lost."""
+"""With one corrupt byte in each file of a stopped home, the platform starts, runs its units and reports the loss."""
 
 from __future__ import annotations
 

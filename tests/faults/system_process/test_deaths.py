@@ -1,4 +1,4 @@
-"""kill -9 of the system process between any two lines: nothing is started twice, nothing asked for is forgotten."""
+"""SIGKILL of the system process between any two lines neither duplicates a start nor loses a request."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The supervisor of the platform's own processes, with a real boot and a process that does what a test wants."""
+"""The supervisor of the platform's own processes, with a real boot process and a scripted child."""
 
 from __future__ import annotations
 

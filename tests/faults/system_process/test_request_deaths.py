@@ -1,4 +1,4 @@
-"""kill -9 of the system process at every step of a request: it is finished once, and never lost."""
+"""A request completes exactly once when the system process is killed at any of its steps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An applied `stop:` counts at every end: also when boot alone is asked, and after either process was replaced."""
+"""An applied `stop:` governs every stop, even by boot alone or after either process was replaced."""
 
 from __future__ import annotations
 

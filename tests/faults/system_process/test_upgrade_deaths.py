@@ -1,7 +1,7 @@
-"""kill -9 of the system process and of boot at every step of a change of release, with real processes: in the end all
-that runs is of the new release, or all is of the old one. For thousands of other orders: tests/simulation.
+"""After SIGKILL of the system process or boot at any step of a deployment, all units end up on the same release.
 
-There are three ways: a `good` release, a `bad` one that is rolled back by itself, and `back` as by `hw rollback`.
+The scenarios are a `good` release, a `bad` one that is rolled back automatically, and `back`, as with `hw rollback`.
+These tests use real processes; tests/simulation covers thousands of other interleavings.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Groups under chance: members come, crash, return and are slow; in the end each partition has exactly one reader.
+"""Consumer groups whose members randomly join, crash, rejoin and stall converge on one reader per partition.
 
-Always: a request is answered once; within a generation no partition has two owners. Finally, when nothing disturbs them
-any longer, all living members are in one generation and share everything.
+Safety: each request gets one response, and no partition has two owners within a generation. Liveness: once the faults
+stop, all live members are in one generation and every partition is assigned.
 """
 
 from __future__ import annotations

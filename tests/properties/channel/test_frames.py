@@ -1,4 +1,4 @@
-"""The client's own WebSocket frames against another implementation, however the bytes are cut."""
+"""The client's WebSocket framing against another implementation, with arbitrary splits of the byte stream."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Whatever is done to a table of shared data, in any order: the ring keeps its promises, and a new process reads the
-same table from the place that the last entry names (checked by `Journal` after each change).
-"""
+"""After any operations on a shared data table, the ring's invariants hold and a new process reads the same table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Answers in YAML are, byte for byte, what PyYAML makes of them, at a fraction of the work."""
+"""YAML output matches PyYAML's byte for byte, at a fraction of the cost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Properties: a generated valid configuration comes out as it went in, and no text at all crashes the reader."""
+"""Properties: valid configurations round-trip, and no input crashes the parser."""
 
 from __future__ import annotations
 

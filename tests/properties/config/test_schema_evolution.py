@@ -1,4 +1,4 @@
-"""Properties: what fits a schema fits each one that may follow it, whatever the two are made of."""
+"""Properties: a record that is valid under a schema is valid under every permitted successor."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""What `hw validate` calls valid, the system process takes. The rules stand in two places: `config/` tells people, with
-the line, and `system/requests/validate.py` guards the API."""
+"""The system process (`system/requests/validate.py`) accepts whatever `hw validate` (`config/`) accepts."""
 
 from __future__ import annotations
 

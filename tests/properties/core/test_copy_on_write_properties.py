@@ -1,4 +1,4 @@
-"""Containers that share what they hold behave like plain ones, whatever becomes of their copies."""
+"""Copy-on-write containers behave like plain ones, however their copies are modified."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What must hold for the core whatever happens: decisions settle, events may come twice, states survive a restart."""
+"""Invariants of the core: decisions converge, duplicate events are harmless, and state survives a restart."""
 
 from __future__ import annotations
 

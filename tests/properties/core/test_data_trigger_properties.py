@@ -1,4 +1,4 @@
-"""Windows of data triggers: it makes no difference whether the task is free or busy while records come."""
+"""The windows of data triggers do not depend on whether the task is idle or busy when records arrive."""
 
 from __future__ import annotations
 

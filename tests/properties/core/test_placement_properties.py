@@ -1,4 +1,4 @@
-"""What must hold for the places of instances, whatever happens to nodes and units."""
+"""Invariants of instance placement under arbitrary changes to nodes and units."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What must hold for apps on several nodes, whatever happens to nodes, releases and the leader."""
+"""Invariants of cluster apps under arbitrary changes to nodes, releases and the leader."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The cron engine against a brute-force oracle, a sample of it; the whole runs by benchmarks/time_oracle.py.
+"""A sample of the cron engine against a brute-force oracle. benchmarks/time_oracle.py runs the full sweep.
 
-Around changes of clocks (± 36 h) and over whole years, with each policy: no difference at all. Then engines with a
-seeded mistake, each of which the same sample must find out; and cronsim as a second oracle where its grammar reaches.
+The two must agree under every policy, around clock transitions (± 36 h) and over whole years. The same sample must
+catch every mutant engine. cronsim is a second oracle for the expressions that it supports.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Windows of services against a walk over the clock, minute by minute: each opening, closing and restart."""
+"""Service windows against a minute-by-minute oracle: every opening, closing and restart."""
 
 from __future__ import annotations
 

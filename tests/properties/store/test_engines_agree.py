@@ -1,4 +1,4 @@
-"""Whatever is asked, in whatever order: the embedded engine answers as the reference does, word for word."""
+"""The embedded engine responds exactly like the reference engine to any sequence of requests."""
 
 from __future__ import annotations
 

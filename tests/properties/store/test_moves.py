@@ -1,7 +1,7 @@
-"""A shared store is moved from place to place while nodes write and lead, and processes that move it die at any step:
-there is always one place that counts, nothing that was confirmed is lost, and no leader writes after a later one.
+"""Migration of the cluster store under writes and elections, with the migrating process crashing at any step.
 
-The engines are in memory, so that many of these worlds run at once. tests/system/nodes/ has real servers.
+One location is always authoritative, no acknowledged write is lost, and no leader writes after its successor. The
+engines are in memory, so many scenarios run at once. tests/system/nodes/ uses real servers.
 """
 
 from __future__ import annotations

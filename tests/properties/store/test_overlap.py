@@ -1,4 +1,4 @@
-"""Which transactions are refused for touching a key twice: the quick check against the plain definition."""
+"""Detection of transactions that touch a key twice: the fast check against the naive definition."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Views as stories: an answer of the API in, the text that a person reads out.
+"""Golden-file tests of the CLI's views: an API response and the text that is rendered from it.
 
-Each `*.txt` here holds stories, divided by lines of `====`: comments, a line `VIEW [width=80] [wide]`, the answer as
-JSON, `----`, the text. The clock stands at 12:00:00 on 2026-05-04 (UTC); `…_at` in the answers may be written as
-`"-90"`, seconds from then. After a change of a view:
+Each `*.txt` here holds stories, separated by lines of `====`: comments, a line `VIEW [width=80] [wide]`, the response
+as JSON, `----`, and the text. The clock is fixed at 12:00:00 on 2026-05-04 (UTC); `…_at` fields may be offsets in
+seconds, such as `"-90"`. After changing a view:
 
     REWRITE_STORIES=1 pytest tests/stories/cli       and read the difference before you commit it
 """

@@ -1,4 +1,4 @@
-"""Every story in this folder, told to the core again."""
+"""Replays every story in this directory against the core."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Consumers are replaced and killed while records flow: none is lost, and none is handled twice. At full size:
-benchmarks/consumer_upgrades.py.
-"""
+"""Replacing and killing consumers under load loses or repeats no record. See also benchmarks/consumer_upgrades.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A deployed app on a real platform: releases come wave by wave, a bad one goes back, and users are served."""
+"""Upgrades of a deployed app on a real platform: waves, automatic rollback, and uninterrupted service."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`hw restore --only` puts one thing beside the current data, and a dump that fails leaves other databases running."""
+"""`hw restore --only` restores one item beside the current data. A failed dump leaves other databases running."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Losing the machine: every store returns as of one instant, from an off-site repository or an archive."""
+"""Disaster recovery: every store is restored to the same instant, from an off-site repository or an archive."""
 
 from __future__ import annotations
 

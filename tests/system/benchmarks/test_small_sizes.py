@@ -1,6 +1,4 @@
-"""Every benchmark runs at a small size, at night. Its times prove nothing and are not looked at; what must never be
-lost, broken off or done twice holds at any size and speed.
-"""
+"""Runs every benchmark nightly at a small size, checking correctness and ignoring timings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each word of the notify protocol, from a program as systemd would start it to what `hw` shows."""
+"""Each message of the systemd notify protocol, from the sending program to the output of `hw`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`engines: {values: redis://…}`: applied, changed and taken back while the platform runs."""
+"""Applying, changing and removing `engines: {values: redis://…}` on a running platform."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A platform that writes far more than it may keep stays below its `disk_limit`, and what is marked survives."""
+"""A platform under heavy writes stays below its `disk_limit`, and marked data survives."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Things break on one running platform. `hw status`, then `hw why NAME`, show the cause on the first screen."""
+"""After a failure, `hw status` and `hw why NAME` show the cause on the first screen."""
 
 from __future__ import annotations
 

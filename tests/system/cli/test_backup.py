@@ -1,4 +1,4 @@
-"""A backup of a busy platform, restored: topics, groups, store, values and history are those of one instant."""
+"""A backup of a busy platform restores topics, groups, store, values and history to the same instant."""
 
 from __future__ import annotations
 

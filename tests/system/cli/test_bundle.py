@@ -1,5 +1,4 @@
-"""`hw bundle`: what support needs, without the secrets. A canary secret is put everywhere it may get by accident,
-and searched."""
+"""`hw bundle` collects diagnostics without secrets. A canary secret is planted wherever one could leak."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands answer with the fields and exit codes of an older version, and units find its variables."""
+"""JSON fields, exit statuses and the environment of units stay compatible with an older version."""
 
 from __future__ import annotations
 

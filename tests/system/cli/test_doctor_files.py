@@ -1,5 +1,4 @@
-"""`hw doctor` on a home that was really broken: one test a check, named after it. No platform runs here, but one
-did."""
+"""`hw doctor` on the damaged home of a stopped platform. Each test is named after its check."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Damage from an earlier power cut or an operating system upgrade is repaired, or `hw doctor` names it."""
+"""Damage from an earlier power cut or an operating system upgrade is repaired, or reported by `hw doctor`."""
 
 from __future__ import annotations
 

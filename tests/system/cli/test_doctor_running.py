@@ -1,4 +1,4 @@
-"""`hw doctor` on a running platform in which something was really broken: one test a check, named after it."""
+"""`hw doctor` on a running platform with real faults. Each test is named after its check."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""A platform stays under its service, on a machine with a systemd of its own: after `hw down` and `hw up`, and after
-an update of libraries."""
+"""A platform stays under its systemd service after `hw down` and `hw up`, and after a library update."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`env_file:` as a user meets it: a changed file counts from the next start, and its values are shown nowhere."""
+"""`env_file:` end to end: changes take effect at the next start, and values are never displayed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`--all`, `--label`, and what people stopped and started by hand: nothing else runs or ends."""
+"""`--all`, `--label`, and manual starts and stops affect only the selected units."""
 
 from __future__ import annotations
 

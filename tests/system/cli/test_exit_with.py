@@ -1,4 +1,4 @@
-"""`hw up --exit-with`: everything ends when one unit ends, with its exit code."""
+"""`hw up --exit-with` stops the platform when one unit exits, and returns that unit's exit status."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`--json` gives an answer also when something fails, so that a program need not read sentences."""
+"""`--json` also reports failures as JSON, so scripts need not parse messages."""
 
 from __future__ import annotations
 

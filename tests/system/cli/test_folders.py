@@ -1,4 +1,4 @@
-"""Folders and their platforms: nothing that runs from one folder is stopped or replaced from another by mistake."""
+"""Commands in one directory never accidentally stop or replace a platform that runs from another."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What scripts need of the command line: ids and ends as data, and commands that end when their reader does."""
+"""Scripting the CLI: machine-readable ids and exit statuses, and commands that exit on a closed pipe."""
 
 from __future__ import annotations
 

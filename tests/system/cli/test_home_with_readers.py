@@ -1,4 +1,4 @@
-"""A home and a backup that 0.2.0 (bd649225) wrote open whole.
+"""A home and a backup written by 0.2.0 (bd649225) open without loss.
 
 The stage `copy` has copied three orders, and the group `billing` has read two of the copies. The task `often` has run
 on a schedule, and the service `broken` has an open alert. The backup was taken just before `hw down`.

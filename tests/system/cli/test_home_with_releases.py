@@ -1,4 +1,4 @@
-"""A home and a backup that 4fed950a wrote open whole.
+"""A home and a backup written by 4fed950a open without loss.
 
 The app `shop` was pushed three times: `v1`, `v2`, and `broken`, whose migration failed. The archive also holds the
 platform's configuration, the app's git clone, and a backup taken just before `hw down`.

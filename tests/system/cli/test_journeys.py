@@ -1,4 +1,4 @@
-"""Journeys through the command line, on a real platform: what people do all day, and what scripts can rely on."""
+"""End-to-end CLI workflows on a real platform: everyday use, and the guarantees for scripts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`-f` alone: a layer on top of what the folder says, never all there is."""
+"""`-f` adds a layer to the directory's configuration, and never replaces it."""
 
 from __future__ import annotations
 

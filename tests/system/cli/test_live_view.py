@@ -1,4 +1,4 @@
-"""`hw top` on a real terminal: what an operator does with it, and how it ends."""
+"""`hw top` on a real terminal: operator actions and exit."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Every command works with very many units. `./test --nightly` takes ten thousand (MANY_UNITS), also of running
-services. `pytest -s` shows how long each command took.
-"""
+"""Every command works with many units, or running services: ten thousand in `./test --nightly` (MANY_UNITS)."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A home that an older commit has written opens whole: `docs/reference/compatibility.md` says which ones.
+"""Homes written by older commits open without loss. `docs/reference/compatibility.md` lists the versions.
 
-Each folder of `support/homes` is named after its commit. It holds a home as `hw down` left it, and what the commands
-of that commit said before: output, requests, events, records in every compression, positions, entries, values, states.
+Each directory of `support/homes` is named after its commit. It holds a home as `hw down` left it, and what that
+commit's commands reported: output, requests, events, records in every compression, positions, entries, values, states.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What runs is what the file says, whatever was changed and whichever process died; a wrong file changes nothing."""
+"""The running units match the file after any change or crash, and an invalid file changes nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sockets, logs and the current folder are removed while the platform runs."""
+"""Sockets, logs and the working directory are removed while the platform runs."""
 
 from __future__ import annotations
 

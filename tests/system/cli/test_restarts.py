@@ -1,4 +1,4 @@
-"""What people read when a restart is due, fails, cannot work, or takes longer than they want to wait."""
+"""The messages for restarts that are due, fail, cannot succeed, or time out."""
 
 from __future__ import annotations
 

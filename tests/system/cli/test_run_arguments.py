@@ -1,4 +1,4 @@
-"""`hw run NAME -- ARGUMENTS`: they belong to one run, with its retries and whatever runs it again."""
+"""The arguments of `hw run NAME -- ARGUMENTS` apply to one run, including its retries and reruns."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A name means the same in commands, in the API and in the client: also that of a run, or of a removed unit."""
+"""Names resolve alike in commands, the API and the client, including those of runs and removed units."""
 
 from __future__ import annotations
 

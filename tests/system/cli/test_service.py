@@ -1,5 +1,4 @@
-"""`hw install-service`: the unit file, and boot started exactly as it says, by a stand-in for systemd that speaks
-its protocol."""
+"""`hw install-service`: the unit file, and boot started from it by a stand-in for systemd."""
 
 from __future__ import annotations
 

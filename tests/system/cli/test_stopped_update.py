@@ -1,4 +1,4 @@
-"""An update that a broken change has stopped is reported, with what to do, and no command waits for its end."""
+"""An update halted by a broken change is reported with a hint, and no command waits for it to finish."""
 
 from __future__ import annotations
 

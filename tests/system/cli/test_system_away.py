@@ -1,4 +1,4 @@
-"""Commands while boot brings the system process back: they wait, and when it does not come they say why."""
+"""Commands wait while boot restarts the system process, and report the reason if it does not start."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The console, in a browser. A package, so that `conftest.py` can share one browser among these files only."""
+"""Browser tests of the console. This is a package so that `conftest.py` shares its browser only among them."""

@@ -1,4 +1,4 @@
-"""One browser for all files of this folder that run one after the other: its start takes seconds."""
+"""Consecutive modules in this directory share one browser, because it takes seconds to start."""
 
 from __future__ import annotations
 

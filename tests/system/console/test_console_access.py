@@ -1,4 +1,4 @@
-"""Who may use the console, and what other web pages cannot make it do."""
+"""Access control of the console, and its protection against cross-origin requests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every page can be read and used by all people: at three widths, in both themes."""
+"""Every page is accessible at three widths and in both themes."""
 
 from __future__ import annotations
 

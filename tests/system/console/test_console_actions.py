@@ -1,4 +1,4 @@
-"""What people change in the console, and what all others see of it."""
+"""Actions in the console, and how they appear to other users."""
 
 from __future__ import annotations
 

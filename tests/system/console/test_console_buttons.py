@@ -1,6 +1,6 @@
-"""Every button that changes something does what the command beside it does, and what the same call of the API does.
+"""Every button that changes state has the same effect as its CLI command and its API request.
 
-`BUTTONS` names them all. A button or a verb that is in the page's code but not in this table fails the first test.
+`BUTTONS` lists them all. The first test fails if the page's code has a button or verb that is missing there.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`hw console` and its tokens as people type them, and `console:` in platform.yaml."""
+"""`hw console` and its tokens on the command line, and `console:` in platform.yaml."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people see when the connection is lost, and that a stalled browser affects no other."""
+"""The console reports a lost connection, and a stalled browser affects no other."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people do with the console every day, through a reverse proxy that publishes it below a path.
+"""Everyday console workflows, through a reverse proxy with a path prefix.
 
 All tests share one platform and one browser. No response may hold a secret, and no request may leave the path.
 """

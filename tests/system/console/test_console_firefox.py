@@ -1,4 +1,4 @@
-"""The console in Firefox: every page appears, changes by itself, and acts."""
+"""The console in Firefox: every page renders, updates live, and performs actions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page with the graph, in a browser: units and the topics between them."""
+"""The graph page in a browser: units and the topics between them."""
 
 from __future__ import annotations
 

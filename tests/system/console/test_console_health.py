@@ -1,4 +1,4 @@
-"""The page with the health of the machine and the platform, in a browser."""
+"""The health page for the machine and the platform, in a browser."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a unit prints is on the screen within a second, even if it is only a few bytes."""
+"""A unit's output appears within a second, even if it is only a few bytes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Many units, many tabs and large logs: a page gets what it shows, and the platform is asked once for all tabs."""
+"""With many units, many tabs and large logs, a page fetches only what it shows, and tabs share requests."""
 
 from __future__ import annotations
 

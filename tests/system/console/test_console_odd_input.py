@@ -1,4 +1,4 @@
-"""The console with what real programs, browsers and proxies do: odd output and names, no storage, dead connections."""
+"""The console with unusual output and names, browsers without storage, and dead connections."""
 
 from __future__ import annotations
 

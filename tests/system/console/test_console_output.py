@@ -1,4 +1,4 @@
-"""The output of a unit in the browser: found, followed, and left alone while a user reads."""
+"""Searching and following a unit's output in the browser. The view stays still while the user reads."""
 
 from __future__ import annotations
 

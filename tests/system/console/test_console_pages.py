@@ -1,4 +1,4 @@
-"""The console in a browser: what people see of a real platform."""
+"""The console's pages for a real platform, in a browser."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The console behind a reverse proxy that publishes it below a path and logs in its users."""
+"""The console behind a reverse proxy that adds a path prefix and authenticates users."""
 
 from __future__ import annotations
 

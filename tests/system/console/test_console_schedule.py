@@ -1,4 +1,4 @@
-"""The page with the schedule, in a browser."""
+"""The schedule page, in a browser."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Stages and data triggers read topics without being members of their groups: the console knows that they do."""
+"""The console shows stages and data triggers as readers of a topic, although they are not group members."""
 
 from __future__ import annotations
 

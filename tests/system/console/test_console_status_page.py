@@ -1,4 +1,4 @@
-"""The status page, which pages that are named in the configuration may show in a frame."""
+"""The status page, which the pages listed in the configuration may embed in a frame."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pages with topics and their records, in a browser."""
+"""The topic and record pages, in a browser."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page with apps, their releases and upgrades; its buttons do what the commands beside them do."""
+"""The page for apps, releases and upgrades. Its buttons match the equivalent commands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`hw health` and `hw status --at`, as people type them."""
+"""`hw health` and `hw status --at` on the command line."""
 
 from __future__ import annotations
 

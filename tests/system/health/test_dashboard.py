@@ -1,4 +1,4 @@
-"""The dashboard for Grafana: a real Prometheus with the example's configuration has data for each of its panels."""
+"""A real Prometheus with the example's configuration has data for every panel of the Grafana dashboard."""
 
 from __future__ import annotations
 

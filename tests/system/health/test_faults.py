@@ -1,4 +1,4 @@
-"""Real faults appear in the right row of `GET /v1/health`, at the next look or the one after it."""
+"""Real faults appear in the right row of `GET /v1/health` within two polls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Metrics: Prometheus accepts them, their values are true, and the rules and the dashboard use no others."""
+"""Metrics are valid for Prometheus and accurate, and the rules and the dashboard use only existing ones."""
 
 from __future__ import annotations
 

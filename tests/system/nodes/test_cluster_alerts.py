@@ -1,4 +1,4 @@
-"""A cluster sends each alert once, and speaks for its edge nodes."""
+"""A cluster sends each alert once, including those of its edge nodes."""
 
 from __future__ import annotations
 

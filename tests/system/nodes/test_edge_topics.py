@@ -1,6 +1,4 @@
-"""A plant: `edge` buffers readings in topics of its own, and gets commands back. And shared topics with passwords, and
-with a shared store on a server.
-"""
+"""An `edge` node buffers readings locally and receives commands. Shared topics with passwords or an external store."""
 
 from __future__ import annotations
 

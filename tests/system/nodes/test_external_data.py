@@ -1,4 +1,4 @@
-"""Nodes whose topics and values are on real servers: what is left when a machine is lost for good."""
+"""With topics and values on external servers, which data survives the permanent loss of a machine."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""An app of one machine comes to two, leaves one of them for maintenance, and units wait for those of the other.
+"""An app grows from one node to two: draining for maintenance, and dependencies across nodes.
 
-The tests share the two nodes, and each continues where the one before has ended.
+The tests share the two nodes and run in order.
 """
 
 from __future__ import annotations

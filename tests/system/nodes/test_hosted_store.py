@@ -1,4 +1,4 @@
-"""A cluster whose shared store is an etcd in one of its own apps. The tests share the cluster and run in order."""
+"""A cluster that hosts its own etcd store in an app. The tests share the cluster and run in order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where other nodes call: who is let in, and what a bad client changes for others. One real node, on the loopback."""
+"""The listener for other nodes: authentication, and isolation of bad clients. Uses one real node on the loopback."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Nodes with topics of their own: one that had records before it joined, and one that buffers while it is cut off.
-And a task with a record trigger that moves between nodes.
-"""
+"""Node-local topics: records from before a join, buffering while offline, and a record trigger that changes nodes."""
 
 from __future__ import annotations
 

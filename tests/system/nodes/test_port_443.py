@@ -1,5 +1,4 @@
-"""Port 443 on machines of the test's own: it leads to sshd wherever that listens, and other nodes find it under a name
-of which only one address is open."""
+"""Port 443 on isolated machines: forwarding to sshd on any port, and host names with only one reachable address."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Published ports on real nodes with real nginx: failed starts, restarts, and an unavailable shared store."""
+"""Published ports on real nodes with real nginx: failed starts, restarts, and an unavailable cluster store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Apps on two machines, as their users see them: spread, replaced when a machine dies, upgraded and rolled back.
+"""Apps on two nodes, end to end: placement, failover, upgrade and rollback.
 
 The tests share the two nodes and the app, and leave both running.
 """

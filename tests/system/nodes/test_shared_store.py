@@ -1,7 +1,6 @@
-"""Where nodes keep what they share: platform.yaml moves it to PostgreSQL, and then the first node may be lost.
+"""platform.yaml moves the cluster store to PostgreSQL, after which the cluster survives losing the first node.
 
-The tests share two nodes, `first` and `edge`, and a server. They run in this order: each continues where the last one
-has left them.
+The tests share two nodes, `first` and `edge`, and a server, and run in order.
 """
 
 from __future__ import annotations

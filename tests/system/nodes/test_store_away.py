@@ -1,4 +1,4 @@
-"""A node without the shared store runs the release that it has, says that it may be stale, and changes nothing."""
+"""Without the cluster store, a node keeps running its release, warns that it may be stale, and changes nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two nodes whose store is on a server: what its own tools show of it, a failover, and the return to an old backup."""
+"""Two nodes with an external store: inspection with the server's tools, failover, and restoring an old backup."""
 
 from __future__ import annotations
 

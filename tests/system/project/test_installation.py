@@ -1,4 +1,4 @@
-"""The commands of docs/installation.md, as that page has them: they install Headworks from the clone, and remove it."""
+"""The commands in docs/installation.md install Headworks from the clone and remove it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""./hw makes its environment on first use, once, and mends a half-made one.
+"""./hw creates its environment once, on first use, and repairs an incomplete one.
 
 The launcher is real; the project that it installs is a small one that needs nothing from a package index.
 """

@@ -1,4 +1,4 @@
-"""The minimum versions in pyproject.toml are true: with exactly these the product works.
+"""Headworks works with exactly the minimum versions in pyproject.toml.
 
 pip installs the newest ones: a wrong minimum shows only where Headworks is added to an environment with older packages.
 """

@@ -1,4 +1,4 @@
-"""Tests that run beside each other never get the same port, neither for a program nor for the broker of a home."""
+"""Parallel tests never get the same port, whether for a program or for a home's broker."""
 
 from __future__ import annotations
 

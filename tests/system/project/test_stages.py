@@ -1,4 +1,4 @@
-"""scripts/stages.py says "all is well" only when it is: each way to fail is tried on a small copy of the project."""
+"""scripts/stages.py reports every kind of failure. Each is provoked in a small copy of the project."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests call `hw` in a fork of a process that has its modules already: that answers as a start of the program does."""
+"""The preloaded fork that tests use to run `hw` behaves like a normal start of the program."""
 
 from __future__ import annotations
 

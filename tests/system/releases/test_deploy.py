@@ -1,4 +1,4 @@
-"""`hw deploy` as a user meets it: from a folder or an archive to running units, and what a failure leaves."""
+"""`hw deploy` end to end: from a directory or an archive to running units, and the state after a failure."""
 
 from __future__ import annotations
 

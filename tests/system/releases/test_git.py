@@ -1,4 +1,4 @@
-"""`git push` deploys: with real git, a push that fails its tests is refused, and what runs is what the branch says."""
+"""Deploying with real `git push`: a push that fails its tests is rejected, and the running release is the branch's."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""An app with the folders `model`, `scripts`, `lib` and `processes`, from archives: forth and back, with checksums,
-with tests of each unit, and in a home that moves.
-"""
+"""An app with `model`, `scripts`, `lib` and `processes`: archives, rollback, checksums, unit tests, a moved home."""
 
 from __future__ import annotations
 

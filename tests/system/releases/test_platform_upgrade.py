@@ -1,4 +1,4 @@
-"""`hw upgrade` without an app: the platform gets another version of Headworks while its programs run on.
+"""`hw upgrade` without an app upgrades Headworks itself while the units keep running.
 
 It starts as version 423e72b, with the boot process of that version, which stays to the end.
 """

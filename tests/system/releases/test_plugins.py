@@ -1,4 +1,4 @@
-"""Plugins as a user meets them: a package that pip installs, a stage that uses it, and what its removal leaves."""
+"""Plugins end to end: installation with pip, use in a stage, and removal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Smoke tests that ask an SQLite database, a PostgreSQL server and a JVM: real ones."""
+"""Smoke tests that query a real SQLite database, PostgreSQL server and JVM."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sessions as people have them: on terminals, with timers and triggers that live as long as the terminal does."""
+"""Sessions on real terminals, with timers and triggers that last as long as the terminal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The second example: a shell script, a Python service and a program in C that know nothing but their topics."""
+"""The second example: a shell script, a Python service and a C program that communicate only through topics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The example that every newcomer starts with: it comes up, collects, and loses nothing when its parts are killed."""
+"""The introductory example starts, collects readings, and loses nothing when its parts are killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The API as its clients meet it: answers, errors, garbage, strangers. One platform for all of it."""
+"""The API from a client's side: responses, errors, malformed requests and unauthorised callers, on one platform."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The first slice through everything: boot, the system process, two services, from start to shutdown."""
+"""A basic end-to-end test: boot, the system process and two services, from startup to shutdown."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An idle platform costs next to nothing, and still notices what it waits for."""
+"""An idle platform uses almost no resources, and still reacts to events."""
 
 from __future__ import annotations
 

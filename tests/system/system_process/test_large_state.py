@@ -1,4 +1,4 @@
-"""Many files, instances and topics, and large requests: none of them ends the system process."""
+"""The system process survives many files, instances and topics, and large requests."""
 
 from __future__ import annotations
 

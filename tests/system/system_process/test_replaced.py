@@ -1,4 +1,4 @@
-"""Replacing the system process, as after an update: no call is refused, and callers hardly notice."""
+"""Replacing the system process, as after an update, refuses no request and barely delays clients."""
 
 from __future__ import annotations
 

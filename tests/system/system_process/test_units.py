@@ -1,4 +1,4 @@
-"""Units of every kind on a real platform: each way to become ready, health, tasks, and what cannot be started."""
+"""Units of every kind on a real platform: readiness checks, health checks, tasks, and failed starts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Readers that run get records of older versions as the topic's schema says now, and nothing is restarted."""
+"""Running readers receive older records converted to the topic's current schema, without a restart."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Bytes of a topic were changed while Headworks was away: each command reports it, and all other topics work."""
+"""Every command reports a topic that was corrupted while Headworks was down, and other topics keep working."""
 
 from __future__ import annotations
 

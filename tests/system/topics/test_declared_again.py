@@ -1,4 +1,4 @@
-"""The declaration of a topic counts as soon as it is applied, also for readers that keep running."""
+"""A topic's declaration takes effect as soon as it is applied, even for running readers."""
 
 from __future__ import annotations
 

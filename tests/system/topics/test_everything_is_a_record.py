@@ -1,4 +1,4 @@
-"""What happens on a platform, read as topics by a Kafka client that knows nothing of it."""
+"""A stock Kafka client can read a platform's activity as topics."""
 
 from __future__ import annotations
 

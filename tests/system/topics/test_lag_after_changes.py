@@ -1,4 +1,4 @@
-"""Offsets that stages leave behind when their chain changes are no lag."""
+"""Offsets that stages leave behind when their chain changes do not count as lag."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people and Prometheus learn about a running stage, and what `hw stage try` shows."""
+"""The status and metrics of a running stage, and the output of `hw stage try`."""
 
 from __future__ import annotations
 

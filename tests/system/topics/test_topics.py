@@ -1,4 +1,4 @@
-"""Declared topics on a running platform: made, changed, read and written by `hw topic`, whichever process is killed."""
+"""Declared topics on a running platform: creation, changes and I/O with `hw topic`, while processes are killed."""
 
 from __future__ import annotations
 

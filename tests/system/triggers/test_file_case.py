@@ -1,4 +1,4 @@
-"""Files whose names differ from a trigger's pattern only in their capitals."""
+"""Files whose names differ from a trigger's pattern only in case."""
 
 from __future__ import annotations
 

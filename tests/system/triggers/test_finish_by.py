@@ -1,4 +1,4 @@
-"""Tasks that must have finished by a time, on a real platform whose system process is away at that time."""
+"""Task deadlines that pass while the system process of a real platform is down."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A new file among ten thousand that fit the same pattern."""
+"""Detecting a new file among ten thousand that match the same pattern."""
 
 from __future__ import annotations
 

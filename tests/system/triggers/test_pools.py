@@ -1,4 +1,4 @@
-"""Tasks share a pool, as users see it: through a killed system process, a changed file and a deployed app."""
+"""Task pools end to end, across a killed system process, a configuration change and a deployment."""
 
 from __future__ import annotations
 

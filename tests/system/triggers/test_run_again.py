@@ -1,4 +1,4 @@
-"""What a failed run had can be given to another run: files, records, and the time that it was planned for."""
+"""A rerun gets the inputs of the failed run: its files, records and scheduled time."""
 
 from __future__ import annotations
 

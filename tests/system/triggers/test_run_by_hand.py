@@ -1,4 +1,4 @@
-"""`hw run` starts at once although a retry waits, and says what it replaces or waits for."""
+"""`hw run` starts at once even if a retry is pending, and reports what it replaces or waits for."""
 
 from __future__ import annotations
 

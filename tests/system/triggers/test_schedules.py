@@ -1,4 +1,4 @@
-"""What people do with schedules, through the command line, on a real platform."""
+"""Managing schedules from the command line, on a real platform."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A task with `skip: true`, as users see it: its chain goes on, and everything says that it did not run."""
+"""A task with `skip: true` lets its chain continue, and is reported everywhere as not having run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A service reads its files again when they have changed: real files, and a system process that is replaced."""
+"""A service reloads when its watched files change, including across a replacement of the system process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The loop of the collector, in this process and without signals: what it moves, when, and how long it rests."""
+"""The collector's loop, in-process and without signals: what it moves, when, and how long it sleeps."""
 
 from __future__ import annotations
 

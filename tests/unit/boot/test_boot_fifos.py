@@ -1,4 +1,4 @@
-"""The FIFOs of one run: bytes move into files in their order, also after a death between two steps."""
+"""The FIFOs of one run are copied to files in order, even after a crash between two steps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Boot's wire: frames, specs and notes, without a socket."""
+"""Boot's wire format: frames, specs and notes, without a socket."""
 
 from __future__ import annotations
 

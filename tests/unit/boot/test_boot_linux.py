@@ -1,4 +1,4 @@
-"""What boot does through the C library, because some Pythons lack it."""
+"""The libc calls that boot makes directly, because some Python builds lack them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who waits for a look, and how long."""
+"""Boot's queue of output polls: steady writers take turns, at a limited rate and with a bounded delay."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What boot says to the collector when a run has ended."""
+"""Boot's messages to the collector when a run ends."""
 
 from __future__ import annotations
 

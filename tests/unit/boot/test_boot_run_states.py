@@ -1,4 +1,4 @@
-"""The way down of a run, as a table; the order of a shutdown."""
+"""The state table for stopping a run, and the shutdown order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each process of a run is asked once to end, and not while one that was asked still needs it."""
+"""Each process of a run gets one stop signal, and not while an already signalled process still needs it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The order of a program's two streams, from what Linux tells: marks and packets."""
+"""Reconstructs the order of a program's two streams from the marks and packets that Linux reports."""
 
 from __future__ import annotations
 

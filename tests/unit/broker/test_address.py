@@ -1,4 +1,4 @@
-"""The address of the broker: one of the home's own, and another only as long as the configuration names it."""
+"""The broker keeps a default address per home, and uses another only while it is configured."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The broker looks after its log again and again, whatever became of the last look."""
+"""The broker keeps running log maintenance, whatever the outcome of the previous pass."""
 
 from __future__ import annotations
 

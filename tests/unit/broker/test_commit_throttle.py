@@ -1,4 +1,4 @@
-"""Busy stages are asked to wait for each other; a single one, and one behind another, are not."""
+"""Competing busy stages are throttled. A single stage, or one downstream of another, is not."""
 
 from headworks.streams.broker.commit_throttle import BUSY_MS, THROTTLE_MS_MAX, CommitThrottle, FinishedCommit
 

@@ -1,4 +1,4 @@
-"""Requests that are advertised have a method that answers them, and a line in the page for users of Kafka clients."""
+"""Every advertised request type has a handler, and an entry in the Kafka reference page."""
 
 from __future__ import annotations
 

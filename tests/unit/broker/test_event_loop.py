@@ -1,4 +1,4 @@
-"""The loop of the broker's server."""
+"""The event loop of the broker's server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A producer whose transactional id another one has taken over adds nothing to a transaction any more."""
+"""A fenced producer cannot add to a transaction after another has taken over its transactional id."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Groups: joining, sharing, static members, sessions. The clock is the test's."""
+"""Consumer groups on a fake clock: joining, assignment, static members and sessions."""
 
 from __future__ import annotations
 

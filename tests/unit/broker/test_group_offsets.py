@@ -1,4 +1,4 @@
-"""Groups of consumers and their positions, while something is deleted. They are asked as by clients."""
+"""Consumer groups and their offsets during deletions, tested through client requests."""
 
 from __future__ import annotations
 

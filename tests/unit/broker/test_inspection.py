@@ -1,4 +1,4 @@
-"""What tools are told that inspect a cluster, and which producers may start again."""
+"""Responses to cluster inspection tools, and which producers may restart."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Journals of other processes that are shown as topics, while these come and go."""
+"""Journals of other processes exposed as topics, as they are created and removed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One-phase commits: whenever the power fails, and whatever it takes of each file, records and offsets agree."""
+"""One-phase commits keep records and offsets consistent, whenever the power fails and whatever each file loses."""
 
 from __future__ import annotations
 

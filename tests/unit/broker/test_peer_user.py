@@ -1,4 +1,4 @@
-"""Who is at the other end of a connection to the broker."""
+"""Identifying the user at the other end of a broker connection."""
 
 from __future__ import annotations
 

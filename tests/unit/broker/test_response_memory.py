@@ -1,4 +1,4 @@
-"""Clients share the memory for answers: each gets some, and those who take nothing lose their place."""
+"""Clients share the memory for responses in order of arrival. One that does not read is dropped if others wait."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How often writers wait for the disk, and that what they are told is on it."""
+"""How often writers wait for a sync, and that acknowledged writes are durable."""
 
 from __future__ import annotations
 

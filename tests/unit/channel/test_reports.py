@@ -1,4 +1,4 @@
-"""Reports as values: what the state says, and what a ring keeps."""
+"""The pure model of reports: the current state and ring retention."""
 
 from __future__ import annotations
 

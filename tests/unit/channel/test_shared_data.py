@@ -1,4 +1,4 @@
-"""Shared data as values: what each change makes of a table."""
+"""The pure model of shared data: the effect of each change on a table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shared data on disk: what was written is synced soon, also when it came at a bad moment."""
+"""Writes to shared data are synced promptly, regardless of their timing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is wrong with an argument is told where it was written, also by hand and without a platform."""
+"""Invalid arguments are reported at the call site, even in a program that runs without a platform."""
 
 from __future__ import annotations
 

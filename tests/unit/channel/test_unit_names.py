@@ -1,4 +1,4 @@
-"""What a program can say and ask is the same with asyncio and without."""
+"""The synchronous and asyncio unit APIs offer the same functions."""
 
 from __future__ import annotations
 

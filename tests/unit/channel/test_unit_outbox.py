@@ -1,4 +1,4 @@
-"""What a unit reports while the platform is away: bounded, the newest state, nothing lost in silence."""
+"""A unit's outbox while the platform is unavailable: it is bounded, keeps the newest state, and reports losses."""
 
 from __future__ import annotations
 

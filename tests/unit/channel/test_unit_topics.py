@@ -1,4 +1,4 @@
-"""What `headworks.unit.topics` does when no records come, and when the broker is away."""
+"""`headworks.unit.topics` when no records arrive, and when the broker is unavailable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Backups of a platform that does not run, and files that are damaged or hostile."""
+"""Backups of a stopped platform, and corrupt or malicious backup files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checks of `hw doctor` look at many units in one thread, and one that hangs holds up none of the others."""
+"""`hw doctor` checks many units in one thread, and a hung check does not block the others."""
 
 from __future__ import annotations
 

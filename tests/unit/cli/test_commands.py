@@ -1,4 +1,4 @@
-"""The table of commands, and the pages made from it."""
+"""The command table, and the pages generated from it."""
 
 from __future__ import annotations
 

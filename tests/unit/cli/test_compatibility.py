@@ -1,6 +1,6 @@
-"""What an older version offered is still there: docs/reference/compatibility.md promises it.
+"""The interfaces of older versions still exist, as docs/reference/compatibility.md promises.
 
-The answers of commands and the environment of units are compared in system/cli/test_compatible_answers.py.
+system/cli/test_compatible_answers.py compares command output and the environment of units.
 """
 
 from __future__ import annotations

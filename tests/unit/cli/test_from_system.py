@@ -1,4 +1,4 @@
-"""What `hw import --from-system` finds on a machine: a made-up one, with programs and folders of the test."""
+"""Detection by `hw import --from-system`, on a fake machine with test programs and directories."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hints about folders that are missing, clocks that differ, and limits that stop files."""
+"""Hints about missing directories, clock skew, and limits that block file writes."""
 
 from __future__ import annotations
 

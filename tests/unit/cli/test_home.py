@@ -1,4 +1,4 @@
-"""Which platform is meant."""
+"""How commands select a platform."""
 
 from __future__ import annotations
 

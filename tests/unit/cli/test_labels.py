@@ -1,4 +1,4 @@
-"""What `-l` selects, in the forms that people know from Kubernetes, and what `--all` starts."""
+"""Kubernetes-style label selectors with `-l`, and the units that `--all` starts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How often the live view asks the platform."""
+"""How often the live view polls the platform."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The picture of the live view: it fits the screen, and problems come first."""
+"""The layout of the live view: it fits the screen, and problems come first."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What boot tells while the system process is away, in the words of the API."""
+"""Boot's status, translated into the API's format while the system process is down."""
 
 from __future__ import annotations
 

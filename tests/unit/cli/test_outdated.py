@@ -1,4 +1,4 @@
-"""Services that run with the old text of a file or secret are named."""
+"""Services that run with an outdated file or secret are reported."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the prompt of `hw session` completes."""
+"""Completion at the prompt of `hw session`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Times that people type for ranges and for what is to come."""
+"""Parsing of time ranges and future times on the command line."""
 
 from __future__ import annotations
 

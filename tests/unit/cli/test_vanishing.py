@@ -1,4 +1,4 @@
-"""What `hw` finds in the home of a living platform may go before it is looked at: no trouble, and it hides no other."""
+"""`hw` tolerates files that vanish from a running platform's home, without masking other errors."""
 
 from __future__ import annotations
 

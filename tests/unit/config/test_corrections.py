@@ -1,4 +1,4 @@
-"""What a message about a mistake tells people to write is valid, and does what they meant."""
+"""The corrections that error messages suggest are valid, and have the intended effect."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Defaults are written down in three places, which cannot import each other: the schema, which explains them to users,
-the model, which reads stored units without them, and boot, which knows neither. They agree.
-"""
+"""The defaults in the schema, the model and boot agree. They are duplicated because none may import another."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An `app.yaml` in the folder of a release: what its units become, and which mistakes are found."""
+"""Loading a release's `app.yaml`: the resulting units, and validation errors."""
 
 from __future__ import annotations
 

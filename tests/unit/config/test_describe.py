@@ -1,4 +1,4 @@
-"""The documented example is the schema: every key has words, stands in the example, and is in the generated files."""
+"""Every key of the schema has a description, and appears in the example and the generated files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The syntax of `.env` files, and which of several variables with one name counts."""
+"""The syntax of `.env` files, and the precedence of duplicate variables."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What only this machine can answer, and how mistakes travel."""
+"""Validation that depends on the host, and how its errors propagate."""
 
 from __future__ import annotations
 

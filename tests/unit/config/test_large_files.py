@@ -1,4 +1,4 @@
-"""Reading a configuration that is four times as large is about four times the work, whatever it has many of."""
+"""The work of loading a configuration grows linearly with its size, in every dimension."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a run starts with: its whole environment, secrets, and the variables that only a start knows."""
+"""The environment of a run, including secrets and the variables that are resolved at start."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which platform a file describes: what `load` says, however the file was saved."""
+"""Locating the platform that a file describes agrees with `load`, however the file was saved."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What applying would do to each unit, and why."""
+"""The plan of an apply: the action for each unit, and its reason."""
 
 from __future__ import annotations
 

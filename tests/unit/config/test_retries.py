@@ -1,4 +1,4 @@
-"""How long a task's retries last: what a task fetches from may be away for some minutes."""
+"""A task's retries last long enough to outlast an upstream outage of several minutes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A topic's schema that is beyond the limits of Python's JSON parser is a mistake like any other."""
+"""A topic schema that exceeds the limits of Python's JSON parser is an ordinary configuration error."""
 
 from __future__ import annotations
 

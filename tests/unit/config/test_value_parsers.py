@@ -1,4 +1,4 @@
-"""Durations, sizes, rates, signals, masks, processors."""
+"""Parsing of durations, sizes, rates, signals, masks and CPUs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The YAML reader: what scalars mean, where nodes stand, and which texts are refused."""
+"""The YAML reader: scalar types, node positions, and rejected input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""For which hosts the console answers, and which role the users of a proxy get."""
+"""The hosts that the console accepts, and the roles of users behind a proxy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a browser loads: all scripts in one file, whose address changes with them, and the clock changes of a zone."""
+"""Console assets: one script bundle with a content-dependent URL, and the clock transitions of a time zone."""
 
 from __future__ import annotations
 

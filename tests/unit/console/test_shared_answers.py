@@ -1,4 +1,4 @@
-"""Tabs that ask the same at the same time share an answer, and none is older than its question."""
+"""Concurrent identical requests from tabs share a response, which is never older than the request."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Twenty tabs follow the platform, and one of them does not read: the others get everything, and it keeps little."""
+"""One stalled tab out of twenty has a bounded buffer, and the others receive every update."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When a problem becomes an alert, when people are reminded, and when it is over: with a clock of our own."""
+"""Raising, repeating and resolving alerts, on a fake clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A configuration that is applied is on record as a request, with what it changed."""
+"""An applied configuration is recorded as a request, with its changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What goes first when the disk limit of the platform is near."""
+"""The order of cleanup as the platform nears its disk limit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`depends_on`, `after` and `follow` between nodes: what one node tells, and what another one makes of it."""
+"""`depends_on`, `after` and `follow` across nodes: what one node publishes, and how another reacts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Events that come early, late or twice change nothing that they should not."""
+"""Early, late and duplicate events have no unintended effects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A service that is given up says so, once."""
+"""Giving up on a service is reported exactly once."""
 
 from __future__ import annotations
 

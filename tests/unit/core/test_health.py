@@ -1,4 +1,4 @@
-"""Judging readings of the machine: what is a fault, and what is not."""
+"""Classifying machine readings as healthy or faulty."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an older version cannot read has a higher number, and is not written before that is allowed."""
+"""Data that an older version cannot read has a higher format number, and is not written until that is allowed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a key of the store stands for."""
+"""The meaning of store keys."""
 
 from __future__ import annotations
 

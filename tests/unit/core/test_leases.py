@@ -1,4 +1,4 @@
-"""What a node does about units that one node at a time may start, and how it continues a task of another node."""
+"""How a node handles leased units, and takes over a task from another node."""
 
 from __future__ import annotations
 

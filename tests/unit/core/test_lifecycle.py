@@ -1,4 +1,4 @@
-"""The table of an instance's states."""
+"""The state table of an instance."""
 
 from __future__ import annotations
 

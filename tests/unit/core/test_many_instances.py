@@ -1,6 +1,4 @@
-"""A unit with many instances costs each of them nothing: what happens to one concerns the next one only while all are
-being replaced, and the others never.
-"""
+"""The cost per instance is constant: an event affects only the next instance, and only during a rolling update."""
 
 from __future__ import annotations
 

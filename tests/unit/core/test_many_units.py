@@ -1,4 +1,4 @@
-"""A request about all units is as much work for each of them as a request about one, however their events come."""
+"""A request for all units costs the same per unit as a request for one, in any order of events."""
 
 from __future__ import annotations
 

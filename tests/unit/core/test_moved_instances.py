@@ -1,4 +1,4 @@
-"""What an operator has done to an instance moves with it to another node, and concerns no other instance there."""
+"""Operator overrides move with an instance to another node, and affect no other instance there."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a name that a person types means, in every command, call and session."""
+"""Name resolution for commands, API requests and sessions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A pause of all schedules: who asked for it and why stays known, and it holds for schedules that come later."""
+"""Pausing all schedules records the requester and the reason, and also applies to schedules added later."""
 
 from __future__ import annotations
 

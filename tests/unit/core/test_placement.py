@@ -1,4 +1,4 @@
-"""Where instances run, why some run nowhere, and what it costs to find out."""
+"""Instance placement, the reasons for unplaced instances, and the cost of computing both."""
 
 from __future__ import annotations
 

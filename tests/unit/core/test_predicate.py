@@ -1,4 +1,4 @@
-"""The language of `where:`, case by case."""
+"""The expression language of `where:`, case by case."""
 
 from __future__ import annotations
 

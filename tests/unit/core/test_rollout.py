@@ -1,4 +1,4 @@
-"""What an update in the middle looks like to a version that finds it, and which spec a run is begun with."""
+"""How a version resumes an update that is in progress, and which spec a run starts with."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a running process was given has a name that stays when later versions know more about units."""
+"""The digest of a run's settings stays stable when later versions add unit fields."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Apps on several nodes: how releases and instances come to them, and what happens when nodes vanish."""
+"""Cluster apps: distributing releases and instances to nodes, and handling lost nodes."""
 
 from __future__ import annotations
 

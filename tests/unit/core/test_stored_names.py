@@ -1,4 +1,4 @@
-"""What is written to the store and the journals keeps its spelling, whatever the code calls it: older homes have it."""
+"""Names in the store and the journals survive renames in the code, because older homes contain them."""
 
 from __future__ import annotations
 

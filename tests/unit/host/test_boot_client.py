@@ -1,4 +1,4 @@
-"""The clients of boot: what they make of its answers, and of a boot that goes away in the middle of one."""
+"""Boot clients: parsing responses, and handling a disconnect in the middle of one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each process takes one line of `die_at`, and a test that removes the file ends the deaths."""
+"""Each process consumes one line of `die_at`, and removing the file disables the failpoints."""
 
 import signal
 import subprocess

@@ -1,4 +1,4 @@
-"""A file is replaced as a whole or stays as it was, and nothing else is left in its folder."""
+"""File replacement is atomic, and leaves no temporary files."""
 
 from __future__ import annotations
 

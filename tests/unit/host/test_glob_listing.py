@@ -1,4 +1,4 @@
-"""Which files fit a pattern: the same as with Python's `glob`, but for links that lead in a circle."""
+"""Pattern matching agrees with Python's `glob`, except on symlink cycles."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reading the machine: limits of control groups, file systems that do not answer, mounts with odd names."""
+"""Reading machine health: cgroup limits, unresponsive file systems, and mounts with unusual names."""
 
 from __future__ import annotations
 

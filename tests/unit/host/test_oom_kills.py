@@ -1,4 +1,4 @@
-"""What the kernel's log says about ends."""
+"""Detecting OOM kills in the kernel log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who answers on a port: the run, one of its children, or another process, which is named then."""
+"""Identifying the listener on a port: the run, one of its children, or another process, which is reported."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How a program answers a probe, in words: users see them in `hw why`."""
+"""The descriptions of probe results that `hw why` prints."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The end of another process, on kernels that tell it and on those that do not."""
+"""Detecting the exit of another process, with and without kernel support."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A process is known by more than its pid, whatever its name contains."""
+"""A process is identified by more than its pid, whatever characters its name contains."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`headworks` for a Python that it is not installed for, of whatever version."""
+"""Importing `headworks` from a Python of any version in which it is not installed."""
 
 from __future__ import annotations
 

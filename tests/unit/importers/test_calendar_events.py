@@ -1,4 +1,4 @@
-"""systemd's calendar events and our `cron` triggers mean the same times; systemd itself is asked."""
+"""Imported `cron` triggers fire at the same times as their calendar events, with systemd as the oracle."""
 
 from __future__ import annotations
 

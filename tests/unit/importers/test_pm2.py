@@ -1,4 +1,4 @@
-"""What of a PM2 file depends on the machine, or on the options of `hw import`."""
+"""The parts of a PM2 import that depend on the machine or on the options of `hw import`."""
 
 from __future__ import annotations
 

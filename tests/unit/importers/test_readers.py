@@ -1,4 +1,4 @@
-"""The readers of foreign text: the same values as others read, and places that are right."""
+"""The parsers of imported formats agree with other parsers, and report correct positions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Appends of several producers at once: what became of each, and that a full disk takes all or nothing."""
+"""Concurrent appends from several producers: the result of each, and atomic failure on a full disk."""
 
 from __future__ import annotations
 

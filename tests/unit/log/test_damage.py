@@ -1,4 +1,4 @@
-"""A damaged partition is found, located and told of, and costs no other one anything."""
+"""A corrupt partition is detected, located and reported, and affects no other partition."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Bytes and numbers that Apache Kafka 4.1 itself made, against ours: its tools and clients must understand the log."""
+"""Byte-level compatibility with data from Apache Kafka 4.1, whose tools and clients must be able to read the log."""
 
 from __future__ import annotations
 

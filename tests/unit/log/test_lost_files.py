@@ -1,4 +1,4 @@
-"""Files of a topic are deleted, renamed or cut short: what is missing is located, the rest can be read and written."""
+"""When a topic's files are deleted, renamed or truncated, the loss is located and the rest stays usable."""
 
 from __future__ import annotations
 

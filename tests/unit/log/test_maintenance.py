@@ -1,4 +1,4 @@
-"""Retention and compaction: what goes, what stays, and that readers notice nothing meanwhile."""
+"""Retention and compaction remove the right records, without disturbing concurrent readers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Partitions close their files when too many are open, and running out of descriptors is neither damage nor the end."""
+"""Partitions close files when too many are open, and descriptor exhaustion is neither corruption nor fatal."""
 
 from __future__ import annotations
 

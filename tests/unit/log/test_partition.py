@@ -1,4 +1,4 @@
-"""A partition by itself: who sees what and when, what is refused, what survives."""
+"""A single partition: visibility, rejected writes and durability."""
 
 from __future__ import annotations
 

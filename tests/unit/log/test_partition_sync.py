@@ -1,4 +1,4 @@
-"""What a sync of a partition brings to the disk, and in which order."""
+"""The files that a partition syncs, and their order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Idempotence and transactions as rules: what is a repetition, what a gap, who is a zombie, what readers may see."""
+"""The rules of idempotence and transactions: duplicates, sequence gaps, zombie fencing and visibility."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Files are read while a compaction replaces them: no reader sees damage or misses records, in any order of steps.
 
-A reader is stopped before one of its calls to the system, the writer makes some of its steps, and the reader continues.
+A reader is paused before one of its system calls, the writer takes some steps, and the reader resumes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How the first node takes in others: the store is the embedded one."""
+"""How the first node admits other nodes, with the embedded store."""
 
 from __future__ import annotations
 

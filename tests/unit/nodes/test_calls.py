@@ -1,4 +1,4 @@
-"""Calls between nodes: each side knows the other by its certificate."""
+"""Requests between nodes, with mutual certificate authentication."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A drain that is ended meanwhile, and a leader whose machine has just come back."""
+"""A drain that is cancelled midway, and a leader whose machine has just recovered."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A host name with several addresses: the one that answers is used, and kept."""
+"""For a host name with several addresses, the reachable one is used and remembered."""
 
 from __future__ import annotations
 

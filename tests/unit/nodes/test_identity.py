@@ -1,4 +1,4 @@
-"""Who a home is among the nodes of its platform."""
+"""The identity of a home as a node of its cluster."""
 
 from __future__ import annotations
 

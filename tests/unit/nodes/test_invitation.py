@@ -1,4 +1,4 @@
-"""The word that invites a machine."""
+"""Join tokens."""
 
 from __future__ import annotations
 

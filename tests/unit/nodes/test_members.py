@@ -1,4 +1,4 @@
-"""What a node knows of the others. The shared store is an embedded one, and the nodes are tasks of one process."""
+"""A node's view of cluster membership. The store is embedded, and the nodes are tasks in one process."""
 
 from __future__ import annotations
 

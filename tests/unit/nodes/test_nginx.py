@@ -1,4 +1,4 @@
-"""What a real nginx does with the configuration of a node: each connection gets where it belongs, unchanged."""
+"""A real nginx with a node's configuration routes each connection to its destination, unchanged."""
 
 from __future__ import annotations
 

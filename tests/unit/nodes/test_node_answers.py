@@ -1,4 +1,4 @@
-"""What another node gets: names that say where units are, and nothing else changed."""
+"""Responses to other nodes qualify unit names with their node, and are otherwise unchanged."""
 
 from __future__ import annotations
 

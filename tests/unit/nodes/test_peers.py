@@ -1,4 +1,4 @@
-"""What a node learns when it asks many others at once, of which some are gone."""
+"""Querying many nodes at once when some are unavailable."""
 
 from __future__ import annotations
 

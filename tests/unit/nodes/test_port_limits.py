@@ -1,4 +1,4 @@
-"""The limits of port 443, with both nginx of a node on the loopback: who is refused, and that all others are served."""
+"""The limits of port 443, with both nginx instances of a node: which clients are refused, and which are served."""
 
 from __future__ import annotations
 

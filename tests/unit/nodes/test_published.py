@@ -1,4 +1,4 @@
-"""Published ports: a request of a browser reaches a service on another node, and only nodes may ask for it directly."""
+"""Published ports route a browser's request to a service on another node, and only nodes may connect directly."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which releases several nodes can have: what one of them would do twice, or never, is refused."""
+"""A release is rejected for a cluster if the nodes would run part of it twice, or never."""
 
 from __future__ import annotations
 

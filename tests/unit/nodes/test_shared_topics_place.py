@@ -1,4 +1,4 @@
-"""Which topics a node uses and what it tells the others, with a real store, and without its broker and link."""
+"""Which topics a node uses and advertises, with a real store but no broker or link."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the shared store shows of an app."""
+"""The representation of an app in the cluster store."""
 
 from __future__ import annotations
 

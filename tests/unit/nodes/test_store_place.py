@@ -1,4 +1,4 @@
-"""The passwords of the shared store, as editors leave their files."""
+"""Reading the cluster store's password files, as editors save them."""
 
 from __future__ import annotations
 

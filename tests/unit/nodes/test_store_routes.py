@@ -1,4 +1,4 @@
-"""Routes to a shared store behind a published port: a node never forgets the way to it."""
+"""A node never loses its route to a cluster store behind a published port."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The topic link between a client on `edge` and the broker on `first`, whose end of each connection the test has."""
+"""The topic link between a client on `edge` and the broker on `first`, with the test acting as the broker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Draining one instance, step by step, with the time given by the test."""
+"""Draining one instance step by step, on a fake clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Notices of writes in folders."""
+"""inotify notifications of writes in directories."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lines as values: cutting raw bytes, records and back, parts joined again."""
+"""Splitting raw bytes into lines, converting them to and from records, and rejoining partial lines."""
 
 from __future__ import annotations
 

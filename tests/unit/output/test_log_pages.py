@@ -1,4 +1,4 @@
-"""A log of any size is read in parts, forwards and backwards, and a search says how far it got."""
+"""Logs of any size are paged forwards and backwards, and a search reports how far it got."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The output of one unit costs the same beside ten thousand others, and that of all grows with their number only."""
+"""Output costs the same per unit beside ten thousand others, and grows linearly in total."""
 
 from __future__ import annotations
 

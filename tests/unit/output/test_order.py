@@ -1,4 +1,4 @@
-"""Both streams of a run in the order in which they were written, from two files and a list of changes."""
+"""Reconstructs the write order of a run's two streams from two files and a list of changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The output thread: it notices, tells those who follow, and answers when a run's last line is safe."""
+"""The output thread detects writes, notifies followers, and reports when a run's last line is stored."""
 
 from __future__ import annotations
 

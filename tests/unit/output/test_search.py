@@ -1,4 +1,4 @@
-"""A search through the output of many instances is answered in parts, and finds the oldest line."""
+"""A search through the output of many instances is paginated, and finds the oldest line."""
 
 from __future__ import annotations
 

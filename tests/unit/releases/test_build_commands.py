@@ -1,4 +1,4 @@
-"""Build commands: their output comes line by line, and nothing of them is left."""
+"""Build commands stream their output line by line, and leave no processes behind."""
 
 from __future__ import annotations
 

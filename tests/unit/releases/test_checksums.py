@@ -1,4 +1,4 @@
-"""A checksum beside an archive counts in the forms that common tools write."""
+"""A checksum file beside an archive is accepted in the formats of common tools."""
 
 from __future__ import annotations
 

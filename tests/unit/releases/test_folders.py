@@ -1,4 +1,4 @@
-"""Folders of releases: a name belongs to one content, and an interrupted build keeps its folder until it has ended."""
+"""Release directories: a name identifies one content, and an interrupted build keeps its directory until it exits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which packages a new version of Headworks takes over, and commands that find their Python wherever they are."""
+"""The packages that a new version of Headworks reuses, and relocatable commands that find their Python."""
 
 from __future__ import annotations
 

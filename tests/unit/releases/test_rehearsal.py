@@ -1,4 +1,4 @@
-"""What a version says when it does not start with a copy of the state. Real versions: system/releases."""
+"""The error when a version fails to start on a copy of the state. Real versions are in system/releases."""
 
 from __future__ import annotations
 

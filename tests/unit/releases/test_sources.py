@@ -1,4 +1,4 @@
-"""What of a folder or an archive becomes the folder of a release, and which archives are refused as a whole."""
+"""Which files of a directory or an archive enter a release, and which archives are rejected."""
 
 from __future__ import annotations
 

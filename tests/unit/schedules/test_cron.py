@@ -1,5 +1,4 @@
-"""The grammar of cron expressions and the instants they give, case by case. At large:
-tests/properties/schedules/test_oracle.py."""
+"""Cron grammar and fire times, case by case. tests/properties/schedules/test_oracle.py has the broad sweep."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The table of expressions in docs/reference/time.md says what the engine does."""
+"""The table of expressions in docs/reference/time.md matches the engine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a registry knows after it has read its topic, and JSON Schemas that refer to others."""
+"""The state that a registry loads from its topic, and JSON Schemas with references."""
 
 from __future__ import annotations
 

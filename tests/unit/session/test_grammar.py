@@ -1,4 +1,4 @@
-"""What a line in a session means."""
+"""Parsing of session input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Timers and triggers fire once each, whatever dies between the request and the note that it was made."""
+"""Timers and triggers fire once each, even after a crash between making a request and recording it."""
 
 from __future__ import annotations
 

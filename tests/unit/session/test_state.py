@@ -1,4 +1,4 @@
-"""What a session remembers, and how it is put away. No process is needed for it: dying is just not closing."""
+"""Session state and its persistence. A crash is simulated by not closing the session."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The line between a terminal and its session, with a platform that answers as the real one may."""
+"""The connection between a terminal and its session, against a fake platform."""
 
 from __future__ import annotations
 

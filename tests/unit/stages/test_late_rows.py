@@ -1,4 +1,4 @@
-"""Rows that were committed late are all read, also when the stage or its target was away for long."""
+"""Rows that were committed late are all read, even after a long outage of the stage or its target."""
 
 from __future__ import annotations
 

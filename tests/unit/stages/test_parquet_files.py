@@ -1,4 +1,4 @@
-"""Parquet files have every record with its exact values, and a folder of them can be read as one table."""
+"""Parquet files hold every record with its exact values, and a directory of them can be read as one table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people are told of a stage, and how it is connected in the graph."""
+"""The reported progress of a stage, and its connections in the graph."""
 
 from __future__ import annotations
 

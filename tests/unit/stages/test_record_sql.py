@@ -1,4 +1,4 @@
-"""SQL on single records and on windows: what comes out is what a user of SQLite and Kafka expects."""
+"""SQL on single records and on windows gives the results that SQLite and Kafka users expect."""
 
 from __future__ import annotations
 

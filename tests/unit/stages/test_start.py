@@ -1,4 +1,4 @@
-"""What a stage needs before it counts as ready."""
+"""The conditions for a stage to become ready."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Queries and programs with what devices and people really write."""
+"""Queries and programs with realistic input from devices and users."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Alarms come and go once, with distance between the two."""
+"""Alarms are raised and cleared once, with hysteresis."""
 
 from __future__ import annotations
 

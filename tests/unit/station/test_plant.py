@@ -1,4 +1,4 @@
-"""The simulated pumping station behaves like one."""
+"""The simulated pumping station behaves realistically."""
 
 from __future__ import annotations
 

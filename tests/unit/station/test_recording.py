@@ -1,4 +1,4 @@
-"""From the topics into the database: each reading once, whatever was cut off in between."""
+"""Each reading is copied from the topics to the database exactly once, despite interruptions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A part of a store: nothing of the rest shows, and nothing gets out."""
+"""A view of part of a store can neither read nor write outside that part."""
 
 from __future__ import annotations
 

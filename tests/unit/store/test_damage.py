@@ -1,4 +1,4 @@
-"""Changed bytes in the file of the embedded store: each is noticed, and costs at most the value that it is in."""
+"""Corruption in the embedded store's file is detected, and loses at most the affected value."""
 
 from __future__ import annotations
 

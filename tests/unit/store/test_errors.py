@@ -1,4 +1,4 @@
-"""The store's errors on their way through the API to a command."""
+"""Propagation of store errors through the API to a command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The engine on etcd without a server: its address, and which versions it warns of."""
+"""The etcd engine without a server: address parsing and version warnings."""
 
 from __future__ import annotations
 

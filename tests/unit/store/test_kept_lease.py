@@ -1,4 +1,4 @@
-"""The beats of a lease while its store is away, in simulated time. With real stores: contracts/store/test_leases.py."""
+"""Lease renewal during a store outage, in simulated time. contracts/store/test_leases.py uses real stores."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node makes of a store that it finds, and moves that copy nothing. tests/properties/store/ has the others."""
+"""How a node treats an existing store, and moves that copy nothing. tests/properties/store/ covers other moves."""
 
 from __future__ import annotations
 

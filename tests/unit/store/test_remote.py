@@ -1,4 +1,4 @@
-"""A store at the other end of a connection that is lost, slow, or speaks another version."""
+"""A remote store whose connection is lost or slow, or whose peer speaks another protocol version."""
 
 from __future__ import annotations
 

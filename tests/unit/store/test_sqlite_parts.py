@@ -1,4 +1,4 @@
-"""The parts of the embedded engine that need no disk to be understood."""
+"""The parts of the embedded engine that need no disk."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Addresses of ZooKeeper: what is read from them, and what is refused without showing a password."""
+"""Parsing of ZooKeeper addresses. Errors never reveal a password."""
 
 from __future__ import annotations
 

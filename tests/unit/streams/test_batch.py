@@ -1,4 +1,4 @@
-"""The batch codec: what goes in comes out, and damage is seen."""
+"""The batch codec round-trips records and detects corruption."""
 
 from __future__ import annotations
 

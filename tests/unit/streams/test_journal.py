@@ -1,4 +1,4 @@
-"""The journal: one writer, many readers, segments that come and go, and damage that is found."""
+"""The journal: one writer, many readers, segment rotation and corruption detection."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The writer behind every journal: nothing waits for the disk, nothing is lost or written twice."""
+"""The journal writer never blocks its callers on the disk, and neither loses nor duplicates records."""
 
 from __future__ import annotations
 

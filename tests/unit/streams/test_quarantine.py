@@ -1,4 +1,4 @@
-"""Damage in a journal costs the records that it has hit, and nothing else."""
+"""Corruption in a journal loses only the affected records."""
 
 from __future__ import annotations
 

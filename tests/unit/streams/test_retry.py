@@ -1,4 +1,4 @@
-"""How often clients try again while a broker is away, or a stage waits for its neighbour."""
+"""How often clients retry while a broker is unavailable, or while a stage waits for its neighbour."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Calls that come before the system process serves, or while another one takes its place."""
+"""Requests that arrive before the system process is serving, or while it is being replaced."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who may call the API, for every endpoint that there is."""
+"""Authorisation of every API endpoint."""
 
 from __future__ import annotations
 

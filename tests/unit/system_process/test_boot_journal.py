@@ -1,4 +1,4 @@
-"""What boot said is kept once, whatever fails meanwhile."""
+"""Boot's notes are stored exactly once, despite failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When changed files count: once they have settled, and when they were last touched."""
+"""Detecting changes to watched files and directories, once the files have settled."""
 
 from __future__ import annotations
 

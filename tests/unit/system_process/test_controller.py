@@ -1,4 +1,4 @@
-"""The controller answers a caller only when the history has what the caller did."""
+"""The controller responds to a request only after it is recorded in the history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An answer that leaves something out says so, and how to get the rest."""
+"""A truncated response is marked as such, and explains how to get the rest."""
 
 from __future__ import annotations
 

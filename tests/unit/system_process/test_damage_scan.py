@@ -1,4 +1,4 @@
-"""A changed byte in a journal is found after the start, told once, and moved aside when no process writes there."""
+"""Journal corruption is detected after startup, reported once, and quarantined when there is no writer."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is said of a cluster that was away and is back."""
+"""Messages about a Kafka cluster that was unavailable and has recovered."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the loop has decided is begun, whatever happens to the connection to boot meanwhile."""
+"""The loop's decisions are carried out, whatever happens to the connection to boot."""
 
 from __future__ import annotations
 

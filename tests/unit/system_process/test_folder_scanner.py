@@ -1,4 +1,4 @@
-"""When a file in a folder is complete. The clock is an argument, so no test waits."""
+"""Detecting when a file in a directory is complete. The time is an argument, so no test sleeps."""
 
 from __future__ import annotations
 

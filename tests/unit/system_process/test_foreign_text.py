@@ -1,4 +1,4 @@
-"""Text that others have made is written down, whatever is in it, and the name of a file comes back as it was."""
+"""Arbitrary external text can be stored, and file names round-trip unchanged."""
 
 from __future__ import annotations
 

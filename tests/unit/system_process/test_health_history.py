@@ -1,4 +1,4 @@
-"""The history of health: any minute of a day, also after damage."""
+"""The health history can be read for any minute of a day, even after corruption."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The queue of the history has a limit, for a journal that cannot be written."""
+"""The history queue stays bounded when the journal cannot be written."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The place of a platform: which `python` units of other users can start."""
+"""Which `python` of the installation the units of other users can run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reports of marked runs stay, however many follow."""
+"""Reports of marked runs are kept, however many runs follow."""
 
 from __future__ import annotations
 

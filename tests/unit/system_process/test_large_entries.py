@@ -1,4 +1,4 @@
-"""State that grows with the number of objects is written down whatever its size, and read back whole."""
+"""State that grows with the number of objects is stored and read back in full, whatever its size."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The sockets that units are handed, while boot is replaced."""
+"""The listening sockets of units while boot is replaced."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Long polling: when an answer is held back, and when it is given."""
+"""Long polling: when a response is held, and when it is sent."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Folders in which files stay after their run: new ones are found among any number, and little is kept of each."""
+"""Directories that keep processed files: new files are found among any number, with little state per file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The first configuration of a new home may come while its system process is starting already."""
+"""The first configuration of a new home may arrive while its system process is already starting."""
 
 from __future__ import annotations
 

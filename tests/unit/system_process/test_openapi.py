@@ -1,4 +1,4 @@
-"""The OpenAPI document says what the routes accept."""
+"""The OpenAPI document matches what the routes accept."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Well-known messages of programs that failed are explained, with what helps."""
+"""Well-known error messages of failed programs get an explanation and a hint."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A start whose files do not answer keeps no other start waiting."""
+"""A start that blocks on unresponsive files does not delay other starts."""
 
 from __future__ import annotations
 

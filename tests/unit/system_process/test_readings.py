@@ -1,4 +1,4 @@
-"""Readings from outside: what cannot be read is refused by name, and keeps nothing else from being taken."""
+"""Invalid external readings are rejected by name, without affecting the others."""
 
 from __future__ import annotations
 

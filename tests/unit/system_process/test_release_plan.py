@@ -1,4 +1,4 @@
-"""The plan of an upgrade says which tasks run."""
+"""The plan of an upgrade lists the tasks that will run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What boot says becomes events for the loop."""
+"""Boot's reports are translated into events for the loop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The views of what is planned may be late; they never end the system process."""
+"""Failed or delayed writes of the plan views never crash the system process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The past of the schedule: neighbouring runs with the same result are counted together."""
+"""The schedule's history groups consecutive runs with the same result."""
 
 from __future__ import annotations
 

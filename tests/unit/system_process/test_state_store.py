@@ -1,4 +1,4 @@
-"""The state store and the history: each turn is committed whole and published once, whatever dies between."""
+"""The state store and the history: each turn is committed atomically and published once, despite crashes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which instant the clock of all durations begins with, whatever the wall clock shows."""
+"""The initial value of the steady clock, whatever the wall clock shows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Boot learns how to stop the runs that live, when that was changed for them."""
+"""Boot receives changed stop settings for live runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`change` triggers see each change of an entry that they watch, also those made while the system process was away."""
+"""`change` triggers see every change to a watched entry, including those made while the system process was down."""
 
 from __future__ import annotations
 

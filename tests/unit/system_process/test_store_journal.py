@@ -1,4 +1,4 @@
-"""The journal of the store's changes continues behind its last record, also after changes that no process noted."""
+"""The store's change journal resumes after its last record, even after changes that no process recorded."""
 
 from __future__ import annotations
 

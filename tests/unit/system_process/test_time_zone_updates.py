@@ -1,4 +1,4 @@
-"""New rules for a time zone end the system process, so that the next one works with them."""
+"""The system process exits when time zone rules change, so that its successor loads them."""
 
 from __future__ import annotations
 

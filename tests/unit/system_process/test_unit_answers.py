@@ -1,4 +1,4 @@
-"""What people see of a state: names, views, reasons, metrics. All pure."""
+"""The pure presentation of unit state: names, views, reasons and metrics."""
 
 from __future__ import annotations
 

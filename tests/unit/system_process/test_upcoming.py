@@ -1,4 +1,4 @@
-"""`hw next`: what the schedules will do, and what they will leave out and why."""
+"""`hw next`: upcoming runs, and the skipped ones with their reasons."""
 
 from __future__ import annotations
 

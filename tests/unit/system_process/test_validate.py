@@ -1,6 +1,4 @@
-"""No configuration may reach the loop that the loop cannot live with: it would be written down, and kill every next
-system process as well.
-"""
+"""Configurations that would crash the loop are rejected. Once stored, they would crash every successor too."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A version of Headworks on trial writes nothing that the version before cannot read, and which versions stay."""
+"""A Headworks version on trial writes nothing that its predecessor cannot read. Also covers version retention."""
 
 from __future__ import annotations
 

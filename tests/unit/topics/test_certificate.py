@@ -1,4 +1,4 @@
-"""Certificates that clients would refuse are found before: by `hw validate`, and by the broker."""
+"""`hw validate` and the broker detect certificates that clients would reject."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the client for Kafka clusters says beside its results: why no node can be reached."""
+"""The diagnostics of the Kafka cluster client when no node is reachable."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Declared topics in managed clusters, which have limits of their own for settings that we choose."""
+"""Declared topics in managed clusters, which restrict settings that Headworks chooses."""
 
 from __future__ import annotations
 

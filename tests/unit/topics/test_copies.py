@@ -1,4 +1,4 @@
-"""How many nodes keep a copy of a topic: what new topics get, what is reported, and the plan that changes it."""
+"""Topic replication: the default for new topics, its reporting, and the reassignment plan."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What users are told when a Kafka cluster refuses something, and what is worth another try."""
+"""The messages for Kafka cluster errors, and which errors are retried."""
 
 from __future__ import annotations
 

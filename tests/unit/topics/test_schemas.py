@@ -1,4 +1,4 @@
-"""How a schema may change, and which records fit one."""
+"""Schema evolution rules, and the validation of records."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The embedded engine's own ways: its copy on disk, and its limits."""
+"""Behaviour specific to the embedded values engine: persistence and limits."""
 
 from __future__ import annotations
 

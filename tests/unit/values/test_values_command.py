@@ -1,4 +1,4 @@
-"""`hw values` as text: what people type, and what they see."""
+"""The input and output formats of `hw values`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Our codecs against another implementation: the same bytes for every message in every version that we advertise."""
+"""Our codecs produce the same bytes as another implementation, for every advertised message and version."""
 
 from __future__ import annotations
 

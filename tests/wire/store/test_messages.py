@@ -1,6 +1,4 @@
-"""What nodes of different versions tell each other about the store. These words and their order must never change; new
-fields of objects may follow.
-"""
+"""The store protocol between nodes of different versions. Names and order are fixed; objects may gain fields."""
 
 from __future__ import annotations
 
