@@ -22,7 +22,7 @@ class Layout:
     TOPIC_SCHEMAS = "metadata/schemas"  # `TOPIC/VERSION.json` for each schema that was ever applied
     APPS = "modules"  # one directory for each app that `hw deploy` has released: its releases, their data and logs
     PLUGINS = "modules/plugins.d"  # one directory for each package that `hw plugin add` has installed
-    PLATFORM_VERSIONS = "modules/headworks"  # versions of Headworks that `hw upgrade` has installed, and the launcher
+    PLATFORM_VERSIONS = "modules/headworks"  # the versions that `hw self-update` has installed, and the launcher
     VOLUMES = "volumes"  # `APP/NAME.volume`: a volume; `APP/UNIT`: a `${data_dir}`; `APP/UNIT.dump`: a dump to load
     RUNTIME = "runtime"  # what Headworks itself writes, apart from topics
 

@@ -19,7 +19,7 @@ def test_the_page_lists_every_file_and_folder() -> None:
 def test_boot_uses_the_same_names() -> None:
     """It imports nothing of `headworks`."""
     source = "".join(file.read_text("utf-8") for file in (ROOT / "src/hwboot").glob("*.py"))
-    below = {"home": "", "where": "", "folder": f"/{Layout.BOOT_FOLDER}", "LOCK": ""}
-    found = re.findall(r'\b(home|where|folder|LOCK) (?:\+|=) "(/[a-z][\w./]+)"', source)
+    below = {"home": "", "LOCK": "", "path": "", **dict.fromkeys(("folder", "directory"), f"/{Layout.BOOT_FOLDER}")}
+    found = re.findall(r'\b(home|folder|directory|LOCK|path(?= \+ "/runtime)) (?:\+|=) "(/[a-z][\w./]+)"', source)
     assert len(found) > 15
     assert {below[start] + path for start, path in found} <= {f"/{name}" for name in vars(Layout).values()}

@@ -34,8 +34,10 @@ def test_readme_figures_match_the_benchmarks() -> None:
         return float(measured[row][column].split()[0])
 
     assert readme["Restart of a killed process, median"] == [f"{figure('restart after SIGKILL, p50'):.0f} ms"]
-    supervisor, broker = figure("supervisor memory (PSS)"), figure("idle memory", 2)
-    assert readme["Memory"] == [f"{supervisor:.0f} MB, plus {broker:.0f} MB for the broker"]
+    assert readme["Memory of a platform with a broker and 20 stages"] == [f"{figure('20 idle stages', 2):.0f} MB"]
+    plant = re.findall(r"^\| plant \| Headworks.* \| (\S+) \|[^|]*\|$", (ROOT / "docs/benchmarks.md").read_text(), re.M)
+    assert re.findall(r"\d+\.\d", readme["Disk writes for 200 sensors at 1 Hz"][0]) == plant
+    assert readme["Latency of a single record"][0].split()[0] == f"{1 / figure('end-to-end latency'):.1f}"
     failed = rows("benchmarks/results.md")["graceful shutdown: failed requests"][0]
     assert readme["Failed requests during a rolling update"] == [f"{failed}, with graceful shutdown"]
     for headline, row in {

@@ -1,6 +1,6 @@
 """Selects the version of Headworks to run, and execs its system process.
 
-`hw upgrade` copies this file into `modules/headworks` of the home and has boot start the copy, which works with any
+`hw self-update` copies this file into `modules/headworks` of the home and has boot start the copy, which works with any
 version of boot. It uses only the standard library, so it also runs when the `headworks` package is broken. Next to it,
 `versions.json` lists the versions and names the `current` one.
 
@@ -27,7 +27,7 @@ from typing import Any
 
 FILE, LOCK, SYSTEM_LOG = "versions.json", "lock", "runtime/system/log"
 VARIABLE = "HEADWORKS_PLATFORM_VERSION"  # passes the version number to the system process
-REHEARSAL = "HEADWORKS_REHEARSAL"  # set by `hw upgrade` for a dry run on a copy of the state
+REHEARSAL = "HEADWORKS_REHEARSAL"  # set by `hw self-update` for a dry run on a copy of the state
 STARTS_MAX = 3
 FORGIVE_S = 600.0  # the start count is reset after this long
 LOCK_S_MAX = 5.0  # the lock holder may be suspended
@@ -137,7 +137,7 @@ def defect(folder: str, python: str) -> str:
     interpreter = os.path.realpath(path)
     if not os.path.exists(interpreter):
         return f"{interpreter} no longer exists"
-    if os.path.isabs(python):  # not created by `hw upgrade`, so the layout is unknown
+    if os.path.isabs(python):  # not created by `hw self-update`, so the layout is unknown
         return ""
     library, actual = os.path.dirname(os.path.dirname(path)) + "/lib", os.path.basename(interpreter)
     for module in glob.glob("python*/site-packages/headworks/system/__main__.py", root_dir=library):

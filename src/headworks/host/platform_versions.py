@@ -1,4 +1,4 @@
-"""The versions of Headworks that a platform can run with, since its first `hw upgrade`.
+"""The versions of Headworks that a platform can run with, since its first `hw self-update`.
 
 The home's `modules/headworks` contains:
 
@@ -65,7 +65,7 @@ class Version(msgspec.Struct, frozen=True):
 
     @property
     def is_installed_here(self) -> bool:
-        """Whether `hw upgrade` created its environment."""
+        """Whether `hw self-update` created its environment."""
         return not self.python.startswith("/")
 
 
@@ -88,7 +88,7 @@ class Versions(msgspec.Struct, frozen=True):
 
 
 def versions_of(home: str | Path) -> Versions | None:
-    """Load the record. None if `hw upgrade` was never used here, or the record is missing or corrupt."""
+    """Load the record. None if `hw self-update` was never used here, or the record is missing or corrupt."""
     try:
         return msgspec.convert(launcher.read(str(Path(home) / Layout.PLATFORM_VERSIONS)), Versions)
     except (OSError, msgspec.ValidationError, ValueError, LookupError, TypeError):

@@ -35,7 +35,7 @@ from headworks.host.process_log import log
 
 PROMISED = ("hw", "headworks")
 OLDEST = (3, 11)  # the oldest Python that can import `headworks`
-MADE_BY_UPGRADE = "headworks-upgrade"  # marks environments that `hw upgrade` created
+MADE_BY_UPGRADE = "headworks-upgrade"  # marks environments that `hw self-update` created
 MADE_FOR_US = ("installed-modbus", "pipx_metadata.json", "uv-receipt.toml", MADE_BY_UPGRADE)  # by ./hw, pipx, uv
 # Packages that may be explicitly installed in a private environment. `hw init --example station` needs pymodbus, and a
 # Kafka cluster needs confluent-kafka.
@@ -88,7 +88,7 @@ def prepare(home: Path) -> Folders:
         return Folders(own_bin)
     versions = versions_of(home)
     if versions is not None and os.path.exists(f"{versions.units}/python"):
-        return Folders(versions.units)  # the project environment that held Headworks before `hw upgrade`
+        return Folders(versions.units)  # the project environment that held Headworks before `hw self-update`
     try:
         for path, text in _environment_files(directory):
             _write(directory / path, text)

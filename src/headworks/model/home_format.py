@@ -1,10 +1,10 @@
 """The format number of a home, which covers everything written there. It is stored as `meta.format`.
 
-An older version may have to reopen the home: within the first minute after `hw upgrade`, or after a downgrade. So any
-data that an older version cannot read increments `FORMAT`, and is written only to a home with that format. A version
-that finds a higher number refuses to start and reports both numbers.
+An older version may have to reopen the home: within the first minute after `hw self-update`, or after a downgrade. So
+any data that an older version cannot read increments `FORMAT`, and is written only to a home with that format. A
+version that finds a higher number refuses to start and reports both numbers.
 
-`hw upgrade` starts the new version with the home's current format, which is raised once the version passes its trial
+`hw self-update` starts the new version with the home's current format, which is raised once it passes its trial
 (`system/startup/version_trial.py`). Until then the API rejects anything that needs the new format (`needs_newer`).
 
 To add something: increment `FORMAT`; write it only if `store.limits.format` is high enough; list new literal values in

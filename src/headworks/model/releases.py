@@ -18,7 +18,7 @@ from headworks.model.specs import PlatformSpec, UnitSpec, Upgrade
 __all__ = ["OF_FILES", "OF_PLATFORM", "Deployment", "Release", "Rollout", "Upgrade"]
 
 OF_FILES = "main"  # the app of platform.yaml: its releases are the configurations that were applied
-OF_PLATFORM = "headworks"  # the platform itself: its releases are the versions that `hw upgrade` has installed
+OF_PLATFORM = "headworks"  # the platform itself: its releases are the versions that `hw self-update` has installed
 ASKED_BACK, CANCELLED = "asked by ", "cancelled by "  # prefixes of the reason for a rollback that an operator ordered
 Outcome = Literal["", "released", "rolled back"]
 
