@@ -31,6 +31,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
     "latency --seconds 4 --partitions 2": ("| producer → stage → handler, 4 s with an upgrade: median |",),
     "mqtt --rounds 1 --messages 5000": ("| stage ÷ paho |",),
     "whole_platform --seconds 2 --warm-up 1 --settle 1": ("| plant | plain loop |", "| 20 idle stages | Headworks |"),
+    "recovery --megabytes 10 --rounds 1 --interval 1": ("| increment (median) |", "| recovery from the kit |"),
     "query --rounds 1 --records 5000": ("| hw query ÷ peer |",),
     "stage_throughput --no-quix --rounds 1 --records 2000": ("| window |", "| to Parquet |"),
     "channel_kills --kills 8": ("| all | 8 |",),  # whole rounds of four

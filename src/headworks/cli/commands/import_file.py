@@ -86,14 +86,8 @@ def import_file(
     if app is not None:
         converted = replace(converted, text=converted.as_app(app))
     remarks = [
-        {
-            "file": remark.location.file,
-            "line": remark.location.line,
-            "key": remark.key,
-            "text": remark.text,
-            "kind": remark.kind,
-        }
-        for remark in converted.remarks
+        {"file": item.location.file, "line": item.location.line, "key": item.key, "text": item.text, "kind": item.kind}
+        for item in converted.remarks
     ]
     answer = {"schema": "hw.import/1", "format": converted.format, "text": converted.text, "remarks": remarks}
     for remark in converted.remarks:
