@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 from urllib.parse import unquote
 
@@ -21,7 +21,28 @@ class Problem(NamedTuple):
     misspelled: tuple[str, Collection[str]] | None = None  # a word and the valid ones, for a "did you mean" hint
 
 
+class FieldProblem(NamedTuple):
+    """An error or a warning about one of the `fields` of a stage; about all of them if `name` is empty."""
+
+    name: str
+    message: str
+    hint: str = ""
+    is_warning: bool = False
+
+
 OptionCheck = Callable[[str], Problem | None]
+FieldsCheck = Callable[[Address, Mapping[str, str]], Iterable[FieldProblem]]
+
+
+class Option(NamedTuple):
+    """An `OptionCheck` with its row in the reference, in Markdown. See `reference.py`."""
+
+    check: OptionCheck
+    meaning: str
+    default: str = ""
+
+    def __call__(self, value: str) -> Problem | None:
+        return self.check(value)
 
 
 class Scheme(NamedTuple):
@@ -51,6 +72,8 @@ class Connector(NamedTuple):
     commit_interval_s: float = 0.0  # of a live source, unless the target has `every`; 0 if it must not wait
     transactional: bool = True  # False for a target whose position is stored in the source topic
     more_extras: Callable[[Address], tuple[str, ...]] = lambda _: ()  # extras that only some addresses need
+    check_fields: FieldsCheck | None = None  # if the source reads `fields` itself, in its own syntax
+    preview: str = ""  # `module:function` that replaces `Previewable.newest`; see `stage.interface.Preview`
 
     def problem(self, address: Address, unresolved: Collection[str] = ()) -> Problem | None:
         """The first error in an address. The values of `unresolved` options are not known yet."""

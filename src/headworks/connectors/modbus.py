@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from urllib.parse import unquote
 
-from headworks.connectors.declaration import COMMIT_INTERVAL_S, Connector, Problem, Scheme, interval, split_path
-from headworks.connectors.modbus_fields import ORDERS
+from headworks.connectors.declaration import (
+    COMMIT_INTERVAL_S,
+    Connector,
+    FieldProblem,
+    Problem,
+    Scheme,
+    interval,
+    split_path,
+)
+from headworks.connectors.modbus_fields import FIELDS_MAX, ORDERS, intended_address, parse_field
 from headworks.connectors.servers import server_problem
 from headworks.durations import duration
 from headworks.model.stages import Address
@@ -64,6 +72,22 @@ def _validate(address: Address) -> Problem | None:
     return _OPTIONS["unit"](address.resource) if address.resource else None
 
 
+def _check_fields(address: Address, fields: Mapping[str, str]) -> Iterator[FieldProblem]:
+    if not 0 < len(fields) <= FIELDS_MAX:
+        hint = "write, for example, `fields: {level: holding 0 int16}`"
+        yield FieldProblem("", f"a Modbus source needs 1 to {FIELDS_MAX} `fields`", hint)
+    for name, text in fields.items():
+        try:
+            field = parse_field(name, text, address.options.get("order", ""))
+        except ValueError as error:
+            message, _, hint = str(error).partition("; ")
+            yield FieldProblem(name, message, hint)
+            continue
+        if (intended := intended_address(field)) is not None and "0x" not in text:
+            hint = f"write `{field.table} {intended}`, or {field.address:#x} if the address is correct"
+            yield FieldProblem(name, f"{field.address} looks like a register number, not an address", hint, True)
+
+
 _SERIAL_OPTIONS = {
     "baud": partial(_integer, "baud", 50, 4_000_000),
     "parity": partial(_choice, "parity", ("none", "even", "odd")),
@@ -87,4 +111,6 @@ SOURCE = Connector(
     replayable=False,
     commit_interval_s=COMMIT_INTERVAL_S,
     more_extras=lambda address: ("serial",) if is_serial(address) else (),
+    check_fields=_check_fields,
+    preview="headworks.stage.modbus:preview",
 )

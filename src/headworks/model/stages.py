@@ -25,6 +25,7 @@ SHARED = "shared"  # in place of a cluster
 READS_HERE = "stage"  # the first word of the offset metadata that marks a stage's position
 HANDS_OVER = ("leaving", "paused", "joining")  # likewise, while its chain is being changed
 READS_NO_MORE = ("left", "closed", "retired")  # likewise, after its chain was changed: `stage/notes.py`
+FORMAT_FIELD = "$format"  # a new attribute of `StageSpec` would change the digest of every stage
 _TO = ".to."  # between stage and target
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}", re.ASCII)
 _LIKE_SHARED = re.compile(rf"\s*{SHARED}\s*[:/][\s:/]*(.*)", re.IGNORECASE | re.DOTALL)
@@ -46,7 +47,17 @@ class StageSpec(msgspec.Struct, frozen=True):
     formerly: str = ""  # the name under which its positions are stored, if not its own
     plugin: str = ""  # the name of its entry point
     options: dict[str, str] = {}  # for the plugin
-    fields: tuple[tuple[str, str], ...] = ()  # names and definitions, for a Modbus source
+    fields: tuple[tuple[str, str], ...] = ()  # names and definitions; the key `format` is stored as `FORMAT_FIELD`
+
+    @property
+    def payload_format(self) -> str:
+        """The declared format of the source's values, if any."""
+        return dict(self.fields).get(FORMAT_FIELD, "")
+
+    @property
+    def changes_records(self) -> bool:
+        """Whether the targets may receive other values than the source delivers."""
+        return bool(self.fields or self.sql or self.program or self.plugin)
 
     @property
     def target_topics(self) -> list[str]:

@@ -126,12 +126,12 @@ class Previewable(Protocol):
         """The latest records, without moving any position."""
 
 
-@runtime_checkable
-class RawPreview(Protocol):
-    """Optional for a `Previewable` source that decodes binary data."""
+class Preview(NamedTuple):
+    """The result of a connector's `preview` function, which gets the opened source and the number of records."""
 
-    def raw_rows(self) -> list[list[str]]:
-        """A table of the raw data and its possible interpretations, starting with the header."""
+    records: list[Record]
+    rows: Sequence[Sequence[str]] = ()  # a table of raw data or of the device's contents, starting with the header
+    warning: str = ""
 
 
 class RefusedWrite(Refused):

@@ -13,7 +13,7 @@ from headworks.streams.log.record_batch import Record
 RECORDS_MAX = 10_000
 
 
-def records_in(body: bytes) -> list[Record]:
+def records_in(body: bytes, content_type: str = "", payload_format: str = "") -> list[Record]:
     """One record for each element of a JSON array, or for each of a sequence of JSON values. Raises Refused."""
     body = body.removeprefix(BOM_UTF8).strip()
     if not body:

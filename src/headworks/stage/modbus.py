@@ -14,6 +14,7 @@ import msgspec
 from headworks.connectors.modbus_fields import ADDRESSES, ORDERS, ModbusField, parse_field, plan_requests
 from headworks.durations import duration
 from headworks.errors import Refused, Unavailable
+from headworks.stage.interface import Preview
 from headworks.stage.live_source import LiveSource
 from headworks.stage.modbus_device import ModbusDevice
 from headworks.stage.route import Route
@@ -61,7 +62,7 @@ class ModbusSource(LiveSource):
         return [self._record(readings)]
 
     def raw_rows(self) -> list[list[str]]:
-        """See `RawPreview`. A wrong order at an address that is off by one can yield a plausible value."""
+        """The registers around each field: a wrong order at a wrong address can yield a plausible value."""
         rows = [["FIELD", "ADDRESS", "RAW", *ORDERS]]
         for name, field in self._fields.items():
             for address in (field.address - 1, field.address, field.address + 1) if field.type else (field.address,):
@@ -120,6 +121,11 @@ class ModbusSource(LiveSource):
                 cells.append(f"[{text}]" if (address, order) == (field.address, field.order) else text)
             return cells
         return ["unreadable", *[""] * len(ORDERS)]
+
+
+def preview(source: ModbusSource, count: int) -> Preview:
+    """One poll, and the raw registers."""
+    return Preview(source.newest(count), source.raw_rows(), source.doubt)
 
 
 def _quality(*values: float | None) -> str:

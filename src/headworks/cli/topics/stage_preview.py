@@ -10,6 +10,8 @@ import time
 from collections.abc import Mapping
 from contextlib import chdir, closing
 from functools import partial, reduce
+from pkgutil import resolve_name
+from typing import cast
 
 import msgspec
 
@@ -19,7 +21,7 @@ from headworks.cli.text import Display, many
 from headworks.cli.topics.as_read import TopicReader
 from headworks.cli.topics.records import line_of, newest_records, print_records
 from headworks.config.run_environment import Launch, RunFacts, expand_unit
-from headworks.connectors.table import parse_address, shown_address
+from headworks.connectors.table import SOURCES, parse_address, shown_address
 from headworks.errors import NotFound, Refused
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import Address, StageSpec
@@ -27,7 +29,7 @@ from headworks.names import short
 from headworks.nodes.topic_location import uses_shared
 from headworks.stage.assemble import routes_of, source_of, transform_of
 from headworks.stage.decoding import avro_decoder, with_schema_types
-from headworks.stage.interface import Previewable, RawPreview
+from headworks.stage.interface import Preview, Previewable
 from headworks.stage.transform import Program, Transform
 from headworks.stage.window_grid import grid_of
 from headworks.streams.client.connect import connect
@@ -107,18 +109,20 @@ def _newest(cli: CliContext, source: Address, limit: int, launch: Launch, *, mov
 def _sample(cli: CliContext, name: str, stage: StageSpec, limit: int) -> list[Record]:
     """The latest records of a source that is not a topic."""
     with closing(source_of(routes_of(stage, 1, threading.Event())[0]._replace(stage_name=name))) as source:
-        if not isinstance(source, Previewable):
+        if browse := SOURCES[parse_address(stage.source).kind].preview:
+            source.open()
+            records, rows, warning = cast(Preview, resolve_name(browse)(source, limit))
+        elif isinstance(source, Previewable):
+            source.open()
+            records, rows, warning = Preview(source.newest(limit))
+        else:
             raise Refused(f"cannot preview {shown_address(stage.source)}: this kind of source does not support it")
-        source.open()
-        records = source.newest(limit)
-        if isinstance(source, RawPreview):
-            rows = source.raw_rows()
-            widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-            for row in rows:
-                print("  ".join(map(str.ljust, row, widths)).rstrip(), file=sys.stderr)
-            if source.doubt:
-                cli.message(source.doubt, "yellow")
-        return records
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        print("  ".join(map(str.ljust, row, widths)).rstrip(), file=sys.stderr)
+    if warning:
+        cli.message(warning, "yellow")
+    return records
 
 
 def _launch(cli: CliContext, name: str) -> tuple[UnitSpec, Launch]:

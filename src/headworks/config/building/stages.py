@@ -21,7 +21,6 @@ from headworks.config.reading.variables import VariableError, expand
 from headworks.config.schema.stages import Stage
 from headworks.connectors.declaration import COMMIT_INTERVAL_S, UNRESOLVED
 from headworks.connectors.http import WEBHOOK, listen_problem
-from headworks.connectors.modbus_fields import FIELDS_MAX, intended_address, parse_field
 from headworks.connectors.table import SOURCES, TARGETS, parse_address
 from headworks.durations import duration_text
 from headworks.errors import Error
@@ -79,30 +78,20 @@ def build_stage(declared: Declared) -> StageSpec | None:
 
 
 def _fields(declared: Declared, settings: Stage, source: str) -> tuple[tuple[str, str], ...]:
-    """The register map of a Modbus source."""
+    """Validate `fields` in the syntax of the source."""
     try:
         address = known(source)
-    except ValueError:
+        check = SOURCES[address.kind].check_fields
+    except (ValueError, KeyError):
         return ()
-    if address.kind != "modbus":
+    if check is None:
         if settings.fields:
             declared.refuse(("fields",), "`fields` requires a Modbus source", "select fields with `sql`", key=True)
         return ()
-    if not 0 < len(settings.fields) <= FIELDS_MAX and "fields" not in declared.wrong:
-        message = f"a Modbus source needs 1 to {FIELDS_MAX} `fields`"
-        declared.refuse(("from",), message, "write, for example, `fields: {level: holding 0 int16}`")
-    fields = tuple((name, declared.text(text, "fields", name)) for name, text in settings.fields.items())
-    for name, text in fields:
-        try:
-            field = parse_field(name, text, address.options.get("order", ""))
-        except ValueError as error:
-            message, _, hint = str(error).partition("; ")
-            declared.refuse(("fields", name), message, hint)
-            continue
-        if (intended := intended_address(field)) is not None and "0x" not in text:
-            hint = f"write `{field.table} {intended}`, or {field.address:#x} if the address is correct"
-            declared.warn(("fields", name), f"{field.address} looks like a register number, not an address", hint)
-    return fields
+    fields = {name: declared.text(text, "fields", name) for name, text in settings.fields.items()}
+    for name, message, hint, is_warning in () if "fields" in declared.wrong else check(address, fields):
+        (declared.warn if is_warning else declared.refuse)(("fields", name) if name else ("from",), message, hint)
+    return tuple(fields.items())
 
 
 def _check_distinct(declared: Declared, source: str, targets: Sequence[str]) -> None:
