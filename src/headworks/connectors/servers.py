@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from urllib.parse import urlsplit
 
+from headworks.client_tls import FILE_OPTIONS, ClientTls
 from headworks.connectors.declaration import Problem
 from headworks.model.stages import Address
 
@@ -13,10 +14,14 @@ _HOST = re.compile(r"(?:[\w-]{1,63}\.)*[\w-]{0,63}|[0-9a-f.]*:[0-9a-f:.]+", re.A
 
 def file_name(value: str) -> Problem | None:
     """Require a path."""
-    return None if value else Problem("`ca`, `cert` and `cert_key` need a file name", "write `ca=ca.pem`")
+    return None if value else Problem("`ca`, `certificate` and `key` need a file name", "write `ca=ca.pem`")
 
 
-TLS_OPTIONS = {"ca": file_name, "cert": file_name, "cert_key": file_name}
+def _check_host(value: str) -> Problem | None:
+    return None if value in ("true", "false") else Problem("`check_host` must be true or false")
+
+
+TLS_OPTIONS = {**dict.fromkeys(FILE_OPTIONS, file_name), "check_host": _check_host}
 
 
 def server_problem(address: Address) -> Problem | None:
@@ -31,6 +36,6 @@ def server_problem(address: Address) -> Problem | None:
         return Problem("the address has no valid host and port", hint)
     if not address.kind.endswith("s") and (options := address.options.keys() & TLS_OPTIONS):
         return Problem(f"`{min(options)}` requires TLS", f"use {address.kind}s://")
-    if "cert_key" in address.options and "cert" not in address.options:
-        return Problem("`cert_key` requires `cert`", "add `&cert=client.pem`")
+    if (tls := ClientTls.from_options(address.options)).key and not tls.certificate:
+        return Problem("a client key requires `certificate`", "add `&certificate=client.pem`")
     return None

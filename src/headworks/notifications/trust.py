@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import ssl
 
+from headworks.client_tls import ClientTls
+from headworks.errors import Refused
 from headworks.notifications.delivery import Undelivered
 
 
 def client_context(ca: str) -> ssl.SSLContext:
     """Trust the system's authorities, and those in the file `ca` if it is given."""
-    context = ssl.create_default_context()
-    if ca:
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 rejects what `openssl req -x509` creates
-        try:
-            context.load_verify_locations(ca)
-        except OSError as error:
-            raise Undelivered(f"cannot load the CA file {ca}: {error.strerror}", hint="use a PEM file") from None
-    return context
+    try:
+        return ClientTls(ca).context("alerts", with_system_cas=True)
+    except Refused as error:
+        cause = getattr(error.__cause__, "strerror", "")
+        raise Undelivered(f"cannot load the CA file {ca}: {cause}", hint="use a PEM file") from None
 
 
 def untrusted(host: str, error: ssl.SSLCertVerificationError) -> Undelivered:

@@ -5,20 +5,16 @@ from __future__ import annotations
 import ssl
 from collections.abc import Mapping
 
-from headworks.errors import Unavailable
+from headworks.client_tls import ClientTls
+from headworks.errors import Refused, Unavailable
 
 
 def client_context(options: Mapping[str, str]) -> ssl.SSLContext:
-    """A context that verifies the server's certificate and host name."""
-    path = options.get("ca")
+    """The context for an address. A missing file is an outage, because another unit may still create it."""
     try:
-        context = ssl.create_default_context(cafile=path)
-        if path := options.get("cert"):
-            context.load_cert_chain(path, options.get("cert_key"), password="")
-    except OSError as error:
-        hint = "`ca`, `cert` and `cert_key` must be unencrypted PEM files"
-        raise Unavailable(f"cannot load {path}: {error.strerror}", hint=hint) from error
-    return context
+        return ClientTls.from_options(options).context("the stage")
+    except Refused as error:
+        raise Unavailable(error.message, hint=error.hint) from error
 
 
 def unreachable(server: str, cause: object) -> Unavailable:

@@ -305,7 +305,7 @@ def test_mutual_tls(tmp_path: Path, start: Start, monkeypatch: pytest.MonkeyPatc
             f"mqtts://127.0.0.1:{port}/#?{client}": "cannot verify the certificate",
             f"mqtts://127.0.0.2:{port}/#?ca=ca.pem&{client}": "mismatch",
             f"mqtts://127.0.0.1:{port}/#?ca=ca.pem": "TLS settings",
-            f"mqtts://127.0.0.1:{port}/#?ca=missing.pem": "cannot load missing.pem",
+            f"mqtts://127.0.0.1:{port}/#?ca=missing.pem": "No such file.*missing.pem",
             f"mqtt://127.0.0.1:{port}/#": "TLS settings",
         }.items():
             with closing(source_at(address)) as source, pytest.raises(Unavailable, match=message):

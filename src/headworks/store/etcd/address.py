@@ -22,8 +22,8 @@ from urllib.parse import parse_qsl, unquote
 from msgspec import Struct
 
 from headworks.addresses import joined
+from headworks.client_tls import FILE_OPTIONS, ClientTls
 from headworks.errors import Refused
-from headworks.store.tls import client_context
 
 SCHEME = "etcd://"
 PORT = 2379
@@ -72,7 +72,8 @@ class EtcdAddress(Struct, frozen=True):
         hosts, slash, root = location.partition("/")
         user, _, password = login.partition(":")
         options = dict(parse_qsl(query, keep_blank_values=True))
-        files = {name: options.pop(name, "") for name in ("ca", "certificate", "key")}
+        files = ClientTls.from_options({name: options.pop(name, "") for name in FILE_OPTIONS})._asdict()
+        del files["check_host"]
         if bool(files["certificate"]) != bool(files["key"]):
             raise Refused(
                 "cannot use the etcd address: the client certificate or its key is missing",
@@ -91,7 +92,7 @@ class EtcdAddress(Struct, frozen=True):
         """The TLS context, or None for plaintext."""
         if not self.tls:
             return None
-        return client_context("etcd", self.ca, self.certificate, self.key, check_host=self.check_host)
+        return ClientTls(self.ca, self.certificate, self.key, self.check_host).context("etcd")
 
 
 def _member(text: str) -> EtcdMember:

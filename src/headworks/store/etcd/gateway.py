@@ -19,12 +19,12 @@ from typing import TypeVar
 
 import msgspec
 
+from headworks.client_tls import reason_of
 from headworks.errors import Denied, Error, Unavailable
 from headworks.store.errors import NotSent, Unknown
 from headworks.store.etcd.address import EtcdAddress, EtcdMember
 from headworks.store.etcd.connection import EtcdConnection
 from headworks.store.etcd.messages import EtcdRequest, Login, LoginNeeded, LoginResponse, NoAccounts, error_of
-from headworks.store.tls import reason_of
 
 ATTEMPT_S = 2.0  # timeout for connecting, and for a request that can be retried on another member
 LOGIN = "/v3/auth/authenticate"

@@ -22,12 +22,11 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from kazoo.security import make_acl
 from msgspec import Struct
 
+from headworks.client_tls import FILE_OPTIONS, ClientTls
 from headworks.errors import Refused
-from headworks.store.tls import client_context
 
 SCHEME = "zookeeper://"
-FILES = ("ca", "certificate", "key")
-SETTINGS = {"tls", "check_host", "auth", *FILES}
+SETTINGS = {"tls", "check_host", "auth", *FILE_OPTIONS}
 HINT = "use the form zookeeper://HOST:PORT,HOST:PORT/PATH"
 
 
@@ -56,7 +55,7 @@ class ZookeeperAddress(Struct, frozen=True):
         if settings.keys() - SETTINGS:  # the name is not shown, as it may be part of a password
             hint = f"allowed: {', '.join(sorted(SETTINGS))}"
             raise Refused("cannot parse the ZooKeeper address: unknown setting", hint=hint)
-        if "key" in settings and "certificate" not in settings:
+        if (tls := ClientTls.from_options(settings)).key and not tls.certificate:
             raise Refused("cannot use the ZooKeeper address: it has a key but no certificate", hint="add certificate=…")
         if settings.get("auth", "digest") not in ("digest", "sasl"):
             raise Refused("cannot parse the ZooKeeper address: invalid value for `auth`", hint="use digest or sasl")
@@ -65,10 +64,9 @@ class ZookeeperAddress(Struct, frozen=True):
 
     def tls_context(self) -> ssl.SSLContext | None:
         """The TLS context, or None for plaintext."""
-        ca, certificate, key = (self.settings.get(name, "") for name in FILES)
-        if self.settings.get("tls") != "true" and self.settings.keys().isdisjoint(FILES):
+        if self.settings.get("tls") != "true" and self.settings.keys().isdisjoint(FILE_OPTIONS):
             return None
-        return client_context("ZooKeeper", ca, certificate, key, check_host=self.settings.get("check_host") != "false")
+        return ClientTls.from_options(self.settings).context("ZooKeeper")
 
     def options(self) -> dict[str, Any]:
         """The options for kazoo's client. TLS is excluded, because kazoo would trust the system CAs as well as `ca`."""

@@ -1,0 +1,61 @@
+"""Client TLS for connectors, stores and alerts: the options `ca`, `certificate`, `key` and `check_host`.
+
+`ssl` is imported on first use, because commands that only parse an address must start quickly.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from headworks.errors import Refused
+
+if TYPE_CHECKING:
+    import ssl
+
+FILE_OPTIONS = ("ca", "certificate", "key", "cert", "cert_key")  # the last two are older spellings
+
+
+class ClientTls(NamedTuple):
+    """The paths of PEM files; empty if unset. Without `key`, the certificate's file contains the key."""
+
+    ca: str = ""
+    certificate: str = ""
+    key: str = ""
+    check_host: bool = True
+
+    @classmethod
+    def from_options(cls, options: Mapping[str, str]) -> ClientTls:
+        """Read the options of an address."""
+        ca, certificate, key, cert, cert_key = (options.get(name, "") for name in FILE_OPTIONS)
+        return cls(ca, certificate or cert, key or cert_key, options.get("check_host") != "false")
+
+    def context(self, server: str, *, with_system_cas: bool = False) -> ssl.SSLContext:
+        """Load the files. `ca` replaces the system CAs unless `with_system_cas` is set. Raises Refused.
+
+        Avoids `create_default_context`, which since Python 3.13 rejects the CAs that `openssl req -x509` creates.
+        """
+        import ssl
+
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname = self.check_host
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        if with_system_cas or not self.ca:
+            context.load_default_certs()
+        files = self.ca
+        try:
+            if self.ca:
+                context.load_verify_locations(self.ca)
+            if self.certificate:
+                files = " and ".join(filter(None, (self.certificate, self.key)))
+                context.load_cert_chain(self.certificate, self.key or None, password="")  # never prompt on the terminal
+        except OSError as error:
+            reason = getattr(error, "reason", None) or error.strerror or "invalid certificate files"
+            message = f"cannot use the certificates for {server}: {reason} ({files})"
+            raise Refused(message, hint="use unencrypted PEM files") from error
+        return context
+
+
+def reason_of(error: ssl.SSLError) -> str:
+    """A readable reason for a certificate being rejected by either side."""
+    return getattr(error, "verify_message", "") or (error.reason or str(error)).replace("_", " ").lower()

@@ -1,0 +1,34 @@
+"""Connectors and stores share their TLS options."""
+
+from __future__ import annotations
+
+import ssl
+from pathlib import Path
+
+import pytest
+
+from headworks.client_tls import ClientTls
+from headworks.connectors.table import SOURCES, parse_address
+from headworks.stage.tls import client_context
+from headworks.store.etcd.address import EtcdAddress
+from headworks.store.zookeeper.address import ZookeeperAddress
+from support.kafka_cluster import make_certificates
+
+
+@pytest.mark.parametrize("client", ["certificate=client.crt&key=client.key", "cert=client.crt&cert_key=client.key"])
+def test_both_spellings_work_everywhere(client: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    make_certificates(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    options = f"ca=ca.pem&{client}&check_host=false"
+    contexts = [
+        EtcdAddress.parse(f"etcd://k1?{options}").tls_context(),
+        ZookeeperAddress.parse(f"zookeeper://k1?{options}").tls_context(),
+    ]
+    for address in map(parse_address, (f"mqtts://hub/#?{options}", f"https://api#every=1m&{options}")):
+        assert SOURCES[address.kind].problem(address) is None
+        assert ClientTls.from_options(address.options) == ("ca.pem", "client.crt", "client.key", False)
+        contexts.append(client_context(address.options))
+    for context in contexts:
+        assert context and (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, False)
+        assert context.cert_store_stats()["x509"] == 1, "`ca` replaces the system CAs"
+        assert not context.verify_flags & ssl.VERIFY_X509_STRICT
