@@ -102,7 +102,8 @@ def test_tests_run_without_a_release_and_leave_nothing(here: Site) -> None:
     assert "fresh 1 (archive fresh-1.tgz) has no tests" in here.hw("test", "../fresh-1.tgz").good().out
     assert "cannot find fresh" in here.hw("test", "fresh").err
     assert "cannot test main: it has no release" in here.hw("test", "main").err
-    assert set(tree(here.home / "modules")) == before and here.units()["api"]["pid"] == api
+    after = set(tree(here.home / "modules"))  # older releases may still be pruned in the background
+    assert after <= before and "shop/version/2.9/text" in after and here.units()["api"]["pid"] == api
 
 
 def test_a_timeout_counts_for_the_upgrade_too(here: Site) -> None:

@@ -87,7 +87,8 @@ def _volumes(home: Path, state: State) -> list[VolumeShape]:
         for row in map(rows.__getitem__, used):
             if unit is not None and instance.unit not in row.units:
                 row.units.append(instance.unit)
-            if instance.run is not None:
+            # Each attempt to start on a pending volume has a run, but fails before it has a process.
+            if instance.run is not None and (instance.run.pid is not None or row.state != "pending"):
                 row.running.append(name)
     for name in rows.keys() - declared.keys():
         rows[name].releases = list(dict.fromkeys(_retained_users(home, state, name)))
