@@ -6,11 +6,15 @@ import getpass
 import signal
 import socket
 import subprocess
+import threading
+import uuid
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from paho.mqtt import publish
+from paho.mqtt.client import Client
+from paho.mqtt.enums import CallbackAPIVersion
 
 from support import conda
 from support.ports import free_port
@@ -40,6 +44,24 @@ class Mosquitto:
     def publish(self, topic: str, payloads: Iterable[bytes | int], qos: int = 1, *, retain: bool = False) -> None:
         """Returns when the broker has acknowledged all messages."""
         publish.multiple([(topic, payload, qos, retain) for payload in payloads], "127.0.0.1", self.port)
+
+    @contextmanager
+    def subscribed(self, topics: str) -> Iterator[list[tuple[str, bytes]]]:
+        """The growing list of topics and payloads. The session survives a clean restart of the broker."""
+        received, ready = list[tuple[str, bytes]](), threading.Event()
+        client = Client(CallbackAPIVersion.VERSION2, uuid.uuid4().hex, clean_session=False)
+        client.on_message = lambda _client, _data, message: received.append((message.topic, message.payload))
+        client.on_subscribe = lambda *_: ready.set()
+        client.reconnect_delay_set(1, 1)
+        client.connect("127.0.0.1", self.port)
+        client.subscribe(topics, qos=1)
+        client.loop_start()
+        try:
+            assert ready.wait(TIMEOUT_S)
+            yield received
+        finally:
+            client.disconnect()
+            client.loop_stop()
 
 
 @contextmanager

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
 from typing import NamedTuple
 from urllib.parse import unquote
 
@@ -34,7 +35,8 @@ OptionCheck = Callable[[str], Problem | None]
 FieldsCheck = Callable[[Address, Mapping[str, str]], Iterable[FieldProblem]]
 
 
-class Option(NamedTuple):
+@dataclass(frozen=True)
+class Option:
     """An `OptionCheck` with its row in the reference, in Markdown. See `reference.py`."""
 
     check: OptionCheck
@@ -86,6 +88,11 @@ class Connector(NamedTuple):
 def any_text(_: str) -> Problem | None:
     """Accept every value of an option."""
     return None
+
+
+def choice(name: str, *choices: str) -> OptionCheck:
+    """Require one of these values."""
+    return lambda value: None if value in choices else Problem(f"`{name}` must be one of {', '.join(choices)}")
 
 
 def interval(value: str) -> Problem | None:

@@ -23,7 +23,7 @@ SOURCES = {
 }
 _DECLARED_TARGETS = {
     target.scheme.name: target
-    for target in (*topics.TARGETS, *table_targets.TARGETS, parquet.TARGET, s3.TARGET, *http.TARGETS)
+    for target in (*topics.TARGETS, *table_targets.TARGETS, parquet.TARGET, s3.TARGET, *http.TARGETS, *mqtt.TARGETS)
 }
 TARGETS = {  # all targets take `every`
     name: target._replace(options={"every": interval, **target.options}) for name, target in _DECLARED_TARGETS.items()

@@ -1,6 +1,6 @@
 """An MQTT subscription as a source. Messages are acknowledged only after the topic has stored them.
 
-The session's client id and filter are stored with the position, so they follow a stage that is renamed or fails over.
+The session's client id and filters are stored with the position, so they follow a stage that is renamed or fails over.
 The home has a copy for a target that is new or was deleted.
 Read next: `mqtt_connection.py`.
 """
@@ -8,7 +8,6 @@ Read next: `mqtt_connection.py`.
 from __future__ import annotations
 
 import logging
-import os
 import time
 from collections import deque
 from collections.abc import Mapping
@@ -18,11 +17,12 @@ from pathlib import Path
 from urllib.parse import parse_qsl, urlencode
 
 from headworks import files
+from headworks.connectors.mqtt import filters_in, without_share
 from headworks.errors import Error
 from headworks.stage import memory
 from headworks.stage.interface import Position
 from headworks.stage.live_source import BATCH_RECORDS_MAX, LiveSource
-from headworks.stage.mqtt_connection import MqttConnection
+from headworks.stage.mqtt_connection import QOS_0_WARNING, MqttConnection, new_client_id
 from headworks.stage.positions.claims import digest
 from headworks.stage.positions.writer import fetch_home
 from headworks.stage.route import Route
@@ -35,17 +35,14 @@ RECENT_MAX = 3 * BATCH_RECORDS_MAX  # messages whose redelivery is recognized
 log = logging.getLogger("headworks")
 
 
-def _new_client_id() -> str:
-    """Every broker accepts up to 23 letters and digits."""
-    return f"hw{os.urandom(10).hex()}"
-
-
 class MqttSource(LiveSource):
     """See `LiveSource`. The key of a record is the MQTT topic."""
 
     def __init__(self, route: Route) -> None:
         super().__init__(route)
         self._address, self._report = route.source, route.report
+        self._qos, self._also = int(route.source.options.get("qos", 1)), route.source.options.get("also", "")
+        self._filters = filters_in(route.source.resource, self._also)
         self._connection: MqttConnection | None = None
         self._session: dict[str, str] = {}
         self._linger_until = 0.0
@@ -57,13 +54,13 @@ class MqttSource(LiveSource):
         machine = digest(*files.lines_of(Path("/etc/machine-id")))
         previous = stored.get("client", "")
         is_copy = previous and stored.get("machine") != machine and fetch_home().placement != "chosen"
-        client_id = self._address.options.get("client_id") or ("" if is_copy else previous) or _new_client_id()
+        client_id = self._address.options.get("client_id") or ("" if is_copy else previous) or new_client_id()
         if previous and client_id != previous:
             self._report(f"the MQTT client id has changed; messages queued for `client_id={previous}` are not read")
         if self._connection is None or client_id != self._session["client"]:
             self.close()
-            topics = stored.get("filter", "") if client_id == previous else ""
-            self._store(client=client_id, machine=machine, filter=topics)
+            self._session = stored if client_id == previous else {}
+            self._store(client=client_id, machine=machine)
         return super().resume(known)
 
     def receive(self, wait_s: float) -> list[Record]:
@@ -101,20 +98,26 @@ class MqttSource(LiveSource):
         return inf if self._connection is None else self._connection.window.full_at
 
     def _subscribe(self, connection: MqttConnection) -> None:
-        topics, previous = self._address.resource, self._session["filter"]
+        session = self._session
+        previous = filters_in(session["filter"], session.get("also", "")) if session.get("filter") else []
         is_resumed = connection.connect()
-        if previous and not is_resumed:
+        if previous and not is_resumed and self._qos:
             self._report(f"the broker of {self._address.shown} has lost the session; messages may be missing")
-        if connection.is_v5 or not is_resumed or previous != topics:  # MQTT 3.1.1 would resend retained messages
-            connection.subscribe(topics)
-        if is_resumed and previous not in ("", topics):
-            connection.unsubscribe(previous)
-        self._store(filter=topics)
+        qos = self._qos
+        can_keep = is_resumed and not connection.is_v5 and int(session.get("qos") or 1) == qos
+        for topics in self._filters:
+            if not (can_keep and topics in previous):  # MQTT 3.1.1 would resend retained messages
+                qos = min(qos, connection.subscribe(topics, self._qos))
+        for topics in previous if is_resumed else ():
+            if topics not in self._filters:
+                connection.unsubscribe(topics)
+        self.doubt = QOS_0_WARNING.format(self._address.shown) if qos < self._qos else ""
+        self._store(filter=self._address.resource, also=self._also, qos="" if qos else "0")
         log.info("subscribed to %s as %s", self._address.shown, self._session["client"])
 
     def _store(self, **fields: str) -> None:
         self._session |= fields
-        self.note = urlencode(self._session)
+        self.note = urlencode({name: value for name, value in self._session.items() if value})
         memory.remember(memory.SESSION, self.note)
 
     def confirm(self) -> None:
@@ -123,10 +126,11 @@ class MqttSource(LiveSource):
 
     def newest(self, count: int) -> list[Record]:
         """See `Previewable`. Uses a temporary session, and takes no messages from a shared subscription."""
-        topics, records = self._address.resource, list[Record]()
-        with closing(MqttConnection(self._address, _new_client_id(), is_persistent=False)) as connection:
+        records = list[Record]()
+        with closing(MqttConnection(self._address, new_client_id(), is_persistent=False)) as connection:
             connection.connect()
-            connection.subscribe(topics.split("/", 2)[-1] if topics.startswith("$share/") else topics)
+            for topics in self._filters:
+                connection.subscribe(without_share(topics), self._qos)
             deadline = time.monotonic() + PREVIEW_S
             while len(records) < count and (left_s := deadline - time.monotonic()) > 0:
                 records += connection.receive(left_s)

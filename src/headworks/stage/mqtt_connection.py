@@ -1,6 +1,7 @@
 """One connection to an MQTT broker, driven by the calling thread.
 
-It is never reopened, so a message can only be acknowledged on the connection that received it.
+It is never reopened, so a message can only be acknowledged on the connection that received it. While the calling
+thread is busy, for example with an unavailable target, a second thread sends the keepalives.
 """
 
 from __future__ import annotations
@@ -8,7 +9,10 @@ from __future__ import annotations
 import os
 import socket
 import ssl
+import threading
 import time
+from collections import deque
+from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
 from typing import Any
 from urllib.parse import unquote, urlsplit
@@ -34,13 +38,21 @@ CLOSE_S = 2.0
 # expiry list twice, and crashes after the client reconnects.
 SESSION_EXPIRY_S = 0xFFFFFFFF
 PAYLOAD_BYTES_MAX = 8 << 20
+QOS_0_WARNING = "the broker of {} supports only QoS 0, so outages lose messages; to accept that, add the option `qos=0`"
+PINGREQ = b"\xc0\x00"
+INFLIGHT_MAX = 20  # paho's default, above which it queues messages itself
+
+
+def new_client_id() -> str:
+    """Every broker accepts up to 23 letters and digits."""
+    return f"hw{os.urandom(10).hex()}"
 
 
 class MqttConnection:
     """Methods raise Unavailable when the connection fails."""
 
-    def __init__(self, address: Address, client_id: str, *, is_persistent: bool) -> None:
-        self._address, self._is_persistent = address, is_persistent
+    def __init__(self, address: Address, client_id: str, *, is_persistent: bool, verb: str = "read") -> None:
+        self._address, self._is_persistent, self._verb = address, is_persistent, verb
         self.is_v5 = address.options.get("version", "5") == "5"
         self._client = client = Client(
             CallbackAPIVersion.VERSION2,
@@ -52,7 +64,11 @@ class MqttConnection:
         )
         client.on_connect = client.on_subscribe = client.on_unsubscribe = self._on_response
         client.on_message, client.on_disconnect = self._on_message, self._on_disconnect
-        self._responses: list[tuple[Any, Any]] = []
+        client.on_publish = self._on_response
+        self._lock, self._closed = threading.RLock(), threading.Event()  # the lock guards the socket
+        self._polled_at = time.monotonic()
+        self.limits: Any = None  # the properties of the broker's CONNACK; most are absent
+        self._responses = deque[tuple[Any, Any, Any]]()
         self._records: list[Record] = []
         self._unacknowledged: list[tuple[int, int]] = []
         self._fingerprints: list[tuple[int, bool]] = []
@@ -77,30 +93,51 @@ class MqttConnection:
             self._client.connect(url.hostname or "", url.port or (8883 if is_tls else 1883), KEEPALIVE_S, **settings)
         except OSError as error:
             raise unreachable(self._address.shown, error) from error
+        if isinstance(connection := self._client.socket(), socket.socket):
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         sent_at = time.monotonic()
-        flags, reason = self._response()
+        flags, reason, self.limits = self._response()
         self.window = InflightWindow(time.monotonic() - sent_at)
         if reason.is_failure:
             self._hint = self._hint if "version" in str(reason) else "check the user name, password and `client_id`"
             raise self._error(f"the broker refused the connection: {reason}")
         self._hint = "if this repeats, check that no other client uses the same `client_id`"
+        threading.Thread(target=self._keep_alive, name="mqtt-keepalive", daemon=True).start()
         return bool(flags.session_present)
 
-    def subscribe(self, topics: str) -> None:
-        """Always uses QoS 1: with QoS 2, paho confirms a message before passing it on."""
-        if self.is_v5:
-            retained = SubscribeOptions.RETAIN_SEND_IF_NEW_SUB
-            self._client.subscribe(topics, options=SubscribeOptions(qos=1, retainHandling=retained))
-        else:
-            self._client.subscribe(topics, qos=1)
-        if (reason := self._response()[1][0]) != 1:
-            self._hint = "check the broker's access control list and maximum QoS"
-            raise self._error(f"the broker refused a QoS 1 subscription: {reason}")
+    def subscribe(self, topics: str, qos: int) -> int:
+        """Return the granted QoS. Never use 2, with which paho confirms a message before passing it on."""
+        with self._lock:
+            if self.is_v5:
+                retained = SubscribeOptions.RETAIN_SEND_IF_NEW_SUB
+                self._client.subscribe(topics, options=SubscribeOptions(qos, retainHandling=retained))
+            else:
+                self._client.subscribe(topics, qos)
+        if (reason := self._response()[1][0]).is_failure:
+            self._hint = "check the broker's access control list"
+            raise self._error(f"the broker refused the subscription to {topics}: {reason}")
+        return int(reason.value)
 
     def unsubscribe(self, topics: str) -> None:
         """Remove a filter from the session."""
-        self._client.unsubscribe(topics)
+        with self._lock:
+            self._client.unsubscribe(topics)
         self._response()
+
+    def publish(
+        self, messages: Iterable[tuple[str, str, bytes]], qos: int, *, retain: bool
+    ) -> Iterator[tuple[str, Any]]:
+        """Send messages, each an id, a topic and a payload, and yield the ids with the broker's reason codes."""
+        self._hint = "check the broker's log, and its limits on QoS, retained messages and message size"
+        inflight, window = dict[int, str](), min(INFLIGHT_MAX, getattr(self.limits, "ReceiveMaximum", INFLIGHT_MAX))
+        unsent = deque(messages)
+        while unsent or inflight:
+            while unsent and len(inflight) < window:
+                message_id, topic, payload = unsent.popleft()
+                with self._lock:
+                    inflight[self._client.publish(topic, payload, qos, retain).mid] = message_id
+            packet_id, reason, _ = self._response()
+            yield inflight.pop(packet_id), reason
 
     def receive(self, wait_s: float) -> list[Record]:
         """Wait for one message, and add those that have already arrived."""
@@ -109,7 +146,8 @@ class MqttConnection:
         count = 0
         while count < len(self._records) < BATCH_RECORDS_MAX and self._size_bytes < BATCH_BYTES_MAX:
             count = len(self._records)
-            self._client.loop_read()
+            with self._lock:
+                self._client.loop_read()
         records, self._records, self._size_bytes = self._records, [], 0
         return records
 
@@ -120,13 +158,16 @@ class MqttConnection:
 
     def acknowledge(self) -> None:
         """Acknowledge all received messages."""
-        for packet_id, qos in self._unacknowledged:
-            self._client.ack(packet_id, qos)
+        with self._lock:
+            for packet_id, qos in self._unacknowledged:
+                self._client.ack(packet_id, qos)
         self._unacknowledged.clear()
         self.window.acknowledged(time.monotonic())
 
     def close(self) -> None:
         """Disconnect. Closing a socket with unread data resets it, which can discard the last acknowledgements."""
+        with self._lock:
+            self._closed.set()
         if (connection := self._client.socket()) is None:
             return
         with suppress(OSError), closing(connection), socket.socket(fileno=os.dup(connection.fileno())) as duplicate:
@@ -142,11 +183,23 @@ class MqttConnection:
             raise self._error(self._cause)
         if not (isinstance(connection, ssl.SSLSocket) and connection.pending()):
             ready([connection], [connection] if client.want_write() else [], timeout_s=wait_s)
-        client.loop_read()
-        client.loop_write()
-        client.loop_misc()
+        with self._lock:
+            client.loop_read()
+            client.loop_write()
+            client.loop_misc()
+            self._polled_at = time.monotonic()
 
-    def _response(self) -> tuple[Any, Any]:
+    def _keep_alive(self) -> None:
+        """Bypasses paho, which would read the response and all messages before it. They must stay in the broker."""
+        interval_s = (self._client.keepalive or KEEPALIVE_S) / 5
+        while not self._closed.wait(interval_s):
+            with self._lock, suppress(OSError):
+                if self._closed.is_set() or (connection := self._client.socket()) is None:
+                    return
+                if time.monotonic() - self._polled_at > interval_s and not self._client.want_write():
+                    connection.send(PINGREQ)
+
+    def _response(self) -> tuple[Any, Any, Any]:
         """Queued messages may precede the response, so each of them extends the timeout."""
         count, deadline = -1, 0.0
         while not self._responses:
@@ -155,13 +208,13 @@ class MqttConnection:
             if time.monotonic() > deadline:
                 raise self._error(f"no response within {RESPONSE_S:.0f} s")
             self._poll(1.0)
-        return self._responses.pop()
+        return self._responses.popleft()
 
     def _error(self, cause: str) -> Unavailable:
-        return Unavailable(f"cannot read {self._address.shown}: {cause}", hint=self._hint)
+        return Unavailable(f"cannot {self._verb} {self._address.shown}: {cause}", hint=self._hint)
 
-    def _on_response(self, _client: Client, _data: object, flags: Any, reason: Any, _properties: object) -> None:
-        self._responses.append((flags, reason))
+    def _on_response(self, _client: Client, _data: object, flags: Any, reason: Any, properties: object) -> None:
+        self._responses.append((flags, reason, properties))
 
     def _on_disconnect(self, _client: Client, _data: object, _flags: object, reason: Any, _properties: object) -> None:
         if reason.is_failure and reason != "Unspecified error":

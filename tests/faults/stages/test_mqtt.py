@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import socket
 import threading
 import time
 import uuid
@@ -18,14 +19,15 @@ from headworks.model.stages import StageSpec
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Position
 from headworks.stage.mqtt_connection import PAYLOAD_BYTES_MAX
-from headworks.streams.log.record_batch import header_text
+from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record, header_text
 from support.broker_server import Running, running
 from support.kafka_cluster import make_certificates
 from support.mosquitto import Mosquitto, mosquitto
 from support.ports import free_port, own_folder
 from support.routes import source_at
 from support.stages import consume, running_stage, stages_by_hand, values
-from support.waiting import wait_for
+from support.waiting import TIMEOUT_S, wait_for
 
 Start = Callable[..., Delivery]
 
@@ -310,3 +312,109 @@ def test_mutual_tls(tmp_path: Path, start: Start, monkeypatch: pytest.MonkeyPatc
         }.items():
             with closing(source_at(address)) as source, pytest.raises(Unavailable, match=message):
                 source.newest(1)
+
+
+@pytest.mark.parametrize("version", ["5", "3.1.1"])
+def test_several_filters_can_change(broker: Running, hub: Mosquitto, topic: str, start: Start, version: str) -> None:
+    hub.publish("b/1", [1], retain=True)
+    first = deliver(start(f"{hub.url}/a?version={version}&also=b/#,c/+"), 1)
+    hub.publish("c/1", [2])
+    deliver(first, 2)._close()
+    second = start(f"{hub.url}/b/#?version={version}&also=d")
+    for name, number in (("a", 0), ("c/1", 0), ("b/2", 3), ("d", 4)):
+        hub.publish(name, [number])
+    deliver(second, 2)
+    assert values(broker.address, topic) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("version", ["5", "3.1.1"])
+def test_a_broker_limited_to_qos_0_is_read_with_a_warning(tmp_path: Path, start: Start, version: str) -> None:
+    with mosquitto(tmp_path, "max_qos 0") as hub:
+        for option in ("", "", "&qos=0"):
+            delivery = start(f"{hub.url}/a?version={version}{option}")
+            hub.publish("a", [1], qos=0)
+            assert ("supports only QoS 0" in deliver(delivery, 1).doubt) == (not option)
+            delivery._close()
+
+
+def test_the_connection_outlasts_an_outage_of_the_target(
+    broker: Running, hub: Mosquitto, topic: str, start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The outage lasts until the broker has given up on a silent client that connected later."""
+    monkeypatch.setattr("headworks.stage.mqtt_connection.KEEPALIVE_S", 5)
+    delivery = start(f"{hub.url}/#")
+    hub.publish("a", [1])
+    wait_for(lambda: delivery._source.read(delivery._places, 0.1))
+    delivery._close(will_retry=True)
+    with socket.create_connection(("127.0.0.1", hub.port), TIMEOUT_S) as silent:
+        silent.sendall(b"\x10\x0c\x00\x04MQTT\x04\x02\x00\x05\x00\x00")  # CONNECT with a keepalive of 5 s
+        while silent.recv(100):
+            pass
+    delivery._open()
+    hub.publish("a", [2])
+    deliver(delivery, 2)
+    assert values(broker.address, topic) == [1, 2]
+
+
+@pytest.fixture
+def publish(broker: Running, topic: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Start]:
+    """Opens a stage that publishes these keys and values."""
+    with stages_by_hand(broker.address, monkeypatch) as create:
+
+        def opened(address: str, *records: tuple[bytes | None, bytes | None]) -> Delivery:
+            with connect(broker.address) as client:
+                client.create_topic(topic, 1, {})
+                client.producer().append(topic, [Record(key, value) for key, value in records])
+            delivery = create(StageSpec(topic, (address,)))
+            delivery._open()
+            return delivery
+
+        yield opened
+
+
+def test_the_target_fills_topics_and_dead_letters_invalid_ones(
+    broker: Running, topic: str, tmp_path: Path, publish: Start
+) -> None:
+    rooms = [b'"hall"', b'"a/b"', b'"#"', b'""', b"null", b'"\\u0000"', b'"%s"' % (b"x" * 300), b"7"]
+    records = [(b"site/1", b'{"room":%s,"celsius":21.50}' % room) for room in rooms]
+    records += [(b"$SYS", records[0][1]), (b"\xff", records[0][1]), (b"site/2", b'{"room":"hall","celsius":"off"}')]
+    with mosquitto(tmp_path, "max_packet_size 200") as hub, hub.subscribed("#") as received:
+        delivery = deliver(publish(f"{hub.url}/{{key}}/{{room}}?payload=celsius&retain=true", *records), 3)
+        expected = [("site/1/hall", b"21.50"), ("site/1/7", b"21.50"), ("site/2/hall", b"off")]
+        wait_for(lambda: received == expected)
+        assert delivery.progress.dead == len(consume(broker.address, f"{topic}.dlq")) == 8
+        with hub.subscribed("site/2/#") as retained:
+            wait_for(lambda: retained == expected[2:])
+
+
+def test_a_forbidden_topic_is_an_outage_that_repeats_no_other_message(tmp_path: Path, publish: Start) -> None:
+    (tmp_path / "acl").write_text("topic a\n")
+    with mosquitto(tmp_path, "acl_file acl") as hub, hub.subscribed("#") as received:
+        delivery = publish(f"{hub.url}/{{key}}", (b"a", b"1"), (b"b", b"2"), (b"a", None))
+        with pytest.raises(Unavailable, match=r"cannot publish to b at .*: Not authorized"):
+            deliver_once(delivery)
+        assert delivery._target.written[0].offset == 0
+        delivery._close(will_retry=True)
+        (tmp_path / "acl").write_text("topic #\n")
+        hub.process.send_signal(signal.SIGHUP)
+        wait_for(lambda: (hub.publish("probe", [0]), ("probe", b"0") in received)[1], "the reload")
+        delivery._open()
+        deliver(delivery, 3)
+        wait_for(lambda: ("b", b"2") in received)
+        assert [message for message in received if message[0] != "probe"] == [("a", b"1"), ("a", b""), ("b", b"2")]
+
+
+def deliver_once(delivery: Delivery) -> None:
+    while not delivery._step():
+        pass
+
+
+@pytest.mark.parametrize(
+    ("config", "options"), [("max_qos 0", ""), ("max_inflight_messages 1", ""), ("", "?version=3.1.1")]
+)
+def test_the_target_obeys_the_limits_of_the_broker(tmp_path: Path, publish: Start, config: str, options: str) -> None:
+    payloads = [b"%d" % number for number in range(200)]
+    with mosquitto(tmp_path, config) as hub, hub.subscribed("#") as received:
+        delivery = deliver(publish(f"{hub.url}/a{options}", *((None, payload) for payload in payloads)), 200)
+        wait_for(lambda: [payload for _, payload in received] == payloads)
+        assert ("supports only QoS 0" in delivery.doubt) == (config == "max_qos 0")

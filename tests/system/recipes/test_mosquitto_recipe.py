@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
 from paho.mqtt.client import Client
 from paho.mqtt.enums import CallbackAPIVersion
 
+from headworks.config.recipes.recipe import SHIPPED
+from support import conda
+from support.ports import free_port
 from support.recipes import environment_of, service_site
 from support.shipped_recipes import WORKER, assert_confined, back_up, declare, restore
-from support.waiting import wait_for
+from support.waiting import TIMEOUT_S, wait_for
 
 
 def poll(client: Client, condition: Callable[[], object]) -> None:
@@ -97,3 +103,52 @@ def test_reloads_do_not_crash_a_broker_with_an_offline_stage() -> None:
         before = passwords.read_bytes()
         here.hw("run", "server-accounts").good()
         assert passwords.read_bytes() == before, "unchanged accounts were reloaded"
+
+
+def test_restricted_devices_qos_0_and_oversized_messages() -> None:
+    with service_site() as here:
+        env = {"EXTRA_ACCOUNTS": "pump secret", "ACCOUNT_TOPICS": "pump write tele/pump/#\npump read cmnd/pump\n"}
+        base = declare("mosquitto", env, max_packet_size=1000)
+        here.up(base)
+        url = environment_of(here, "api")["MQTT_URL"]
+        pump_url = f"mqtt://pump:secret@{url.partition('@')[2]}"
+        with connect(url, "reader") as api:
+            api.subscribe("tele/#", qos=1)
+            publish(api, "cmnd/other", "forbidden", retain=True)
+            publish(api, "cmnd/pump", "on", retain=True)
+        here.hw("restart", "server").good()
+        here.up(base + WORKER)  # changes the accounts while the restored session is offline
+        assert environment_of(here, "worker")["MQTT_URL"]
+        with connect(pump_url) as pump:
+            pump.subscribe([("cmnd/other", 0), ("cmnd/pump", 0)])
+            pump.publish("tele/pump/a", "QoS 0")
+            publish(pump, "tele/other", "forbidden")
+            publish(pump, "tele/pump/a", "QoS 1")
+            assert pump.user_data_get() == [b"on"]
+            pump.publish("tele/pump/a", bytes(1000))
+            poll(pump, lambda: not pump.is_connected())
+        with connect(url, "reader") as api:
+            publish(api, "tele/end", "end")
+            poll(api, lambda: b"end" in api.user_data_get())
+            assert api.user_data_get() == [b"QoS 0", b"QoS 1", b"end"]
+        wait_for(lambda: "oversize packet" in here.hw("status").out, "the incident")
+        assert "New connection" not in here.hw("logs", "server").out
+
+
+@pytest.mark.parametrize(
+    ("command", "env", "message"),
+    [
+        ("accounts", {"EXTRA_ACCOUNTS": "pump correct horse"}, "cannot create the account pump"),
+        ("accounts", {"EXTRA_ACCOUNTS": "pump:horse"}, "cannot create the account pump"),
+        ("accounts", {"EXTRA_ACCOUNTS": "horse"}, "write USERNAME PASSWORD"),
+        ("run", {"ADMIN_PASSWORD": "correct:horse"}, "cannot use the admin password"),
+        ("run", {"EXTRA_ACCOUNTS": "pump horse", "ACCOUNT_TOPICS": "pmup a/#"}, "cannot restrict pmup"),
+    ],
+)
+def test_invalid_accounts_are_rejected(tmp_path: Path, command: str, env: dict[str, str], message: str) -> None:
+    path = f"{conda.installed('mosquitto=2')}:{os.defpath}"
+    defaults = {"PATH": path, "DATA_DIR": str(tmp_path), "PORT": str(free_port()), "ADMIN_PASSWORD": "a"}
+    defaults |= dict.fromkeys(("ACCOUNTS", "EXTRA_ACCOUNTS", "ACCOUNT_TOPICS", "CONFIG"), "")
+    script = ["sh", SHIPPED / "mosquitto/server.sh", command]
+    done = subprocess.run(script, env=defaults | env, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert done.returncode and message in done.stderr and "horse" not in done.stderr

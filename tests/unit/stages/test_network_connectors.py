@@ -81,6 +81,15 @@ def test_retry_after(header: str, seconds: float) -> None:
     assert retry_after_s(header, now=10) == seconds
 
 
+@pytest.mark.parametrize(
+    ("first", "second", "overlap"),
+    [("a/#", "a", True), ("+/b", "a/+", True), ("$share/g/a", "a", True), ("a/+", "a", False), ("#", "$SYS/#", False)],
+)
+def test_overlapping_mqtt_filters_are_rejected(first: str, second: str, overlap: bool) -> None:
+    for address in (f"mqtt://hub/{first}?also=$x,{second}", f"mqtt://hub/{second}?also={first}"):
+        assert bool(SOURCES["mqtt"].problem(parse_address(address))) == overlap
+
+
 def test_random_input_is_parsed_or_rejected() -> None:
     rng = random.Random(1)
     parts = [*'/:@#?&=+%[]{}",.\n\0 1aü', "every=", "token=", "batch=", "ca=", "timeout=", "%ff", "99999"]

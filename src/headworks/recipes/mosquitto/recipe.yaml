@@ -11,6 +11,8 @@ ports: {port: 1883}
 vars:
   autosave_interval: 300
   max_queued_messages: 100000
+  max_queued_bytes: 268435456
+  max_packet_size: 2097152
   config: ""
 service:
   command: [sh, "${recipe_dir}/server.sh", run]
@@ -20,15 +22,18 @@ service:
     PORT: ${port}
     ADMIN_PASSWORD: ${admin_password}
     EXTRA_ACCOUNTS: ""
+    ACCOUNT_TOPICS: ""
     CONFIG: |
       autosave_interval ${autosave_interval}
       max_queued_messages ${max_queued_messages}
+      max_queued_bytes ${max_queued_bytes}
+      max_packet_size ${max_packet_size}
       ${config}
   ready: {exec: [sh, "${recipe_dir}/server.sh", check], timeout: 10s, within: 1h}
   health: {exec: [sh, "${recipe_dir}/server.sh", health], timeout: 10s, failures: 6}
   stop: {to: main, grace: 2m}
   reload: HUP
-  incident_log: messages (are being|were) dropped|^damaged data was set aside
+  incident_log: messages (are being|were) dropped|due to oversize packet|^damaged data was set aside
   data:
     snapshot:
       flush: [sh, "${recipe_dir}/server.sh", dump]

@@ -10,11 +10,24 @@ fail() {
 
 # Writes passwords.new with the administrator and the given lines of "USERNAME PASSWORD".
 hash_passwords() {
+    case $ADMIN_PASSWORD in
+    "" | *[:[:space:]]*) fail "cannot use the admin password: it must not be empty or contain spaces or colons" ;;
+    esac
     printf 'admin:%s\n' "$ADMIN_PASSWORD" >passwords.new
     printf '%s\n' "$@" | while read -r username password _; do
         [ -z "$username" ] || printf '%s:%s\n' "$username" "$password"
     done >>passwords.new
     mosquitto_passwd -U passwords.new
+}
+
+check_extra_accounts() {
+    printf '%s\n' "$EXTRA_ACCOUNTS" | while read -r username password; do
+        case $username/$password in
+        /) ;;
+        *:* | *[[:space:]]*) fail "cannot create the account ${username%%:*}: spaces and colons are not allowed" ;;
+        *) [ -n "$password" ] || fail "cannot create an account: write USERNAME PASSWORD in EXTRA_ACCOUNTS" ;;
+        esac
+    done
 }
 
 commit_passwords() {
@@ -23,12 +36,30 @@ commit_passwords() {
     sync .
 }
 
+# Prints the access control list. Accounts without a line in ACCOUNT_TOPICS may use all topics.
+access_list() {
+    printf '%s\n' "$ACCOUNT_TOPICS" | while read -r username rule; do
+        [ -n "$username" ] || continue
+        has_account "$EXTRA_ACCOUNTS" "$username" || fail "cannot restrict $username: it is not in EXTRA_ACCOUNTS"
+        printf 'user %s\ntopic %s\n' "$username" "${rule:?cannot restrict $username: write USERNAME FILTER}"
+    done
+    cut -d : -f 1 passwords | while read -r username; do
+        has_account "$ACCOUNT_TOPICS" "$username" || printf '%s\n' "user $username" 'topic #' 'topic $SYS/#'
+    done
+}
+
+has_account() { printf '%s\n' "$1" | while read -r first _; do printf '%s\n' "$first"; done | grep -qxF -e "$2"; }
+
 # The broker handles signals in its single event loop, so it has done so when a later subscription completes.
 signal() {
-    pid=$(cat mosquitto.pid)
-    [ "/proc/$pid/cwd" -ef . ] || fail "the broker is not running"
+    pid=$(broker_pid)
     kill "-$1" "$pid"
     check
+}
+
+broker_pid() {
+    [ "/proc/$(cat mosquitto.pid)/cwd" -ef . ] || fail "the broker is not running"
+    cat mosquitto.pid
 }
 
 # Creates the next directory for damaged files and prints its path. Only the newest three are kept.
@@ -82,17 +113,69 @@ listener $PORT 127.0.0.1
 allow_anonymous false
 password_file passwords
 persistence true
-connection_messages false
+queue_qos0_messages true
 log_timestamp false
 log_type error
 log_type warning
 log_type notice
+${ACCOUNT_TOPICS:+acl_file acl}
 $CONFIG
 CONF
-    echo $$ >mosquitto.pid
-    rm -f dropped
+    [ -z "$ACCOUNT_TOPICS" ] || access_list >acl
+    rm -f dropped restart log
     unset ADMIN_PASSWORD EXTRA_ACCOUNTS
+    mkfifo log
+    filter_log <log >&2 &
+    exec 2>log
+    rm log
+    [ -z "$ACCOUNT_TOPICS" ] || run_without_reloads
+    echo $$ >mosquitto.pid
     exec mosquitto -c mosquitto.conf
+}
+
+# Mosquitto logs an oversized message only if it also logs every connection, including those of the health check.
+filter_log() {
+    trap '' HUP INT TERM
+    while IFS= read -r line; do
+        case $line in
+        "Client "*" due to oversize packet.") ;;
+        "New connection from "* | "New client connected from "* | "Client "*) continue ;;
+        esac
+        printf '%s\n' "$line" || :
+    done
+}
+
+# Restarts the broker instead. With an access control list, a reload makes Mosquitto 2.0 silently discard the messages
+# for sessions whose clients have not connected since its start.
+run_without_reloads() {
+    trap ': >restart; kill "$broker" || :' HUP
+    trap 'is_stopping=1; kill "$broker" || :' INT TERM
+    is_stopping=""
+    while :; do
+        mosquitto -c mosquitto.conf &
+        broker=$!
+        echo "$broker" >mosquitto.pid
+        rm -f restart
+        status=0
+        wait "$broker" || status=$?
+        while [ -e "/proc/$broker" ]; do # a trap has interrupted the wait
+            wait "$broker" && status=0 || status=$?
+        done
+        [ -e restart ] && [ -z "$is_stopping" ] || exit "$status"
+    done
+}
+
+restart() {
+    access_list >acl.new
+    mv acl.new acl
+    pid=$(broker_pid)
+    : >restart
+    kill "$pid"
+    for _ in $(seq 600); do
+        [ -e restart ] || ! check 2>/dev/null || return 0
+        sleep 0.2
+    done
+    fail "the broker has not restarted; see its log"
 }
 
 check() { [ -s clients/mosquitto_sub ] && mosquitto_sub -E -t '$SYS/broker/version' >/dev/null; }
@@ -110,10 +193,11 @@ health() {
 # Reloads only after a change: a reload can crash Mosquitto 2.0 while MQTT 5 clients are offline, as after a restart.
 accounts() {
     [ "$(accounts_digest)" != "$(cat accounts.sha256 2>/dev/null)" ] || return 0
+    check_extra_accounts
     hash_passwords "$ACCOUNTS" "$EXTRA_ACCOUNTS"
     rm -f accounts.sha256
     commit_passwords
-    signal HUP
+    if [ -z "$ACCOUNT_TOPICS" ]; then signal HUP; else restart; fi
     accounts_digest >accounts.sha256
 }
 
