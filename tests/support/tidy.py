@@ -32,7 +32,7 @@ DRIVERS: dict[str, str | tuple[str, ...]] = {
         "src/headworks/stage/sqlite",
         "src/headworks/stage/window_buffer.py",
     ),
-    "pymodbus": ("examples/", "src/headworks/stage/modbus_device.py"),
+    "pymodbus": ("examples/", "src/headworks/stage/modbus_connection.py"),
     "psycopg": (
         "src/headworks/store/postgres",
         "src/headworks/stage/postgresql",

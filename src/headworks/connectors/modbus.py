@@ -1,4 +1,4 @@
-"""A Modbus device as a source. Implemented in `stage/modbus.py`; `modbus_fields.py` parses the register map."""
+"""The devices on a Modbus connection. See `stage/modbus.py`, and `modbus_fields.py` for the register map."""
 
 from __future__ import annotations
 
@@ -11,22 +11,47 @@ from headworks.connectors.declaration import (
     COMMIT_INTERVAL_S,
     Connector,
     FieldProblem,
+    Option,
     Problem,
     Scheme,
+    choice,
     interval,
     split_path,
 )
-from headworks.connectors.modbus_fields import FIELDS_MAX, ORDERS, intended_address, parse_field
+from headworks.connectors.modbus_fields import (
+    COUNT_MAX,
+    FIELDS_MAX,
+    GAP,
+    ORDERS,
+    ModbusField,
+    intended_address,
+    parse_field,
+)
 from headworks.connectors.servers import server_problem
 from headworks.durations import duration
 from headworks.model.stages import Address
 
+NUMBERS_WARNED = 3  # 40001 to 40003; the readings of SunSpec and SMA devices really have higher addresses
+_BROADCAST = Problem("unit 0 is the broadcast address of a serial line", "use the device's own address")
 _FORMS = "modbus://HOST:502/UNIT or modbus:/dev/ttyUSB0?unit=1"
 
 
 def is_serial(address: Address) -> bool:
     """Whether the address is the path of a serial port."""
     return address.place.startswith("/")
+
+
+def fields_by_unit(address: Address, fields: Mapping[str, ModbusField]) -> dict[int, dict[str, ModbusField]]:
+    """The fields to read from each unit."""
+    by_unit = dict[int, dict[str, ModbusField]]()
+    for name, field in fields.items():
+        for unit in field.units or map(int, _units_of(address).split(",")):
+            by_unit.setdefault(unit, {})[name] = field
+    return by_unit
+
+
+def _units_of(address: Address) -> str:
+    return address.resource or address.options.get("unit", "1")
 
 
 def _parse(text: str, declared: Collection[str]) -> Address:
@@ -43,8 +68,8 @@ def _integer(name: str, low: int, high: int, value: str) -> Problem | None:
     return None if is_valid else Problem(f"`{name}` must be an integer from {low} to {high}")
 
 
-def _choice(name: str, choices: Collection[str], value: str) -> Problem | None:
-    return None if value in choices else Problem(f"`{name}` must be one of {', '.join(choices)}")
+def _check_units(value: str) -> Problem | None:
+    return next(filter(None, (_integer("unit", 0, 255, unit) for unit in value.split(","))), None)
 
 
 def _duration(longest: str, value: str) -> Problem | None:
@@ -60,8 +85,8 @@ def _check_name(value: str) -> Problem | None:
 
 def _validate(address: Address) -> Problem | None:
     if is_serial(address):
-        if not address.options.get("unit", "1").strip("0"):
-            return Problem("unit 0 is the broadcast address of a serial line", "use the device's own address")
+        if not all(unit.strip("0") for unit in _units_of(address).split(",")):
+            return _BROADCAST
         return None if address.place.isprintable() else Problem("invalid path of a serial port")
     if server_problem(address):
         return Problem("the address has no valid host and port", f"write {_FORMS}")
@@ -69,43 +94,76 @@ def _validate(address: Address) -> Problem | None:
         return Problem(f"`{min(options)}` applies only to serial ports", "remove it")
     if address.resource and "unit" in address.options:
         return Problem("the unit id is given twice", "remove the option `unit`")
-    return _OPTIONS["unit"](address.resource) if address.resource else None
+    return _check_units(address.resource) if address.resource else None
 
 
 def _check_fields(address: Address, fields: Mapping[str, str]) -> Iterator[FieldProblem]:
     if not 0 < len(fields) <= FIELDS_MAX:
         hint = "write, for example, `fields: {level: holding 0 int16}`"
         yield FieldProblem("", f"a Modbus source needs 1 to {FIELDS_MAX} `fields`", hint)
+    parsed = {}
     for name, text in fields.items():
         try:
-            field = parse_field(name, text, address.options.get("order", ""))
+            parsed[name] = field = parse_field(name, text, address.options.get("order", ""))
         except ValueError as error:
             message, _, hint = str(error).partition("; ")
             yield FieldProblem(name, message, hint)
             continue
-        if (intended := intended_address(field)) is not None and "0x" not in text:
+        if problem := _field_problem(address, field):
+            yield FieldProblem(name, problem.message, problem.hint)
+        elif (intended := intended_address(field)) in range(NUMBERS_WARNED) and "0x" not in text:
             hint = f"write `{field.table} {intended}`, or {field.address:#x} if the address is correct"
             yield FieldProblem(name, f"{field.address} looks like a register number, not an address", hint, True)
+    by_unit = {} if _check_units(_units_of(address)) else fields_by_unit(address, parsed)
+    if len(fields) <= FIELDS_MAX < sum(map(len, by_unit.values())):
+        yield FieldProblem("", f"the units have more than {FIELDS_MAX} fields in total", "use several stages")
+    for name in fields if len(by_unit) > 1 else ():
+        if name.lower() == "unit":
+            yield FieldProblem(name, f"the field name `{name}` is reserved with several units", "choose another name")
+
+
+def _field_problem(address: Address, field: ModbusField) -> Problem | None:
+    if 0 in field.units and is_serial(address):
+        return _BROADCAST
+    if field.exponent_address is not None and field.span[1] - field.span[0] > COUNT_MAX[field.table]:
+        return Problem("the scale factor is too far away for one request", "check the address in `sf`")
+    return _check_units(str(max(field.units, default=1)))
 
 
 _SERIAL_OPTIONS = {
-    "baud": partial(_integer, "baud", 50, 4_000_000),
-    "parity": partial(_choice, "parity", ("none", "even", "odd")),
-    "data_bits": partial(_integer, "data_bits", 7, 8),
-    "stop_bits": partial(_integer, "stop_bits", 1, 2),
+    "baud": Option(partial(_integer, "baud", 50, 4_000_000), "The speed of a serial line", "`9600`"),
+    "parity": Option(choice("parity", "none", "even", "odd"), "`none`, `even` or `odd`", "`none`"),
+    "data_bits": Option(partial(_integer, "data_bits", 7, 8), "7 or 8", "`8`"),
+    "stop_bits": Option(partial(_integer, "stop_bits", 1, 2), "1 or 2", "`1`"),
 }
 _OPTIONS = {
-    "every": partial(_duration, "7d"),
-    "timeout": partial(_duration, "10s"),
-    "order": partial(_choice, "order", ORDERS),
-    "framing": partial(_choice, "framing", ("rtu", "ascii")),
-    "unit": partial(_integer, "unit", 0, 255),
-    "batch": partial(_integer, "batch", 1, 2000),
+    "unit": Option(_check_units, "The unit ids, separated by commas, unless they are in the path", "`1`"),
+    "name": Option(_check_name, "The record key, and the prefix of the live values", "the stage's name"),
+    "every": Option(partial(_duration, "7d"), "The polling interval, from `10ms` to `7d`", "`1s`"),
+    "timeout": Option(partial(_duration, "10s"), "The wait for each response, up to `10s`", "`3s`; serial `1s`"),
+    "connect_delay": Option(partial(_duration, "10s"), "A pause after connecting, up to `10s`"),
+    "delay": Option(partial(_duration, "10s"), "A pause between a response and the next request, up to `10s`"),
+    "order": Option(
+        choice("order", *ORDERS),
+        "Required for numbers above 16 bits. `ABCD` is big-endian, `CDAB` reverses the registers of a number, `BADC` "
+        "swaps the bytes of every register (also for 16-bit types and strings), and `DCBA` does both",
+    ),
+    "batch": Option(
+        partial(_integer, "batch", 1, 2000),
+        "A lower limit per request, for devices that reject long reads. A field and its `sf` are never split",
+        "125 registers, 2,000 bits",
+    ),
+    "gap": Option(
+        partial(_integer, "gap", 0, 2000),
+        "How many unused addresses a request may span. Use `0` if reading a register has side effects",
+        f"`{GAP}`",
+    ),
+    "framing": Option(choice("framing", "rtu", "ascii"), "`rtu` or `ascii`", "Modbus TCP; serial `rtu`"),
 }
 SOURCE = Connector(
     Scheme("modbus", "Modbus", _parse, extra="modbus"),
     "headworks.stage.modbus:ModbusSource",
-    {"name": _check_name, **_OPTIONS, **_SERIAL_OPTIONS},
+    {**_OPTIONS, **_SERIAL_OPTIONS},
     _validate,
     guarantee="samples; a failed poll is recorded as bad",
     replayable=False,

@@ -8,9 +8,14 @@ import struct
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
+from itertools import pairwise
 from typing import NamedTuple
 
-FIELDS_MAX = 1000
+from headworks.model.field_types import BOOLEAN, DECIMAL, FLOAT64, INT64, TEXT, FieldType
+
+FIELDS_MAX = 1000  # of all units together
+GAP = 20  # unused addresses that a request spans by default
+EXPONENT_MAX = 10  # of a SunSpec scale factor
 ADDRESSES = 1 << 16
 COUNT_MAX = {"holding": 125, "input": 125, "coil": 2000, "discrete": 2000}  # per request, by the protocol
 BIT_TABLES = ("coil", "discrete")
@@ -22,12 +27,21 @@ FORMATS = {
 RESERVED = ("quality", "key", "time", "headers")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}")
 _BIT = re.compile(r"bit([0-9]|1[0-5])")
+_STRING = re.compile(r"string([1-9][0-9]?|1[01][0-9]|12[0-5])")
+_INTEGER = r"0x[0-9a-fA-F]{1,16}|\d{1,20}"
 _NUMBER = r"\d{1,20}(?:\.\d{1,20})?(?:e-?\d{1,2})?"
 _FIELD = re.compile(
     r"(?P<table>\w+) (?P<address>0x[0-9a-fA-F]{1,8}|\d{1,9})(?: (?P<type>\w+))?(?: (?P<order>\w+))?"
-    rf"(?: ?\* ?(?P<scale>-?{_NUMBER}))?(?: ?(?P<offset>[+-] ?{_NUMBER}))?",
+    rf"(?: ?\* ?(?P<scale>-?{_NUMBER}))?(?: ?(?P<offset>[+-] ?{_NUMBER}))?"
+    r"(?P<options>(?: \w+=\S+)*)",
     re.ASCII,
 )
+_OPTIONS = {  # the syntax and an example
+    "null": (re.compile(rf"none|(?:{_INTEGER}|-\d{{1,20}})(?:\|(?:{_INTEGER}|-\d{{1,20}}))*", re.ASCII), "0x8000|-1"),
+    "sf": (re.compile(_INTEGER, re.ASCII), "40082"),
+    "unit": (re.compile(r"\d{1,3}(?:\|\d{1,3})*", re.ASCII), "3|4"),
+}
+Reading = float | str | None
 
 
 class ModbusField(NamedTuple):
@@ -39,27 +53,79 @@ class ModbusField(NamedTuple):
     order: str
     scale: Decimal
     offset: Decimal
+    nulls: frozenset[bytes] | None = None  # big-endian codes for "no value"; None if undeclared
+    exponent_address: int | None = None  # of an int16 that scales the value by a power of ten
+    units: tuple[int, ...] = ()  # if not those of the address
 
     @property
     def width(self) -> int:
         """The number of registers or bits."""
-        return struct.calcsize(FORMATS[self.type]) // 2 if self.type in FORMATS else 1
+        if self.type in FORMATS:
+            return struct.calcsize(FORMATS[self.type]) // 2
+        return int(match[1]) if (match := _STRING.fullmatch(self.type)) else 1
 
-    def decode(self, registers: Sequence[int]) -> float | None:
-        """The scaled value, or None for NaN and infinity. Decimal arithmetic keeps 3 * 0.1 at 0.3."""
+    @property
+    def span(self) -> tuple[int, int]:
+        """The start and end of the addresses that one request must cover."""
+        exponent_address = self.address if self.exponent_address is None else self.exponent_address
+        return min(self.address, exponent_address), max(self.address + self.width, exponent_address + 1)
+
+    @property
+    def field_type(self) -> FieldType:
+        """The type of the decoded values."""
+        if self.type not in FORMATS:
+            return TEXT if self.type.startswith("string") else BOOLEAN
+        if not self._is_integer:
+            return FLOAT64
+        magnitude = 1 << (16 * self.width - (not self.type.startswith("u")))
+        return INT64 if magnitude * abs(self.scale) + abs(self.offset) <= 1 << 63 else DECIMAL
+
+    @property
+    def _is_integer(self) -> bool:
+        is_whole = self.scale == int(self.scale) and self.offset == int(self.offset)
+        return is_whole and "int" in self.type and self.exponent_address is None
+
+    def decode(self, registers: Sequence[int]) -> Reading:
+        """The value in the registers of `span`, or None for a declared null. Raises ValueError with the reason if
+        they are invalid. Decimal arithmetic keeps 3 * 0.1 at 0.3.
+        """
         if not self.type:
             return bool(registers[0])
-        words = reversed(registers) if self.order in ("CDAB", "DCBA") else registers
-        data = b"".join(word.to_bytes(2, "little" if self.order in ("BADC", "DCBA") else "big") for word in words)
+        if (data := self._bytes(registers, self.address, self.width)) in (self.nulls or ()):
+            return None
         if bit := _BIT.fullmatch(self.type):
             return bool(int.from_bytes(data) >> int(bit[1]) & 1)
+        if self.type not in FORMATS:
+            try:
+                return data.partition(b"\0")[0].decode().strip() or None
+            except UnicodeDecodeError:
+                raise ValueError("is not UTF-8 text") from None
         (raw,) = struct.unpack(FORMATS[self.type], data)
-        if not math.isfinite(raw):
-            return None
-        if isinstance(raw, int) and self.scale == int(self.scale) and self.offset == int(self.offset):
-            return raw * int(self.scale) + int(self.offset)
-        value = float(Decimal(_float32_text(raw) if self.type == "float32" else repr(raw)) * self.scale + self.offset)
-        return value if math.isfinite(value) else None
+        if self._is_integer:
+            return int(raw) * int(self.scale) + int(self.offset)
+        exponent = 0
+        if self.exponent_address is not None:
+            exponent = int.from_bytes(self._bytes(registers, self.exponent_address, 1), signed=True)
+        if abs(exponent) > EXPONENT_MAX:
+            raise ValueError("has no valid scale factor")
+        if math.isfinite(raw):
+            number = Decimal(_float32_text(raw) if self.type == "float32" else repr(raw)).scaleb(exponent)
+            if math.isfinite(value := float(number * self.scale + self.offset)):
+                return value
+        raise ValueError("is not a finite number")
+
+    def undeclared_null(self, registers: Sequence[int]) -> str:
+        """The value in hexadecimal if it is the usual "no value" code of its type, and the field has no `null`."""
+        if self.nulls is not None or "int" not in self.type:
+            return ""
+        data = self._bytes(registers, self.address, self.width)
+        usual = b"\xff" * len(data) if self.type.startswith("u") else b"\x80".ljust(len(data), b"\0")
+        return f"0x{data.hex().upper()}" if data == usual else ""
+
+    def _bytes(self, registers: Sequence[int], address: int, count: int) -> bytes:
+        words = registers[address - self.span[0] :][:count]
+        words = words[::-1] if self.order in ("CDAB", "DCBA") and self.type in FORMATS else words
+        return b"".join(word.to_bytes(2, "little" if self.order in ("BADC", "DCBA") else "big") for word in words)
 
 
 class ReadRequest(NamedTuple):
@@ -69,6 +135,15 @@ class ReadRequest(NamedTuple):
     start: int
     end: int
     fields: dict[str, ModbusField]
+
+    def split(self) -> list[ReadRequest]:
+        """The two requests on either side of the widest gap; none if there is no gap."""
+        runs = plan_requests(self.fields, ADDRESSES, 0)
+        if len(runs) == 1:
+            return []
+        _, at = max((after.start - before.end, after.start) for before, after in pairwise(runs))
+        halves = ({n: f for n, f in self.fields.items() if (f.span[0] < at) == first} for first in (True, False))
+        return [plan_requests(half, ADDRESSES, ADDRESSES)[0] for half in halves]
 
 
 def parse_field(name: str, text: str, order: str) -> ModbusField:
@@ -84,20 +159,49 @@ def parse_field(name: str, text: str, order: str) -> ModbusField:
         raise ValueError(f"unknown table `{table}`; use one of {', '.join(COUNT_MAX)}")
     if table in BIT_TABLES and kind:
         raise ValueError(f"`{table}` is a single bit; remove the type")
-    if table not in BIT_TABLES and kind not in FORMATS and not _BIT.fullmatch(kind):
-        raise ValueError(f"a register needs one of the types {', '.join(FORMATS)}, or bit0 to bit15")
+    if table not in BIT_TABLES and kind not in FORMATS and not (_BIT.fullmatch(kind) or _STRING.fullmatch(kind)):
+        raise ValueError(f"a register needs a type; use {', '.join(FORMATS)}, bit0 to bit15, or string1 to string125")
     if kind not in FORMATS and (match["scale"] or match["offset"]):
-        raise ValueError("a bit cannot be scaled; remove the factor and the offset")
+        raise ValueError("only numbers can be scaled; remove the factor and the offset")
     if match["order"] and order not in ORDERS:
         raise ValueError(f"unknown byte order `{order}`; use one of {', '.join(ORDERS)}")
-    address = int(match["address"], 16 if "x" in match["address"] else 10)
     scale, offset = Decimal(match["scale"] or 1), Decimal((match["offset"] or "0").replace(" ", ""))
-    field = ModbusField(table, address, kind, order or ORDERS[0], scale, offset)
-    if address + field.width > ADDRESSES:
+    field = ModbusField(table, _integer(match["address"]), kind, order or ORDERS[0], scale, offset)
+    for option in match["options"].split():
+        field = _with_option(field, *option.split("=", 1))
+    if field.span[1] > ADDRESSES:
         raise ValueError("addresses range from 0 to 65535; register number 400001 is `holding 0`")
-    if field.width > 1 and not order:
+    if field.width > 1 and kind in FORMATS and not order:
         raise ValueError(f"{kind} needs a byte order; add `order=ABCD` to the address and check it with `hw stage try`")
     return field
+
+
+def _with_option(field: ModbusField, name: str, text: str) -> ModbusField:
+    if name not in _OPTIONS:
+        raise ValueError(f"unknown option `{name}`; use one of {', '.join(_OPTIONS)}")
+    if not _OPTIONS[name][0].fullmatch(text):
+        raise ValueError(f"invalid `{name}`; write, for example, `{name}={_OPTIONS[name][1]}`")
+    numbers = [] if text == "none" else list(map(_integer, text.split("|")))
+    if name == "unit":
+        return field._replace(units=tuple(numbers))
+    if not field.type or (name == "sf" and field.type not in FORMATS):
+        raise ValueError(f"`{name}` does not apply to this type; remove it")
+    if name == "sf":
+        return field._replace(exponent_address=numbers[0])
+    try:
+        codes = [
+            struct.pack(FORMATS[field.type], number)
+            if field.type.startswith("float") and "x" not in word
+            else number.to_bytes(2 * field.width, signed=number < 0)
+            for number, word in zip(numbers, text.split("|"), strict=False)
+        ]
+        return field._replace(nulls=frozenset(codes))
+    except OverflowError:
+        raise ValueError(f"the null code does not fit {field.type}; give the raw value, before scaling") from None
+
+
+def _integer(text: str) -> int:
+    return int(text, 16 if "x" in text else 10)
 
 
 def intended_address(field: ModbusField) -> int | None:
@@ -106,16 +210,16 @@ def intended_address(field: ModbusField) -> int | None:
     return field.address - first if first and first <= field.address < first + 9999 else None
 
 
-def plan_requests(fields: Mapping[str, ModbusField], count_max: int) -> list[ReadRequest]:
-    """Merge only adjacent fields, because one unmapped address fails a whole request. Never split a value."""
+def plan_requests(fields: Mapping[str, ModbusField], count_max: int, gap_max: int = GAP) -> list[ReadRequest]:
+    """Merge nearby fields, so that they are sampled at one instant. Never split a value from its scale factor."""
     requests = list[ReadRequest]()
-    for name, field in sorted(fields.items(), key=lambda item: item[1]):
-        end, limit = field.address + field.width, min(count_max, COUNT_MAX[field.table])
+    for name, field in sorted(fields.items(), key=lambda item: (item[1].table, item[1].span)):
+        (start, end), limit = field.span, min(count_max, COUNT_MAX[field.table])
         last = requests[-1] if requests else None
-        if last and last.table == field.table and field.address <= last.end and end - last.start <= limit:
+        if last and last.table == field.table and start - last.end <= gap_max and end - last.start <= limit:
             requests[-1] = last._replace(end=max(end, last.end), fields={**last.fields, name: field})
         else:
-            requests.append(ReadRequest(field.table, field.address, end, {name: field}))
+            requests.append(ReadRequest(field.table, start, end, {name: field}))
     return requests
 
 

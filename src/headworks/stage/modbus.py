@@ -1,29 +1,33 @@
-"""A polled Modbus device as a source: one record per poll, and one live value per field.
+"""The polled devices of a Modbus connection as a source: one record per unit and poll, and one live value per field.
 
-Read next: `connectors/modbus_fields.py` for decoding, `modbus_device.py` for the connection.
+Read next: `connectors/modbus_fields.py` for decoding, `modbus_unit.py` for the requests.
 """
 
 from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 
 import msgspec
 
-from headworks.connectors.modbus_fields import ADDRESSES, ORDERS, ModbusField, parse_field, plan_requests
+from headworks.connectors.modbus import fields_by_unit
+from headworks.connectors.modbus_fields import ADDRESSES, ORDERS, ModbusField, Reading, parse_field
 from headworks.durations import duration
 from headworks.errors import Refused, Unavailable
+from headworks.model.field_types import INT64, TEXT
 from headworks.stage.interface import Preview
 from headworks.stage.live_source import LiveSource
-from headworks.stage.modbus_device import ModbusDevice
+from headworks.stage.modbus_connection import ModbusConnection, NoConnection
+from headworks.stage.modbus_unit import ModbusUnit, Poll
 from headworks.stage.route import Route
 from headworks.stage.run_context import current_run
 from headworks.streams.log.record_batch import Record
+from headworks.streams.typed_records import types_header
 
 SKIP_LOG_EVERY_S = 60.0
 log = logging.getLogger("headworks")
-Readings = dict[str, float | None]
 
 
 class ModbusSource(LiveSource):
@@ -33,9 +37,16 @@ class ModbusSource(LiveSource):
         super().__init__(route)
         options = route.source.options
         order = options.get("order", "")
-        self._fields = {name: parse_field(name, text, order) for name, text in route.spec.fields}
-        self._requests = plan_requests(self._fields, int(options.get("batch", ADDRESSES)))
-        self._device = ModbusDevice(route.source, route.stopping)
+        fields = {name: parse_field(name, text, order) for name, text in route.spec.fields}
+        self._connection = ModbusConnection(route.source, route.stopping)
+        by_unit = fields_by_unit(route.source, fields)
+        self._units = [ModbusUnit(self._connection, number, own, options) for number, own in by_unit.items()]
+        self._has_several = len(by_unit) > 1
+        added = {"unit": INT64, "quality": TEXT} if self._has_several else {"quality": TEXT}
+        self._headers = {
+            number: types_header({name: field.field_type for name, field in own.items()} | added)
+            for number, own in by_unit.items()
+        }
         self._shown, self._key = route.source.shown, options.get("name") or route.stage_name
         self._every_s, self._due_at = duration(options.get("every", "1s")), 0.0
         self._skipped, self._log_at = 0, 0.0
@@ -44,35 +55,38 @@ class ModbusSource(LiveSource):
     def receive(self, wait_s: float) -> list[Record]:
         if not self._is_due(wait_s):
             return []
-        try:
-            readings, doubt = self._poll()
-        except Unavailable as error:
-            readings, doubt = dict.fromkeys(self._fields), error.message
-        if doubt != self.doubt:
+        records, doubts = [], dict[str, None]()
+        for unit, poll, error in self._polls():
+            records.append(record := self._record(unit, poll))
+            doubts[error.message if error else self._doubt(unit, poll)] = None
+            for name, value in poll.readings.items():
+                live_value = float(value) if isinstance(value, int) and abs(value) >= 1 << 63 else value
+                self._unit.value(
+                    f"{self._key_of(unit)}.{name}", live_value, record.timestamp_ms / 1000, _quality(value)
+                )
+        if (doubt := "; ".join(filter(None, doubts))) != self.doubt:
             log.warning("%s", doubt or "polling has recovered")
-        self.doubt, record = doubt, self._record(readings)
-        for name, value in readings.items():
-            live_value = float(value) if value and abs(value) >= 1 << 63 else value
-            self._unit.value(f"{self._key}.{name}", live_value, record.timestamp_ms / 1000, _quality(value))
-        return [record]
+        self.doubt = doubt
+        return records
 
-    def newest(self, count: int) -> list[Record]:
-        """See `Previewable`. Polls once."""
-        readings, self.doubt = self._poll()
-        return [self._record(readings)]
-
-    def raw_rows(self) -> list[list[str]]:
-        """The registers around each field: a wrong order at a wrong address can yield a plausible value."""
-        rows = [["FIELD", "ADDRESS", "RAW", *ORDERS]]
-        for name, field in self._fields.items():
-            for address in (field.address - 1, field.address, field.address + 1) if field.type else (field.address,):
-                if 0 <= address <= ADDRESSES - field.width:
-                    label = name if address == field.address else ""
-                    rows.append([label, f"{field.table} {address}", *self._interpretations(field, address)])
-        return rows
+    def sample(self) -> Preview:
+        """Poll once. A wrong order at an address that is off by one can yield a plausible value, so show them all."""
+        polls, rows = list(self._polls()), [["FIELD", "ADDRESS", "RAW", *ORDERS]]
+        if (error := polls[0][2]) and all(error for _, _, error in polls):
+            raise error
+        for unit in (unit for unit, _, error in polls if not error):
+            for name, field in unit.fields.items():
+                has_neighbours = field.type and field.exponent_address is None
+                for address in range(field.address - 1, field.address + 2) if has_neighbours else (field.address,):
+                    if 0 <= address <= ADDRESSES - field.width:
+                        label = f"{unit.number}.{name}" if self._has_several else name
+                        cells = self._interpretations(unit, field, address)
+                        rows.append([label if address == field.address else "", f"{field.table} {address}", *cells])
+        doubts = [error.message if error else self._doubt(unit, poll) for unit, poll, error in polls]
+        return Preview([self._record(unit, poll) for unit, poll, _ in polls], rows, "; ".join(filter(None, doubts)))
 
     def close(self) -> None:
-        self._device.close()
+        self._connection.close()
 
     def _is_due(self, wait_s: float) -> bool:
         now = time.monotonic()
@@ -88,45 +102,53 @@ class ModbusSource(LiveSource):
             self._skipped, self._log_at = 0, now + SKIP_LOG_EVERY_S
         return True
 
-    def _poll(self) -> tuple[Readings, str]:
-        """The readings, and the reason for missing ones. Raises Unavailable."""
-        readings: Readings = dict.fromkeys(self._fields)
-        problems = []
-        try:
-            with self._device.session():
-                for table, start, end, fields in self._requests:
-                    try:
-                        registers = self._device.read(table, start, end - start)
-                    except Refused as error:
-                        problems.append(f"{error.message} for {', '.join(fields)}")
-                        continue
-                    for name, field in fields.items():
-                        readings[name] = field.decode(registers[field.address - start :][: field.width])
-                    problems += [f"{name} is not a finite number" for name in fields if readings[name] is None]
-        except Unavailable as error:
-            hint = "check the address, the unit id and the connection"
-            raise Unavailable(f"cannot poll {self._shown}: {error.message}", hint=hint) from error
-        return readings, f"bad readings from {self._shown}: {'; '.join(problems)}" if problems else ""
+    def _polls(self) -> Iterator[tuple[ModbusUnit, Poll, Unavailable | None]]:
+        """A unit that fails does not affect the others, but a connection is attempted only once."""
+        cause: Unavailable | None = None
+        for unit in self._units:
+            poll = Poll(dict.fromkeys(unit.fields))
+            try:
+                if not isinstance(cause, NoConnection):
+                    poll, cause = unit.poll(), None
+            except Unavailable as error:
+                cause = error
+            if cause and self._stopping.is_set():  # the stop has cut a delay short
+                return
+            hint = (
+                "check the address, the unit id and the connection; a slow device may need `connect_delay` or `delay`"
+            )
+            yield unit, poll, cause and Unavailable(f"cannot poll {self._shown}: {cause.message}", hint=hint)
 
-    def _record(self, readings: Readings) -> Record:
-        value = msgspec.json.encode({**readings, "quality": _quality(*readings.values())})
-        return Record(self._key.encode(), value, (), time.time_ns() // 1_000_000)
+    def _doubt(self, unit: ModbusUnit, poll: Poll) -> str:
+        device = f"unit {unit.number} of {self._shown}" if self._has_several else self._shown
+        return f"bad readings from {device}: {'; '.join(poll.problems)}" if poll.problems else ""
 
-    def _interpretations(self, field: ModbusField, address: int) -> list[str]:
-        with suppress(Refused, Unavailable), self._device.session():
-            registers = self._device.read(field.table, address, field.width)
-            cells = [" ".join(f"{register:04X}" for register in registers)]
+    def _key_of(self, unit: ModbusUnit) -> str:
+        return f"{self._key}.{unit.number}" if self._has_several else self._key
+
+    def _record(self, unit: ModbusUnit, poll: Poll) -> Record:
+        fields = {"unit": unit.number} if self._has_several else {}
+        value = msgspec.json.encode({**fields, **poll.readings, "quality": _quality(*poll.readings.values())})
+        return Record(self._key_of(unit).encode(), value, self._headers[unit.number], time.time_ns() // 1_000_000)
+
+    def _interpretations(self, unit: ModbusUnit, field: ModbusField, address: int) -> list[str]:
+        start, end = field._replace(address=address).span
+        with suppress(Refused, Unavailable), self._connection.session():
+            registers = self._connection.read(unit.number, field.table, start, end - start)
+            cells = [" ".join(f"{register:04X}" for register in registers[address - start :][: field.width])]
             for order in ORDERS:
-                text = msgspec.json.encode(field._replace(order=order).decode(registers)).decode()
+                text = "null"
+                with suppress(ValueError):
+                    text = msgspec.json.encode(field._replace(address=address, order=order).decode(registers)).decode()
                 cells.append(f"[{text}]" if (address, order) == (field.address, field.order) else text)
             return cells
         return ["unreadable", *[""] * len(ORDERS)]
 
 
-def preview(source: ModbusSource, count: int) -> Preview:
+def preview(source: ModbusSource, _count: int) -> Preview:
     """One poll, and the raw registers."""
-    return Preview(source.newest(count), source.raw_rows(), source.doubt)
+    return source.sample()
 
 
-def _quality(*values: float | None) -> str:
+def _quality(*values: Reading) -> str:
     return "bad" if None in values else "good"

@@ -14,7 +14,7 @@ import pytest
 
 from headworks.connectors.table import parse_address
 from headworks.errors import Unavailable
-from headworks.stage.modbus_device import ModbusDevice
+from headworks.stage.modbus_connection import ModbusConnection
 from support.cli import Site, site
 from support.modbus import HOLDING, modbus_server
 from support.ports import free_port
@@ -40,8 +40,8 @@ def await_reading(here: Site, expected: dict[str, Any]) -> None:
     wait_for(lambda: live_value() == [(expected["volts"], expected["quality"])])
 
 
-def device(address: str) -> closing[ModbusDevice]:
-    return closing(ModbusDevice(parse_address(address), threading.Event()))
+def device(address: str) -> closing[ModbusConnection]:
+    return closing(ModbusConnection(parse_address(address), threading.Event()))
 
 
 @pytest.mark.parametrize("framing", ["socket", "rtu"])
@@ -93,10 +93,13 @@ def test_polls_continue_between_commits_and_a_stop_commits_them() -> None:
 
 def test_devices_share_a_serial_line(tmp_path: Path) -> None:
     def poll(unit: int) -> None:
-        with device(f"modbus:{tmp_path}/tty?unit={unit}&timeout=60s&framing=ascii") as meter:
+        with device(f"modbus:{tmp_path}/tty?timeout=60s&framing=ascii") as meter:
             for _ in range(20):
                 with meter.session():
-                    assert (meter.read("input", 10, 1), meter.read("holding", 2, 1)) == ([unit], HOLDING[2:3])
+                    assert (meter.read(unit, "input", 10, 1), meter.read(unit, "holding", 2, 1)) == (
+                        [unit],
+                        HOLDING[2:3],
+                    )
 
     with modbus_server(tmp_path / "tty", "ascii"), ThreadPoolExecutor() as pool:
         list(pool.map(poll, (1, 2, 1)))
@@ -107,11 +110,11 @@ def test_a_closed_idle_connection_costs_no_reading() -> None:
     with device(f"modbus://127.0.0.1:{port}?framing=rtu&timeout=60s") as meter:
         for _ in range(2):
             with modbus_server(port, "rtu"), meter.session():
-                assert meter.read("holding", 0, 5) == HOLDING
+                assert meter.read(1, "holding", 0, 5) == HOLDING
 
 
 def test_a_regular_file_is_not_written(tmp_path: Path) -> None:
     (file := tmp_path / "file").write_text("data")
     with device(f"modbus:{file}") as meter, pytest.raises(Unavailable), meter.session():
-        meter.read("coil", 0, 1)
+        meter.read(1, "coil", 0, 1)
     assert file.read_text() == "data"
