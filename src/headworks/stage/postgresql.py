@@ -98,7 +98,9 @@ class PostgresqlDatabase:
             if not take_over:
                 self._open.execute(_LOCK, keys)
             elif not self._lock_in_time(keys):
+                self._open.execute("set local role none")  # only the login role may terminate its own sessions
                 self._open.execute(_END_HOLDERS, keys)
+                self._open.rollback()  # restores the role that must own new tables
                 if not self._lock_in_time(keys):
                     message = f"cannot write to {self._name}: another process of this stage has a transaction open"
                     raise Unavailable(message, hint="stop that process or terminate its database session")
