@@ -12,10 +12,12 @@ from contextlib import suppress
 from math import inf
 from pathlib import Path
 
+from headworks.connectors.table import connectors_of
 from headworks.errors import Error
 from headworks.file_timeouts import in_time
 from headworks.home import Layout
 from headworks.model.conditions import Condition, Kind
+from headworks.model.stages import StageSpec
 from headworks.model.state import State
 from headworks.system.context import SystemContext
 
@@ -72,15 +74,22 @@ class DeadLetterConditions:
     def _condition(self, state: State, topic: str, count: int) -> Condition:
         units = state.spec.units.values() if state.spec is not None else ()
         stages = [unit.full_name for unit in units if unit.stage is not None and unit.stage.source == topic]
+        redrive = f"hw topic redrive {topic} (retries the records); "
+        if any(_has_live_source(unit.stage) and topic in unit.stage.target_topics for unit in units if unit.stage):
+            redrive = f"hw topic redrive {topic} --skip-undeliverable (retries those of its readers); " * bool(stages)
         records, name = f"{count:,} record{'' if count == 1 else 's'}", f"{topic}.dlq"
         return Condition(
             f"dead-letters:{topic}",
             f"{records} of {topic} could not be processed; see the dead-letter topic {name}",
-            f"hw topic tail {name} (shows the errors); hw topic redrive {topic} (retries the records); "
-            f"hw topic empty {name} (discards them)",
+            f"hw topic tail {name} (shows the errors); {redrive}hw topic empty {name} (discards them)",
             f"hw topic tail {name}",
             tuple(stages),
             cluster_wide=self._context.broker.external,
             kind=Kind.DEAD_LETTERS,
             recurred_at=self._grew_at.get(topic, 0.0),
         )
+
+
+def _has_live_source(stage: StageSpec) -> bool:
+    """The dead letters of such a stage never were in a topic, so they cannot be redriven."""
+    return any(key == "from" and not connector.replayable for key, _, connector in connectors_of(stage))
