@@ -6,18 +6,18 @@ import re
 from collections.abc import Collection
 from urllib.parse import unquote
 
-from headworks.connectors.declaration import Connector, Problem, Scheme, interval, split_path
+from headworks.connectors.declaration import Connector, Option, OptionCheck, Problem, Scheme, interval, split_path
 from headworks.connectors.servers import file_name, server_problem
 from headworks.model.stages import Address
 
 PREFIX_BYTES_MAX = 512  # S3 allows 1,024 for a whole key
-LOCATION = re.compile(r"s3://(?P<key>[!-9;-~]+):(?P<secret>.+)@(?P<bucket>\w[\w.-]*)(?P<prefix>/[^@]*|)", re.ASCII)
+LOCATION = re.compile(r"s3://(?:(?P<key>[!-9;-~]+):(?P<secret>.+)@)?(?P<bucket>\w[\w.-]*)(?P<prefix>/[^@]*|)", re.ASCII)
 
 
 def _parse(text: str, declared: Collection[str]) -> Address:
     """Messages omit the address, which contains a secret."""
     match = LOCATION.fullmatch(f"s3:{text}".partition("?")[0])
-    if match is None or not unquote(match["key"]).isprintable():
+    if match is None or not unquote(match["key"] or "").isprintable():
         raise ValueError("the address needs credentials and a bucket; use parquet:s3://KEY:${secret:s3}@BUCKET/PREFIX/")
     prefix = unquote(match["prefix"]).strip("/")
     if not prefix.isprintable() or (prefix and {"", ".", ".."} & {*prefix.split("/")}):
@@ -43,13 +43,33 @@ def _partition(value: str) -> Problem | None:
     return None if value == "date" else Problem("files can only be partitioned by date", "write `partition=date`")
 
 
+def _credentials(value: str) -> Problem | None:
+    return None if value == "aws" else Problem("`credentials` must be aws")
+
+
+def _session_token(value: str) -> Problem | None:
+    return None if re.fullmatch("[!-~]+", value) else Problem("`session_token` must be visible ASCII characters")
+
+
 def _validate(address: Address) -> Problem | None:
+    if "credentials" not in address.options and "@" not in address.place:
+        return Problem("the address needs credentials", "write s3://KEY:${secret:s3}@BUCKET/, or add `credentials=aws`")
+    if "credentials" in address.options and ("@" in address.place or "session_token" in address.options):
+        return Problem("`credentials=aws` cannot be combined with a key or a session token in the address")
     if address.options.keys() & {"endpoint", "region"}:
         return None
     return Problem("the address needs `endpoint` or `region`", "add `?endpoint=https://HOST`, or `?region=…` for AWS")
 
 
-OPTIONS = {"every": interval, "endpoint": _endpoint, "region": _region, "partition": _partition, "ca": file_name}
+OPTIONS: dict[str, OptionCheck] = {
+    "endpoint": Option(_endpoint, "URL of the store; requests are path-style", "AWS"),
+    "region": Option(_region, "Region for request signing", "`us-east-1`"),
+    "every": Option(interval, "Interval between commits. A commit also follows 200,000 records or 64 MiB", "`1h`"),
+    "partition": Option(_partition, "`date` writes to `date=YYYY-MM-DD/`, by the UTC date of each record's timestamp"),
+    "ca": Option(file_name, "PEM file with an additional trusted CA"),
+    "session_token": Option(_session_token, "The token of a temporary key"),
+    "credentials": Option(_credentials, "`aws` replaces `KEY:SECRET@` with the credential chain"),
+}
 TARGET = Connector(
     Scheme("s3", "Parquet on S3", _parse, extra="s3", slots="headworks.stage.positions.s3_slots:S3Slots"),
     "headworks.stage.parquet_s3:create_target",

@@ -29,7 +29,7 @@ TARGETS = {  # all targets take `every`
     name: target._replace(options={"every": interval, **target.options}) for name, target in _DECLARED_TARGETS.items()
 }
 _SCHEMES = [connector.scheme for connector in (SOURCES | TARGETS).values() if connector.scheme != topics.TOPIC]
-_PREFIX = re.compile(r"([a-z]+):(.*)", re.ASCII | re.DOTALL)
+_PREFIX = re.compile(r"([a-z]+|s3):(.*)", re.ASCII | re.DOTALL)
 
 
 def parse_address(text: str) -> Address:

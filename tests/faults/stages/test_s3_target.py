@@ -4,21 +4,27 @@ from __future__ import annotations
 
 import http.client
 import itertools
+import os
 import threading
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 
 import pytest
+from obstore.store import S3Store
 
+from headworks.connectors.table import parse_address
 from headworks.errors import Conflict, Refused, Unavailable
+from headworks.stage.bucket import Bucket
 from headworks.stage.interface import Position
 from headworks.stage.parquet_s3 import DAY_MS
 from headworks.streams.log.record_batch import Record
 from support import seaweedfs
 from support.ports import free_port
 from support.routes import target_at
+from support.scripted_server import Seen, response, scripted
 
 
 class Forwarder(BaseHTTPRequestHandler):
@@ -28,6 +34,9 @@ class Forwarder(BaseHTTPRequestHandler):
 
     def forward(self) -> None:
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if refusal := self.server.refuse(self):
+            self.wfile.write(refusal)
+            return
         with closing(http.client.HTTPConnection(self.server.upstream)) as upstream:
             upstream.request(self.command, self.path, body, dict(self.headers))
             response = upstream.getresponse()
@@ -54,6 +63,7 @@ def endpoint() -> Iterator[str]:
 def proxy(endpoint: str) -> Iterator[Any]:
     with HTTPServer(("127.0.0.1", 0), Forwarder) as server:
         server.upstream, server.remaining, server.lenient = endpoint.removeprefix("http://"), -1, False
+        server.refuse = lambda _: None
         server.url = f"http://127.0.0.1:{server.server_port}"
         threading.Thread(target=server.serve_forever).start()
         yield server
@@ -107,9 +117,60 @@ def test_only_the_address_is_used(endpoint: str, proxy: Any, monkeypatch: pytest
     for name, value in variables.items():
         monkeypatch.setenv(f"AWS_{name}", value)
     deliver(endpoint, "own", 1)
-    with pytest.raises(Unavailable, match=r"^cannot access s3://lake/own: SignatureDoesNotMatch \(check"):
+    with pytest.raises(Unavailable, match=r"^cannot access s3://lake/own to write \S+: SignatureDoesNotMatch: The"):
         deliver(endpoint, "own", 2, "writer:wrong")
     assert proxy.remaining == -1
+
+
+def error(status: int, code: str, message: str = "") -> bytes:
+    return response(
+        f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode(), status, Connection="close"
+    )
+
+
+def test_a_store_that_needs_unquoted_etags_and_checksums(endpoint: str, proxy: Any) -> None:
+    """Ceph, and AWS with a default Object Lock retention. Two requests are throttled."""
+    numbers = itertools.count()
+
+    def refuse(request: Any) -> bytes | None:
+        if next(numbers) in (3, 20):
+            return error(503, "SlowDown")
+        if int(request.headers.get("Content-Length", 0)) and "x-amz-checksum-sha256" not in request.headers:
+            return error(400, "InvalidRequest", "Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object")
+        return error(412, "PreconditionFailed") if '"' in request.headers.get("If-Match", "") else None
+
+    proxy.refuse = refuse
+    for count in (2, 4):
+        deliver(proxy.url, "ceph", count)
+    assert seaweedfs.numbers(endpoint, "ceph") == [0, 1, 2, 3]
+
+
+def test_a_denial_names_the_operation_and_the_key() -> None:
+    with scripted(lambda _: error(403, "AccessDenied", "no policy allows t0ken")) as (url, requests):
+        bucket = Bucket(parse_address(f"s3://k:s@lake/a?endpoint={url}&session_token=t0ken"))
+        with pytest.raises(Unavailable, match=r"to read b/last: AccessDenied: no policy allows \*+ .*s3:ListBucket"):
+            bucket.read("b/last")
+    assert [request.headers["x-amz-security-token"] for request in requests] == ["t0ken"]
+
+
+def test_the_credential_chain_on_request(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    role = {"AccessKeyId": "role", "SecretAccessKey": "s", "Token": "t0ken", "Expiration": "2200-01-01T00:00:00Z"}
+
+    def metadata(request: Seen) -> bytes:
+        return response(role if request.path.endswith("/writer") else b"writer")
+
+    for name in [name for name in os.environ if name.startswith("AWS_") or name.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    with scripted(metadata) as (mock, _), scripted(lambda _: error(404, "NoSuchKey")) as (url, requests):
+        monkeypatch.setenv("AWS_METADATA_ENDPOINT", mock)  # never the machine's own
+        monkeypatch.setattr("headworks.stage.bucket.S3Store", partial(S3Store, metadata_endpoint=mock))
+        assert Bucket(parse_address(f"s3://lake/a?endpoint={url}&credentials=aws")).read("b") == (b"", "")
+        assert "Credential=role/" in requests[0].headers["Authorization"]
+        assert requests[0].headers["x-amz-security-token"] == "t0ken"
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", seaweedfs.KEY)
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", seaweedfs.SECRET)
+        with closing(target_at(f"s3://lake/chain?endpoint={endpoint}&credentials=aws", "main.copy.to.lake")) as target:
+            assert target.open("raw", [0]) == {}
 
 
 @pytest.mark.parametrize(

@@ -37,7 +37,11 @@ class S3Slots:
 
     def swap_claim(self, key: str, expected: str, text: str) -> bool:
         claim, etag = self._bucket.read(_claim_name(key))
-        return claim == expected.encode() and bool(self._bucket.swap(_claim_name(key), text.encode(), etag))
+        if claim != expected.encode():
+            return False
+        if etag:
+            self._bucket.check_conditional_writes(f"{STATE}/{file_prefix(key)}/staged")
+        return bool(self._bucket.swap(_claim_name(key), text.encode(), etag))
 
     def close(self) -> None:
         """A no-op: there is no connection to close."""
