@@ -1,4 +1,4 @@
-"""A URL that is polled for JSON, as a source."""
+"""A URL that is polled, as a source. Each call of `receive` reads one page, so memory does not grow with a poll."""
 
 from __future__ import annotations
 
@@ -6,47 +6,69 @@ import logging
 import time
 
 from headworks.durations import duration
-from headworks.errors import Error, Refused
+from headworks.errors import Refused, Unavailable
 from headworks.stage.http_endpoint import HttpEndpoint
-from headworks.stage.json_bodies import records_in
+from headworks.stage.http_pages import Poll
 from headworks.stage.live_source import LiveSource, malformed
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 
-BODY_BYTES_MAX = 4 << 20
 RETRY_S_MAX = 30.0
 log = logging.getLogger("headworks")
 
 
 class HttpPoller(LiveSource):
-    """See `LiveSource`. A failed poll sets `doubt` instead of raising, so downstream windows keep closing."""
+    """See `LiveSource`. A failed poll sets `doubt` instead of raising, so downstream windows keep closing.
+
+    A failed page is retried until the next poll is due. Only a complete poll clears `doubt`.
+    """
 
     def __init__(self, route: Route) -> None:
         super().__init__(route)
-        self._endpoint = HttpEndpoint(route.source)
-        self._every_s, self._due_at = duration(route.source.options["every"]), time.monotonic()
+        self._endpoint, self._route = HttpEndpoint(route.source), route
+        self._every_s = duration(route.source.options["every"])
+        self._poll_at = self._request_at = time.monotonic()
+        self._poll: Poll | None = None
 
     def receive(self, wait_s: float) -> list[Record]:
-        if (late_s := time.monotonic() - self._due_at) < 0:
-            self._stopping.wait(min(wait_s, -late_s))
+        if (early_s := self._request_at - time.monotonic()) > 0:
+            self._stopping.wait(min(wait_s, early_s))
             return []
-        self._due_at += (late_s // self._every_s + 1) * self._every_s
+        if (poll := self._poll) is None:
+            self._poll_at += ((time.monotonic() - self._poll_at) // self._every_s + 1) * self._every_s
+            poll = self._poll = self._new_poll()
         try:
-            body = self._endpoint.get(BODY_BYTES_MAX)
-        except Error as error:
-            self._due_at = max(min(self._due_at, time.monotonic() + RETRY_S_MAX), self._endpoint.retry_at)
-            self._set_doubt(f"polling failed: {error}")
+            records = poll.read_page()
+        except Unavailable as error:
+            self._request_at = max(min(self._poll_at, time.monotonic() + RETRY_S_MAX), self._endpoint.retry_at)
+            self._poll = poll if self._request_at < self._poll_at else None
+            self._set_doubt(_incomplete(poll, error) if poll.pages else f"polling failed: {error}")
             return []
-        self._set_doubt("")
-        try:
-            return records_in(body) if body else []
         except Refused as error:
-            return [malformed(Record(None, body, (), time.time_ns() // 1_000_000), error.message)]
+            records = [malformed(Record(None, poll.body, (), time.time_ns() // 1_000_000), error.message)]
+        if not poll.resource:
+            self._poll, self._request_at = None, self._poll_at
+            self._set_doubt(poll.gap and _incomplete(poll, poll.gap))
+        return records
 
     def newest(self, count: int) -> list[Record]:
-        return records_in(self._endpoint.get(BODY_BYTES_MAX))[:count]
+        poll, records = self._new_poll(), list[Record]()
+        while poll.resource and len(records) < count:
+            records += poll.read_page()
+        self.doubt = poll.gap and _incomplete(poll, poll.gap)
+        return records[:count]
+
+    def close(self) -> None:
+        self._endpoint.close()
+
+    def _new_poll(self) -> Poll:
+        return Poll(self._endpoint, self._route.source.options, self._route.spec.payload_format)
 
     def _set_doubt(self, doubt: str) -> None:
         if doubt != self.doubt:
             log.warning("%s", doubt or "polling has recovered")
         self.doubt = doubt
+
+
+def _incomplete(poll: Poll, reason: object) -> str:
+    return f"the poll is incomplete after page {poll.pages}: {reason}"

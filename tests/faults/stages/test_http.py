@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import signal
 import ssl
 import threading
@@ -16,13 +17,14 @@ import pytest
 
 from headworks.errors import Error, Unavailable
 from headworks.model.stages import StageSpec
-from headworks.stage.http_poller import BODY_BYTES_MAX
+from headworks.stage.http_pages import BODY_BYTES_MAX
 from headworks.streams.client.connect import connect
 from support.broker_server import running
 from support.kafka_cluster import make_certificates
 from support.ports import own_folder
 from support.receivers import http_server
 from support.routes import source_at
+from support.scripted_server import response, scripted
 from support.stages import catch_up, consume, produce, running_stage, stages_by_hand, values
 from support.waiting import wait_for
 
@@ -136,3 +138,44 @@ def test_https_verifies_the_server(tmp_path: Path) -> None:
         with pytest.raises(Error, match="cannot verify the certificate"):
             source_at(f"https://{server}#every=1m").newest(1)
         assert source_at(f"https://{server}#every=1m&ca={tmp_path}/ca.pem").newest(1)[0].value == b"1"
+
+
+@pytest.mark.parametrize(
+    ("first", "options", "dead"),
+    [
+        (response(status=303, Location="/done"), "", []),
+        (b"HTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + response(), "", []),
+        (response(status=302), "accept=302", []),
+        (response(status=409), "", [{"n": 0}]),
+        (response(status=409), "accept=409&reject=4xx", []),
+        (response(status=404), "reject=4xx", [{"n": 0}]),
+    ],
+    ids=range(6),
+)
+def test_a_final_response_ends_the_attempts(
+    broker: str, topic: str, monkeypatch: pytest.MonkeyPatch, *, first: bytes, options: str, dead: list[object]
+) -> None:
+    produce(broker, topic, [{"n": n} for n in range(3)])
+    with (
+        scripted(lambda seen: first if b"0" in seen.body else response()) as (url, requests),
+        stages_by_hand(broker, monkeypatch) as create,
+    ):
+        delivery = catch_up(create(StageSpec(topic, (f"{url}#method=PUT&{options}",))))
+    assert [(seen.method, json.loads(seen.body)["n"]) for seen in requests] == [("PUT", n) for n in range(3)]
+    assert delivery.progress.dead == len(dead) and (dead or len({seen.port for seen in requests}) == 1)
+
+
+@pytest.mark.parametrize("batch", ["", "&batch=8"])
+def test_a_run_of_rejections_is_an_outage(broker: str, topic: str, monkeypatch: pytest.MonkeyPatch, batch: str) -> None:
+    produce(broker, topic, [{"n": n} for n in range(30)])
+    responses = [response(b"<html><h1>The SSL certificate error</h1>\n\x1b for /private, s3cret</html>", 400)]
+    with scripted(lambda _: responses[-1]) as (url, _), stages_by_hand(broker, monkeypatch) as create:
+        delivery = create(StageSpec(topic, (f"{url}/private#token=s3cret{batch}",)))
+        for _ in range(2):
+            with pytest.raises(Unavailable, match=r"11 records in a row .* The SSL certificate error +for \*+, \*+ \("):
+                catch_up(delivery)
+            delivery._close()
+        responses.append(response())
+        assert catch_up(delivery).progress.delivered == 20
+    assert values(broker, f"{topic}.dlq") == [{"n": n} for n in range(10)]
+    assert "The SSL certificate error" in str(consume(broker, f"{topic}.dlq")[0][1].headers)

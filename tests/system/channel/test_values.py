@@ -12,6 +12,7 @@ from collections.abc import Iterator
 import pytest
 
 from support.cli import HW, Site, site
+from support.terminal import Terminal
 from support.waiting import wait_for
 
 
@@ -91,6 +92,19 @@ def test_watch_goes_on_when_the_system_process_is_killed(here: Site) -> None:
             reading.join()
     told = [line.split()[-1] for line in lines]
     assert told[:2] == ["0", "1"] and told[-1] == "2" and told.count("2") == 1
+
+
+def test_watch_redraws_its_table_on_a_terminal(here: Site) -> None:
+    here.hw("values", "set", "drawn.b", "first").good()
+    terminal = Terminal(here, "values", "watch", "drawn.*")
+    try:
+        terminal.until_shown("first")
+        for name in ("drawn.a", "drawn.b"):
+            here.hw("values", "set", name, f"new-{name}").good()
+        lines = terminal.until_shown("new-drawn.a", "new-drawn.b", but="first")
+        assert len(list(filter(None, lines))) == 3
+    finally:
+        terminal.hang_up()
 
 
 def _until(here: Site, lines: list[str], value: str) -> None:

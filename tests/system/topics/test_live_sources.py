@@ -50,6 +50,9 @@ stages:
             ).good()
         wait_for(lambda: numbers(here, "sums") == [7])
         assert "{broken" in text_of(here, "topic", "tail", "raw.dlq")
+        assert "hw topic redrive raw --skip-undeliverable" in wait_for(
+            lambda: (text := text_of(here, "doctor", "dead-letters")).count("raw.dlq") and text
+        )
         assert "before it reached the topic" in text_of(here, "topic", "redrive", "raw.dlq")
         assert f"from mqtt://127.0.0.1:{port}/plant/#: at least once" in text_of(here, "why", "sensors")
         assert "1 record from mqtt://" in text_of(here, "stage", "try", "sensors", "-n", "1")
@@ -96,7 +99,7 @@ stages:
         wait_for(lambda: post(b'{"n":1}\n{"n":2}', "/orders?token=s3cret-token", token="") == 200)
         assert [post(b"{}", token="wröng"), post(b"{}", "/other"), post(b"", method="GET")] == [401, 404, 405]
         assert [post(body) for body in (b"", b"{", b'[{"n":0},{}]', bytes(3_000_000))] == [400, 400, 400, 413]
-        for headers, status in (({"Origin": "null"}, 403), ({"Content-Encoding": "gzip"}, 415)):
+        for headers, status in (({"Origin": "null"}, 403), ({"Content-Encoding": "br"}, 415)):
             with closing(HTTPConnection("127.0.0.1", open_port, timeout=TIMEOUT_S)) as connection:
                 connection.request("POST", "/", b'{"n":0}', headers)
                 assert connection.getresponse().status == status

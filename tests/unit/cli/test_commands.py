@@ -16,7 +16,7 @@ from headworks.errors import Conflict, Corrupt, Denied, NotFound, Refused, Unava
 from headworks.exit_codes import Exit
 
 ROOT = Path(__file__).parents[3]
-HEAVY = ("pydantic", "yaml", "rich", "msgspec", "asyncio", "http.client", "starlette", "psutil", "ssl", "subprocess")
+HEAVY = ("pydantic", "yaml", "urllib3", "msgspec", "asyncio", "http.client", "starlette", "psutil", "ssl", "subprocess")
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ PACKAGES = (
     "uvicorn.protocols.http.h11_impl",  # a newer uvicorn may have moved these two
     "uvicorn.protocols.websockets.websockets_sansio_impl",
     "websockets",
-    "rich",
+    "urllib3",
     "google_crc32c",
 )
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import sys
 import threading
 import time
@@ -21,7 +22,7 @@ import click
 from headworks.cli.broken_pipe import until_output_closes
 from headworks.cli.context import CliContext, format_answer, print_lines
 from headworks.cli.options import ValueCommand, answer_options
-from headworks.cli.text import Display, age, clock, columns, scalar
+from headworks.cli.text import Display, age, clock, columns, cut, scalar
 from headworks.client import Answer, Client
 from headworks.client.calls import stream
 from headworks.client.waiting import retry_unavailable
@@ -164,9 +165,6 @@ def _same(entry: Answer, other: Answer | None) -> bool:
 
 def _draw(cli: CliContext, client: Client, patterns: tuple[str, ...]) -> None:
     """Redraw a live table of the values until Ctrl-C."""
-    from rich.live import Live
-    from rich.text import Text
-
     seen: dict[str, Answer] = {}
     moves: dict[str, deque[tuple[float, float]]] = {}
     errors: list[Error] = []
@@ -182,11 +180,15 @@ def _draw(cli: CliContext, client: Client, patterns: tuple[str, ...]) -> None:
             errors.append(error)
 
     threading.Thread(target=listen, daemon=True).start()
-    with Live(auto_refresh=False) as live:
-        while not errors:
-            lines = picture(list(seen.values()), {name: list(points) for name, points in moves.items()}, cli.display())
-            live.update(Text.from_ansi("\n".join(lines[: live.console.height - 1])), refresh=True)
-            time.sleep(DRAW_EVERY_S)
+    drawn = 0
+    while not errors:
+        width, height = shutil.get_terminal_size()
+        lines = picture(list(seen.values()), {name: list(points) for name, points in moves.items()}, cli.display())
+        frame = [f"\r\x1b[K{cut(line, width)}\n" for line in lines[: max(1, height - 1)]]
+        sys.stdout.write("\x1b[A" * drawn + "".join(frame) + "\x1b[J")  # overwrites the previous frame
+        sys.stdout.flush()
+        drawn = len(frame)
+        time.sleep(DRAW_EVERY_S)
     raise errors[0]
 
 
