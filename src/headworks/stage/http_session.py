@@ -98,6 +98,9 @@ class HttpSession:
     def _read(self, response: urllib3.BaseHTTPResponse, size_bytes_max: int) -> Response:
         body, defect, connection = bytearray(), "", response.connection
         deadline = time.monotonic() + self._timeout_s
+        encoding = response.headers.get("Content-Encoding", "").lower()
+        if any(name in encoding for name in ("deflate", "br", "zstd")):  # not every urllib3 bounds these decoders
+            defect = f"{self.server} used a compression other than the requested gzip"
         try:
             while not defect and (part := response.read1(1 << 16, decode_content=True)):
                 body += part

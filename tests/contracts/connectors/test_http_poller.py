@@ -6,6 +6,7 @@ import base64
 import gzip
 import json
 import ssl
+import zlib
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -117,6 +118,8 @@ def test_gzip_is_decoded_within_the_limit() -> None:
     with scripted(lambda request: response(bodies[request.path], Content_Encoding="gzip")) as (url, _):
         assert poll(f"{url}/#") == (ROWS, "")
         assert "exceeds 4,194,304 bytes" in poll(f"{url}/bomb#")[1] and "corrupt" in poll(f"{url}/bad#")[1]
+    with scripted(lambda _: response(zlib.compress(b"1"), Content_Encoding="deflate")) as (url, _):
+        assert "other than the requested gzip" in poll(f"{url}/#")[1]
 
 
 @pytest.mark.parametrize("style", ["basic", "post"])
