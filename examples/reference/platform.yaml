@@ -94,7 +94,18 @@ classes:                        # settings that units inherit and can override
     proxy:                      # zero-downtime updates for a program on $PORT; `proxy: 8000` sets only `listen`
       listen: 127.0.0.1:8443    # the public address
       name: www.example.com     # services with different names can share an address
-      tls: true                 # uses secrets/www.example.com.pem in the home
+      path: /shop               # only this prefix
+      strict: true              # status 404 for unknown names
+      tls: auto                 # `true` uses secrets/www.example.com.pem in the home
+      acme:                     # default: Let's Encrypt
+        directory: https://localhost:14000/dir
+        email: ops@example.com
+        ca: /etc/ssl/private-ca.pem
+      redirect: 8080            # the HTTP port; default: 80
+      rate_limit: 100           # requests per second and client
+      log: true                 # for `hw logs NAME-requests`
+      overlap: false            # stop the old run first, as with `data`
+      hold: 30s                 # requests wait this long for the new run
       max_body: 10MB            # larger requests get status 413
       drain: 1m                 # time for open requests before an instance is stopped
   append-only:                  # unused here

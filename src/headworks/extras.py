@@ -8,6 +8,7 @@ import sys
 from importlib.util import find_spec
 
 MODULES = {
+    "acme": ("acme",),
     "kafka": ("confluent_kafka",),
     "modbus": ("pymodbus",),
     "mqtt": ("paho",),

@@ -127,6 +127,7 @@ class Layout:
     LINK_SOCKET = "runtime/link/sock"  # where it is handed the connections of other nodes
     PROXY_USED = "runtime/proxy-used"  # exists once `proxy:` was used, so that nginx is installed again after a restore
     PROXY_FOLDER = "runtime/proxy"  # configuration, logs and sockets of the nginx processes for `proxy:`
+    ACME_FAILURES = "runtime/acme.json"  # the failed orders of `tls: auto`, which delay the next attempts
     NGINX_FOLDER = "runtime/nginx"  # the nginx that serves published ports: its configuration, log and sockets
 
     NODE_FOLDER = "runtime/node"  # this home as one of several nodes of a platform; without it, it is the only one

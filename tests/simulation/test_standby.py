@@ -35,7 +35,7 @@ class ProxiedWorld:
     def apply(self, command: str, instances: int | None) -> None:
         unit = UnitSpec(
             "main", "web", "service", (command,), "/", instances=instances, triggers=(OnStart(),),
-            ready=Ready("notify"), proxy=ServiceProxy("127.0.0.1", 8000),
+            ready=Ready("notify"), proxy=ServiceProxy("127.0.0.1", 8000, "", False, 30.0, 1024),
         )  # fmt: skip
         self.send(e.ConfigApplied(spec=PlatformSpec("test", {"main/web": unit}), by="test"))
         if command == "broken":
@@ -87,7 +87,7 @@ def test_a_standby_starts_when_its_dependency_is_ready_again() -> None:
         db = UnitSpec("main", "db", "service", (command,), "/", **common)
         web = UnitSpec(
             "main", "web", "service", (command,), "/", depends_on={"main/db": "ready"},
-            proxy=ServiceProxy("127.0.0.1", 8000), **common,
+            proxy=ServiceProxy("127.0.0.1", 8000, "", False, 30.0, 1024), **common,
         )  # fmt: skip
         world.send(e.ConfigApplied(spec=PlatformSpec("test", {"main/db": db, "main/web": web}), by="test"))
         for _ in range(100):

@@ -101,6 +101,7 @@ def wrapper_in(folder: Path) -> str:
     directives = ("" if has_module else f"load_module {module()};") + ("" if os.geteuid() else "user root;")
     (folder / "nginx").write_text(f"""#!/bin/sh
 [ "$1" != -V ] || exec echo --with-stream >&2
+case "$*" in */runtime/proxy/*) exec {unpacked("nginx")}/usr/sbin/nginx "$@";; esac
 exec {unpacked("nginx")}/usr/sbin/nginx -g "{directives} " "$@"
 """)
     (folder / "nginx").chmod(0o755)

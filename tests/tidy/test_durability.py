@@ -50,7 +50,7 @@ UNSYNCED = {
     ),
     "logs and histories, which may lose their newest lines": (
         "cli/session_prompt.py:prompt", "host/output/files.py:prepare", "host/releases/build_commands.py:*",
-        "system/cleanup/housekeeping.py:rotate_logs",
+        "system/cleanup/housekeeping.py:rotate_logs", "system/proxy/traffic.py:read",
     ),
     "the caller syncs the finished file or tree": (
         "cli/commands/plugin.py:_install", "cli/platform_upgrade/environment.py:_install",

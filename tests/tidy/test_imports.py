@@ -40,6 +40,7 @@ ENTRY_POINTS = {
     "headworks/nodes/topic_link.py": "boot starts it",
     "headworks/operations/hosted_store/dump.py": "the etcd and zookeeper recipes start it",
     "headworks/operations/services/member.py": "the system process starts it",
+    "headworks/system/proxy/acme_order.py": "the system process starts it",
     "headworks/recipes/etcd/member.py": "its recipe starts it",
     "headworks/recipes/zookeeper/member.py": "its recipe starts it",
     "headworks/stage/worker.py": "the first stage starts it",

@@ -26,6 +26,7 @@ ON_ITS_OWN = {
     "headworks/config/building/limits.py": "each section of the schema has its own builder",
     "headworks/operations/backup/volumes.py": "selecting volumes is a separate job from writing the archive",
     "headworks/system/api/limit_metrics.py": "it reads cgroups, unlike the other metrics",
+    "headworks/system/proxy/holds.py": "it owns sockets, whereas the reconciler only decides",
     "headworks/system/runs/hooks/server_version.py": "each optional run hook has its own module",
     "headworks/system/runs/hooks/storage.py": "each optional run hook has its own module",
     "headworks/cli/platform_upgrade/node_script.py": "it is copied to other nodes and runs there alone",

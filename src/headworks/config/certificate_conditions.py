@@ -18,6 +18,7 @@ from headworks.errors import Error
 from headworks.file_timeouts import each_in_time
 from headworks.home import Layout
 from headworks.model.conditions import Condition, Kind
+from headworks.model.proxy import certificate_secret
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.names import short
 
@@ -58,14 +59,14 @@ def _uses(home: Path, spec: PlatformSpec | None) -> Iterator[_Use]:
     with suppress(OSError):  # a server terminates TLS for the published services of all nodes
         settings = (home / Layout.NGINX_FOLDER / "nginx.conf").read_text()
         for file in sorted(secrets.glob("*.pem")):
-            if f"server_name {file.stem};" in settings:
+            if f"server_name {file.stem};" in settings.replace('"', ""):
                 yield _Use(file.stem, file.stem, file, host=file.stem)
     if spec is None:
         return
     for unit in spec.units.values():
         if unit.proxy is not None and unit.proxy.tls and unit.here != ():
-            name = unit.proxy.name
-            yield _Use(name, name, secrets / f"{name}.pem", (unit.full_name,), name)
+            for name in unit.proxy.names:
+                yield _Use(name, name, secrets / certificate_secret(name), (unit.full_name,), name)
         if unit.stage is not None and unit.here != ():
             yield from _client_certificates(unit)
     with suppress(Error):

@@ -33,6 +33,7 @@ from headworks.config.building.data_triggers import check_topics
 from headworks.config.building.declared import Declared, NamedCalendars
 from headworks.config.building.host_checks import Checks, check_host
 from headworks.config.building.policies import time_zone
+from headworks.config.building.proxy import detect_stateful
 from headworks.config.building.stages import check_stages, with_commit_interval, with_wiring
 from headworks.config.building.topics import build_topics, check_partitions, check_shared_topics
 from headworks.config.building.values import build_values
@@ -229,6 +230,7 @@ class Loading:
             self.units[name] = (declared, updated)
         self._provide()
         attach_volumes(self.units, self.volumes)
+        detect_stateful(self.units, self.constants.get("data_dir", ""))
         more_bytes = len(msgspec.json.encode((self.topics, self._variables())))
         check_units(self.units, self.names, more_bytes)
         check_pools(self.units.values(), self.pool_names)

@@ -389,7 +389,8 @@ class _Expander:
         """The headers that nginx adds for a published name, so that a check takes the same path as real requests."""
         publish, proxy = self._publish, self._proxy
         if proxy is not None and re.match(rf"{_LOOPBACK_URL}:{self.facts.port}\b", url):
-            scheme, _, host = (f"https://{publish.name}" if publish and publish.name else proxy.url).partition("://")
+            origin = f"https://{publish.name}" if publish and publish.name else proxy.origins[0].replace("*", "www")
+            scheme, _, host = origin.partition("://")
             return {"Host": host, "X-Forwarded-For": "127.0.0.1", "X-Forwarded-Proto": scheme}
         if publish is None or not publish.name or not re.match(rf"{_LOOPBACK_URL}:{publish.port}\b", url):
             return {}

@@ -80,7 +80,7 @@ def put_instance(draft: Draft, instance: Instance, **changes: Any) -> Instance:
 def touch_proxied(draft: Draft, unit: str) -> None:
     """Check all instances of a proxied service again, because they and its standby wait for each other."""
     if (spec := draft.unit(unit)) is not None and spec.proxy is not None:
-        draft.touched.update(spec.instance_names(), (spec.standby_name,))
+        draft.touched.update(spec.instance_names(), filter(None, (spec.standby_name,)))
 
 
 def instances_of(state: State, unit: str) -> Iterator[Instance]:

@@ -43,6 +43,14 @@ def extended_unit(units: Iterable[UnitSpec]) -> str:
     return next((unit.full_name for unit in units if _is_extended(unit)), "")
 
 
+def newer_proxy_unit(units: Iterable[UnitSpec]) -> str:
+    """Return the name of a unit that version 0.2.0 would run twice or route wrongly, or an empty string."""
+    for unit in units:
+        if unit.proxy is not None and (unit.data or unit.exclusive or unit.proxy.has_newer_routes):
+            return unit.full_name
+    return ""
+
+
 def _is_extended(unit: UnitSpec) -> bool:
     if unit.stage is not None and unit.stage.fields:
         return True

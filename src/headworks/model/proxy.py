@@ -7,35 +7,65 @@ import msgspec
 from headworks.addresses import joined
 
 PORT_VARIABLE = "$PORT"  # replaced in the commands and checks of a run
+PRIVATE_PORTS = range(61000, 65536)  # above the ephemeral ports of Linux
 BODY_BYTES_MAX = 100 * 1024 * 1024
+ACCOUNT_SECRET = "acme-account.key"
 NO_SERVER_ERROR = 0  # as `Probe.status`: accept any status below 500
 
 
-class ServiceProxy(msgspec.Struct, frozen=True):
-    """The public address of a service."""
+class Acme(msgspec.Struct, frozen=True):
+    """The certificate authority for `tls: auto`."""
+
+    directory: str
+    email: str = ""
+    ca: str = ""  # a PEM file that verifies the directory's server; empty: the public roots
+
+
+class ServiceProxy(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The public addresses of a service. Fields with defaults are newer than 0.2.0, and are stored only if set."""
 
     host: str
     port: int
-    name: str = ""  # virtual host; empty: any
-    tls: bool = False
-    drain_s: float = 30.0
-    body_bytes_max: int = BODY_BYTES_MAX
+    name: str  # virtual host; empty: any
+    tls: bool
+    drain_s: float
+    body_bytes_max: int
+    aliases: tuple[str, ...] = ()  # further names
+    path: str = ""  # a prefix without a trailing slash
+    default_listen: bool = False  # `listen` is omitted: also on IPv6, and behind the front nginx of a cluster node
+    strict: bool = False  # requests for unknown names get status 404
+    redirect_port: int = 0  # redirects to HTTPS, and serves ACME challenges
+    acme: Acme | None = None
+    rate_limit: int = 0
+    log: bool = True
+    hold_s: float = 0.0  # if set, runs never overlap, and requests wait this long for the next run
 
     @property
-    def address(self) -> str:
-        """`HOST:PORT`."""
-        return joined(self.host, self.port)
+    def names(self) -> tuple[str, ...]:
+        """All host names."""
+        return (self.name, *self.aliases)
+
+    @property
+    def has_newer_routes(self) -> bool:
+        """Whether version 0.2.0 would serve it differently."""
+        return bool(self.aliases or self.path or self.strict or self.redirect_port or self.rate_limit)
+
+    @property
+    def origins(self) -> list[str]:
+        """`SCHEME://HOST[:PORT]` for each name. Without a name, a wildcard address is shown as loopback."""
+        address = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self.host, self.host)
+        scheme, default_port = ("https", ":443") if self.tls else ("http", ":80")
+        return [f"{scheme}://{joined(name or address, self.port)}".removesuffix(default_port) for name in self.names]
 
     @property
     def url(self) -> str:
-        """The URL for clients. Without a name, a wildcard address is shown as loopback."""
-        host = self.name or {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self.host, self.host)
-        scheme, default_port = ("https", 443) if self.tls else ("http", 80)
-        return f"{scheme}://{joined(host, self.port)}".removesuffix(f":{default_port}")
+        """The main URL for clients."""
+        return self.origins[0] + self.path
 
-    def conflicts_with(self, other: ServiceProxy) -> bool:
-        """Whether nginx cannot serve both. Sharing a port requires different names and the same protocol."""
-        return self.port == other.port and (self.name == other.name or (self.host, self.tls) != (other.host, other.tls))
+
+def certificate_secret(name: str) -> str:
+    """The secret that holds the certificate chain and key of a host name."""
+    return f"{name.replace('*', 'wildcard')}.pem"
 
 
 class RunRoute(msgspec.Struct, frozen=True):

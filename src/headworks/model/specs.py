@@ -144,6 +144,10 @@ class Publish(msgspec.Struct, frozen=True):
     port: int  # nodes reach it at 127.0.0.1 with this number
     name: str = ""  # browsers reach it at https://NAME; empty: not served to browsers
     rate_limit: int = 1000  # browser requests per second and client address; 0: unlimited
+    # Only in the announcements of nodes (`system/nodes/published_ports.py`):
+    proxy: ServiceProxy | msgspec.UnsetType = msgspec.UNSET  # `port` then stands for the router of this service
+    thumbprint: str | msgspec.UnsetType = msgspec.UNSET  # of the node's ACME account
+    member: bool | msgspec.UnsetType = msgspec.UNSET  # a port of a quorum member
 
 
 class SnapshotSpec(msgspec.Struct, frozen=True):
@@ -271,8 +275,8 @@ class UnitSpec(msgspec.Struct, frozen=True):
 
     @property
     def standby_name(self) -> str:
-        """The extra instance that a proxied service has during updates and restarts; empty for other units."""
-        return "" if self.proxy is None else f"{self.full_name}.{(self.instances or 1) + 1}"
+        """The extra instance that a proxied service has during updates and restarts; empty if it has none."""
+        return "" if self.proxy is None or self.proxy.hold_s else f"{self.full_name}.{(self.instances or 1) + 1}"
 
     def instance_names(self) -> tuple[str, ...]:
         """Names of the instances on this node: `app/unit`, or those of `app/unit.1` … `app/unit.N` that run here."""
@@ -312,6 +316,8 @@ def run_digest(spec: UnitSpec) -> str:
         del fields["container"]
     if spec.proxy is None:
         del fields["proxy"]
+    elif spec.proxy.hold_s:  # applies in place
+        fields["proxy"] = msgspec.structs.replace(spec.proxy, hold_s=0.0)
     if not spec.own_process:
         del fields["own_process"]
     if spec.uses_topics:

@@ -13,6 +13,8 @@ unreachable node and tries the next one. A *tunnel* forwards the encrypted bytes
 A connection ends when one side stops sending. `proxy_half_close` would carry that state, but nginx would then keep
 the connections of clients that are gone for as long as a service hangs, up to an hour, and they would fill the limits.
 
+A service with `proxy:` is announced as `UNIT:proxy`. Its port is only a label for the socket of its router.
+
 The platform runs this nginx and reloads it when services move between nodes, not when they restart. Used by
 `system/nodes/published_ports.py`.
 """
@@ -26,29 +28,31 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from headworks.home import Layout
+from headworks.model.proxy import ServiceProxy
+from headworks.model.routes import Route, proxy_routes
 from headworks.model.specs import Publish
-from headworks.nodes.identity import Identity, server_name
+from headworks.nodes.identity import Identity, host_and_port, server_name
 from headworks.nodes.nginx import (
     BROWSERS,
     BROWSERS_MAX,
     CLIENT_CONNECTIONS_MAX,
     CONNECTIONS_MAX,
-    HTTP2_DIRECTIVE_SINCE,
     NODES,
     VERSION_MIN,
     WORKERS,
     internal_address,
+    reached_at,
 )
+from headworks.nodes.virtual_hosts import BEGIN_S, http_settings, quote, render, short_name
 
 Served = Mapping[str, Publish]  # by service name
 LEFT_OUT_S = 10
 NEXT_S = 2  # connect timeout when another instance can take over
 FALLBACKS_MAX = 2  # other nodes to try for a browser request that has not been sent yet
 DIGEST_SOCKET = "digest"  # returns the digest of the active configuration
-BEGIN_S = 10  # for the TLS handshake and the request headers
-BURST_S = 2  # the burst size, in seconds of the rate limit
 NODE_CONNECTIONS_MAX = CLIENT_CONNECTIONS_MAX - 100  # to one node's ports; the rest is reserved for the platform
 EDGE_SOCKET = "_"  # the prefix of the sockets through which edge nodes reach ports
+PROXY_ENTRY = ":proxy"
 NODE_PORT = "p{}"  # the first part of the server name
 
 
@@ -57,7 +61,7 @@ class Neighbour(NamedTuple):
 
     address: str
     serial: str  # of its certificate; empty if unknown
-    served: Served  # empty while it is down
+    served: Served  # while it is down, only the ports of quorum members
 
 
 class Ports(NamedTuple):
@@ -75,6 +79,46 @@ class Ports(NamedTuple):
     edges: Mapping[str, frozenset[int]] | None = None
 
 
+class Announcement(NamedTuple):
+    """A service with `proxy:` that a node serves behind its front nginx."""
+
+    unit: str
+    proxy: ServiceProxy
+    thumbprint: str
+    is_local: bool
+
+
+def front_port(identity: Identity | None) -> int:
+    """The port of a node's front nginx; 0 if it has none."""
+    if identity is None or identity.edge:
+        return 0
+    port = host_and_port(identity.address)[1]
+    return port if port != host_and_port(identity.listen)[1] else 0
+
+
+def is_fronted(proxy: ServiceProxy, port: int) -> bool:
+    """Whether a service is served by the whole cluster, through the front nginx on `port`."""
+    return bool(port) and proxy.tls and (proxy.default_listen or proxy.port == port)
+
+
+def announcements(ports: Ports) -> list[Announcement]:
+    """The ready services with `proxy:`, in the same order on every node."""
+    own = ports.identity.name
+    nodes = {name: node.served for name, node in ports.others.items()}
+    nodes[own] = {entry: ports.here[entry] for entry in ports.ready}
+    return [
+        Announcement(entry.partition(":")[0], publish.proxy, publish.thumbprint or "", node == own)
+        for node, served in sorted(nodes.items())
+        for entry, publish in sorted(served.items())
+        if isinstance(publish.proxy, ServiceProxy)
+    ]
+
+
+def acme_orderers(cluster: Sequence[Announcement]) -> dict[str, Announcement]:
+    """The announcement of the node that orders each name's certificate: the first that serves it."""
+    return {name: item for item in reversed(cluster) if item.proxy.acme for name in item.proxy.names}
+
+
 class _Target(NamedTuple):
     """A published port on another node."""
 
@@ -88,13 +132,9 @@ class _Target(NamedTuple):
 
 def configuration(ports: Ports, digest: str = "") -> str:
     """Render nginx.conf. Once nginx has loaded it, `DIGEST_SOCKET` returns `digest`."""
-    temporary = "\n    ".join(
-        f"{kind}_temp_path {_path(ports, Layout.NGINX_FOLDER, 'temporary')};"
-        for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
-    )
     return f"""\
 # Written by the platform, which writes it again.
-{f"load_module {_quote(ports.module)};{chr(10)}" if ports.module else ""}\
+{f"load_module {quote(ports.module)};{chr(10)}" if ports.module else ""}\
 daemon off;
 pid {_path(ports, Layout.NGINX_FOLDER, "pid")};
 error_log stderr;
@@ -117,28 +157,14 @@ stream {{
 }}
 
 http {{
-    {temporary}
-    access_log off;
-    server_tokens off;
-    ssl_protocols TLSv1.2 TLSv1.3;  # here, as nginx chooses one before it looks at the name
-    client_header_timeout {BEGIN_S}s;
+{http_settings(_path(ports, Layout.NGINX_FOLDER, "temporary"))}\
     limit_conn_zone $binary_remote_addr zone=clients:4m;
     limit_conn_zone $server_port zone=all:64k;
     limit_conn clients {CLIENT_CONNECTIONS_MAX};  # requests: with HTTP/2 a connection has many
     limit_conn all {BROWSERS_MAX};
     limit_conn_status 429;
-    limit_req_status 429;
     limit_conn_log_level info;  # else each refused request writes a line
-    limit_req_log_level info;
-    server_names_hash_bucket_size 256;
-    map $http_upgrade $upgrade_or_close {{
-        default upgrade;
-        "" close;
-    }}
-    server {{
-        {_listen_for_browsers(ports, " default_server")}
-        ssl_reject_handshake on;
-    }}
+    proxy_next_upstream error timeout http_502 http_503;  # only idempotent requests
 {"".join(_for_browsers(ports))}\
 }}
 """
@@ -159,8 +185,8 @@ def _for_nodes(ports: Ports) -> Iterator[str]:
     own = server_name(ports.identity.name, ports.identity.platform).partition(".")[2]
     serials = (node.serial.zfill(len(node.serial) + len(node.serial) % 2) for node in ports.others.values())
     members = "".join(f"        {serial} member;\n" for serial in serials if serial)
-    served = sorted({publish.port for publish in ports.here.values()})
-    names = "".join(f"        member:{NODE_PORT.format(port)}.{own} 127.0.0.1:{port};\n" for port in served)
+    served = sorted({publish.port: _local_address(entry, publish) for entry, publish in ports.here.items()}.items())
+    names = "".join(f"        member:{NODE_PORT.format(port)}.{own} {address};\n" for port, address in served)
     for name, (serial, port) in edge_routes(ports).items():
         names += f"        {serial}:{NODE_PORT.format(port)}.{own} {_unix(ports, name)};\n"
         yield f"    server {{ listen {_unix(ports, name)}; proxy_pass 127.0.0.1:{port}; }}\n"
@@ -196,7 +222,8 @@ def _to_nodes(ports: Ports) -> Iterator[str]:
     for unit in _remote_units(ports):
         targets = _targets(ports, unit)
         for target in targets:
-            is_urgent = not ports.identity.edge and (len(targets) > 1 or ports.others[target.node].served[unit].name)
+            publish = ports.others[target.node].served[unit]
+            is_urgent = not ports.identity.edge and (len(targets) > 1 or publish.name or publish.proxy)
             timeouts_s[target] = NEXT_S if is_urgent else timeouts_s.get(target, BEGIN_S)
     nodes, names = "", ""
     for target in timeouts_s:
@@ -254,7 +281,7 @@ def _for_programs(ports: Ports) -> Iterator[str]:
     for unit in _remote_units(ports):
         targets = _targets(ports, unit)
         port = targets[0].port
-        if unit not in ports.here and port not in taken:
+        if unit not in ports.here and port not in taken and not unit.endswith(PROXY_ENTRY):
             taken.add(port)
             # Without fallbacks, a brief failure of all nodes would close the port for LEFT_OUT_S.
             yield _balancer(ports, f"127.0.0.1:{port}", targets, targets if len(targets) > 1 else (), BEGIN_S)
@@ -262,65 +289,44 @@ def _for_programs(ports: Ports) -> Iterator[str]:
 
 def _for_requests(ports: Ports) -> Iterator[str]:
     """The upstream sockets of named services. They fail over themselves, since the HTTP proxy never repeats a POST."""
-    for unit in sorted({unit for unit, _ in _named(ports).values()}):
+    for unit in sorted({route.unit for route in browser_routes(ports)}):
         targets = _targets(ports, unit)
         for index, target in enumerate(targets):
             fallbacks = (targets[index + 1 :] + targets[:index])[:FALLBACKS_MAX]
             yield _balancer(ports, _unix(ports, target.socket(unit)), [target], fallbacks, NEXT_S)
 
 
-def _named(ports: Ports) -> dict[str, tuple[str, int]]:
-    """The unit and the rate limit for each host name."""
-    names: dict[str, tuple[str, int]] = {}
+def browser_routes(ports: Ports) -> list[Route]:
+    """The routes behind the front nginx. Their `unit` is the announced entry. Of conflicting ones, the first wins."""
+    host, port = host_and_port(reached_at(ports.identity))
+    port += BROWSERS
+    routes: dict[tuple[str, str], Route] = {}
     for served in (ports.here, *(node.served for _, node in sorted(ports.others.items()))):
-        for unit, publish in sorted(served.items()):
-            if publish.name:
-                names.setdefault(publish.name, (unit, publish.rate_limit))
-    return names
-
-
-def _listen_for_browsers(ports: Ports, options: str = "") -> str:
-    listen = f"listen {internal_address(ports.identity, BROWSERS)} ssl proxy_protocol{options}"
-    return f"{listen}; http2 on;" if ports.version >= HTTP2_DIRECTIVE_SINCE else f"{listen} http2;"
+        for entry, publish in sorted(served.items()):
+            declared = [Route(entry, host, port, publish.name, tls=True, rate_limit=publish.rate_limit)]
+            for route in proxy_routes(entry, publish.proxy) if isinstance(publish.proxy, ServiceProxy) else declared:
+                if route.name:
+                    placed = route._replace(host=host, port=port, upstream=short_name(entry), strict=True, ipv6=False)
+                    routes.setdefault((route.name, route.path), placed)
+    return list(routes.values())
 
 
 def _for_browsers(ports: Ports) -> Iterator[str]:
-    """A virtual host for each named service. A failed request is retried on another instance if it is idempotent."""
-    for name, (unit, rate) in sorted(_named(ports).items()):
-        limit = f"limit_req zone={name} burst={BURST_S * rate} nodelay;" if rate else "# no rate limit"
-        if rate:
-            yield f"    limit_req_zone $binary_remote_addr zone={name}:1m rate={rate}r/s;\n"
-        certificate = ports.certificates.get(name, f"{ports.identity.home}/{Layout.NODE_CERTIFICATE}")
-        key = ports.certificates.get(name, f"{ports.identity.home}/{Layout.NODE_KEY}")
-        yield f"""\
-    upstream {name} {{
-{_servers(ports, unit)}\
-    }}
-    server {{
-        {_listen_for_browsers(ports)}
-        server_name {name};
-        {limit}
-        ssl_certificate {_quote(certificate)};
-        ssl_certificate_key {_quote(key)};
-        set_real_ip_from 127.0.0.1;
-        real_ip_header proxy_protocol;
-        client_max_body_size 0;
-        location / {{
-            proxy_pass http://{name};
-            proxy_http_version 1.1;
-            proxy_set_header Host $host;
-            proxy_set_header Upgrade $http_upgrade;
-            proxy_set_header Connection $upgrade_or_close;
-            proxy_set_header X-Forwarded-For $remote_addr;
-            proxy_set_header X-Forwarded-Proto https;
-            proxy_connect_timeout 3s;
-            proxy_read_timeout 10m;
-            proxy_request_buffering off;
-            proxy_max_temp_file_size 0;
-            proxy_next_upstream error timeout http_502 http_503;
-        }}
-    }}
-"""
+    """The virtual hosts. A name without a certificate gets that of the node."""
+    home, routes = ports.identity.home, []
+    fallback = f"{home}/{Layout.NODE_CERTIFICATE}", f"{home}/{Layout.NODE_KEY}"
+    for route in browser_routes(ports):
+        certificate, key = (ports.certificates[route.name], "") if route.name in ports.certificates else fallback
+        routes.append(route._replace(certificate=certificate, key=key))
+    for unit in sorted({route.unit for route in routes}):
+        yield f"    upstream {short_name(unit)} {{\n{_servers(ports, unit)}    }}\n"
+    yield render(routes, ports.version, front=internal_address(ports.identity, BROWSERS))
+
+
+def _local_address(entry: str, publish: Publish) -> str:
+    """A router's socket is relative to the working directory, which keeps its path short."""
+    router = f"unix:../proxy/router/{short_name(entry.partition(':')[0])}"
+    return router if publish.proxy else f"127.0.0.1:{publish.port}"
 
 
 def _servers(ports: Ports, unit: str) -> str:
@@ -332,7 +338,7 @@ def _servers(ports: Ports, unit: str) -> str:
     fails = f"max_fails=1 fail_timeout={LEFT_OUT_S}s" if unit in ports.ready else "max_fails=0"
     servers = [f"{_unix(ports, target.socket(unit))} {fails}" for target in _targets(ports, unit)]
     if unit in ports.ready or not servers:  # if it runs nowhere, clients wait here or are refused
-        servers += [f"127.0.0.1:{ports.here[unit].port} max_fails=0"] * 2
+        servers += [f"{_local_address(unit, ports.here[unit])} max_fails=0"] * 2
     return "".join(f"        server {server};\n" for server in servers)
 
 
@@ -345,13 +351,8 @@ def _targets(ports: Ports, unit: str) -> list[_Target]:
 
 
 def _path(ports: Ports, *parts: str) -> str:
-    return _quote("/".join((ports.identity.home, *parts)))
+    return quote("/".join((ports.identity.home, *parts)))
 
 
 def _unix(ports: Ports, name: str) -> str:
-    return _quote(f"unix:{ports.identity.home}/{Layout.NGINX_FOLDER}/{name}")
-
-
-def _quote(argument: str) -> str:
-    """Quote a directive argument. nginx has no escape for `$`."""
-    return '"' + argument.replace("\\", "\\\\").replace('"', '\\"') + '"'
+    return quote(f"unix:{ports.identity.home}/{Layout.NGINX_FOLDER}/{name}")

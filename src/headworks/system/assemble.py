@@ -122,6 +122,7 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
         version,
         nodes,
         NodeTopics(str(home), nodes, broker, boot_connection),
+        ProxyReconciler(home, controller, boot_connection, nodes, log_subscriptions.output),
     )
 
 
@@ -133,13 +134,12 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
     changes = StoreWatcher(context.store, controller)
     smoke = SmokeTests(probes, controller.report)
     arrivals, file_watcher = InputWatcher(context.home, controller), FileWatcher(context.home, controller)
-    proxy = ProxyReconciler(Path(context.home), controller, context.boot_connection)
     controller.on_commit += [
         context.log_subscriptions.on_commit,
         data_dirs.on_commit,
         probes.on_commit,
         smoke.on_commit,
-        proxy.on_commit,
+        context.proxy.on_commit,
         changes.on_commit,
         file_watcher.on_commit,
         context.boot_connection.plans.on_commit,
@@ -175,7 +175,7 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
         context.boot_connection.follow(),
         context.broker.process.follow(),
         context.console.process.follow(),
-        proxy.follow(),
+        context.proxy.follow(),
         images.follow(),
         *releases,
         context.topics.follow(),

@@ -16,6 +16,7 @@ from headworks.system.nodes.topics_start import NodeTopics
 from headworks.system.processes.broker import Broker
 from headworks.system.processes.console import Console
 from headworks.system.processes.declared_topics import DeclaredTopics
+from headworks.system.proxy.reconciler import ProxyReconciler
 from headworks.system.runs.log_subscriptions import LogSubscriptions
 from headworks.system.runs.spawn_request import Installation
 from headworks.system.runs.usage_meter import Meter
@@ -45,3 +46,4 @@ class SystemContext(Struct, frozen=True):
     version: OwnVersion
     nodes: Nodes
     node_topics: NodeTopics
+    proxy: ProxyReconciler

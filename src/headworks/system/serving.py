@@ -32,6 +32,7 @@ from headworks.system.loop.tasks import start_task
 from headworks.system.notifications.heartbeat import Heartbeat
 from headworks.system.notifications.notifier import Notifier
 from headworks.system.processes.reader_watch import ReaderWatch
+from headworks.system.proxy.renewal import CertificateRenewal
 from headworks.system.replicas.catalog import ReplicaCatalog
 from headworks.system.replicas.guards import await_restart_turn
 from headworks.system.secrets.distribution import SecretDistribution
@@ -90,6 +91,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
         ReserveKeeper(Path(context.home), context.controller).run(),
         context.replicas.follow(),
         context.readers.follow(),
+        CertificateRenewal(Path(context.home), context.controller, context.proxy, context.distribution).follow(),
         context.damage.run(),
         health.history.run(),
         context.survey.follow(),

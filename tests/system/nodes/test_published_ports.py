@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import psutil
@@ -14,9 +12,10 @@ from headworks.home import Layout
 from headworks.nodes import nginx as front
 from headworks.nodes.identity import host_and_port, load
 from headworks.system.nodes.nginx_control import NginxControl
-from support.cli import Site, site
+from support.cli import Site
+from support.fronted_nodes import behind_nginx
 from support.machines import power_off
-from support.nginx import module, nginx, three_ports, wrapper_in
+from support.nginx import wrapper_in
 from support.ports import free_port
 from support.processes import end
 from support.waiting import wait_for
@@ -25,26 +24,6 @@ from support.waiting import wait_for
 @pytest.fixture(autouse=True)
 def nginx_on_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", wrapper_in(tmp_path))
-
-
-@contextmanager
-def behind_nginx(*names: str) -> Iterator[list[Site]]:
-    """Running nodes, each behind its own front nginx."""
-    with ExitStack() as closing:
-        nodes = [closing.enter_context(site()) for _ in names]
-        nodes[0].up()
-        for name, node in zip(names, nodes, strict=True):
-            port = free_port()
-            options = "--node", name, "--address", f"127.0.0.1:{port}", "--listen", f"127.0.0.1:{three_ports()}"
-            if node is nodes[0]:
-                node.hw("node", "invite", *options).good()
-            else:
-                node.hw("node", "join", nodes[0].hw("node", "invite", "--json").good().json["word"], *options).good()
-            folder = node.root / "front"
-            folder.mkdir()
-            settings = front.MachineSettings([f"127.0.0.1:{port}"], "", str(folder), module())
-            closing.enter_context(nginx(folder, front.configuration(load(node.home), settings), port))
-        yield nodes
 
 
 def publishing(port: int) -> str:

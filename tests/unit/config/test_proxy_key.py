@@ -10,12 +10,13 @@ from headworks.config import load
 from headworks.config.building.host_checks import Checks
 from headworks.config.reading.diagnostics import ConfigError
 from headworks.config.run_environment import RunFacts, expand_unit
+from headworks.model.routes import public_urls
 from headworks.model.specs import UnitSpec
 
 
 def service(directory: Path, settings: str) -> UnitSpec:
     (directory / "platform.yaml").write_text(
-        "version: 1\nplatform: test\nservices:\n  other: {command: [other], proxy: 9000}\n"
+        "version: 1\nplatform: test\nvolumes: {files: {}}\nservices:\n  other: {command: [other], proxy: 9000}\n"
         f"  web: {{command: [serve, $PORT, x$PORTAL], {settings}}}\n"
     )
     return load(directory, checks=Checks()).spec.units["main/web"]
@@ -28,7 +29,17 @@ def service(directory: Path, settings: str) -> UnitSpec:
         ("proxy: 'example.com:80'", "invalid proxy address"),
         ("proxy: {listen: 80, name: 'a; b'}", "invalid host name"),
         ("proxy: {listen: 443, tls: true}", "`tls` requires `name`"),
-        ("proxy: 80, data: true", "mutually exclusive"),
+        ("proxy: 80, listen: {http: 'tcp://127.0.0.1:81'}", "mutually exclusive"),
+        ("proxy: 80, data: true, instances: 2", "must not overlap"),
+        ("proxy: {listen: 80, overlap: true}, data: true", "cannot overlap"),
+        ("proxy: {path: /api}", "requires `listen` or `name`"),
+        ("proxy: {listen: 80, path: '/a b; c'}", "invalid path prefix"),
+        ("proxy: {listen: 80, path: /a/..}", "invalid path prefix"),
+        ("proxy: {name: a.test, tls: yes}", "invalid value"),
+        ("proxy: {name: '*.a.test', tls: auto}", "cannot obtain a certificate"),
+        ("proxy: {name: a.test, tls: auto, redirect: 0}", "requires an HTTP port"),
+        ("proxy: {name: a.test, tls: auto, redirect: 9000}", "already uses port 9000"),
+        ("proxy: {name: a.test, tls: auto, acme: {directory: 'http://localhost'}}", "must be an HTTPS URL"),
         ("proxy: 80, instances: 101", "too many instances"),
         ("proxy: 9000", "already uses port 9000"),
     ],
@@ -46,3 +57,23 @@ def test_a_run_and_its_checks_use_the_private_port(tmp_path: Path, url: str) -> 
     assert (launch.argv, launch.env["PORT"]) == (("serve", "61234", "x$PORTAL"), "61234")
     assert launch.health is not None
     assert (launch.health.target, launch.health.headers["Host"]) == ("http://127.0.0.1:61234/up", "shop.test:9000")
+
+
+def test_names_accept_variables_and_default_to_the_standard_ports(tmp_path: Path) -> None:
+    unit = service(tmp_path, "vars: {host: Shop.test}, proxy: {name: ['*.shop.test', '${host}'], path: /a/, tls: true}")
+    assert public_urls(unit) == ["https://shop.test/a", "https://*.shop.test/a"]
+
+
+@pytest.mark.parametrize(
+    ("settings", "overlaps"),
+    [
+        ("proxy: 80", True),
+        ("proxy: 80, data: true", False),
+        ("proxy: {listen: 80, overlap: false}", False),
+        ("proxy: 80, env: {DIR: '${volume:files}'}", False),
+        ("proxy: 80, env: {DIR: '${volume:files}'}, instances: 2", True),
+        ("proxy: {listen: 80, overlap: true}, env: {DIR: '${volume:files}'}", True),
+    ],
+)
+def test_only_stateless_services_get_a_standby(tmp_path: Path, settings: str, overlaps: bool) -> None:
+    assert bool(service(tmp_path, settings).standby_name) == overlaps

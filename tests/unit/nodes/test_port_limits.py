@@ -22,7 +22,8 @@ from headworks.nodes import certificates
 from headworks.nodes import nginx as front
 from headworks.nodes.calls import client_context, context_of, open_tls
 from headworks.nodes.identity import Identity, Peer, host_and_port
-from headworks.nodes.published import BEGIN_S, BURST_S, NODE_CONNECTIONS_MAX, Neighbour, Ports, configuration
+from headworks.nodes.published import NODE_CONNECTIONS_MAX, Neighbour, Ports, configuration
+from headworks.nodes.virtual_hosts import BEGIN_S, BURST_S
 from support.nginx import Greeter, module, nginx, node, running, three_ports, tls_of
 from support.nodes import Authority, signed_again
 from support.ports import free_port

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import http.client
 import socket
 import ssl
@@ -14,15 +15,16 @@ from socketserver import TCPServer
 import pytest
 
 from headworks.home import Layout
+from headworks.model.conditions import ConditionRegistry
 from headworks.model.specs import Publish
-from headworks.model.state import Instance, Status
+from headworks.model.state import Instance, State, Status
 from headworks.nodes.published import Neighbour, Ports, configuration
 from headworks.system.nodes.nginx_control import NginxControl
-from headworks.system.nodes.published_ports import _is_ready
+from headworks.system.nodes.published_ports import _is_ready, reachable, reporting_errors
 from support.nginx import module, nginx, node, three_ports
 from support.nodes import Authority
 from support.ports import free_port
-from support.waiting import wait_for
+from support.waiting import TIMEOUT_S, wait_for
 
 NAME = "shop.example.com"
 
@@ -150,3 +152,32 @@ def test_a_node_that_does_not_answer_gets_few_requests_while_the_service_runs_he
 def test_an_instance_that_has_ended_is_served_only_while_it_starts_again(status: Status, is_served: bool) -> None:
     instance = Instance("shop/web", "shop/web", up=True, status=status, failures=1)
     assert _is_ready(instance, was_ready=True) == is_served
+
+
+def test_a_missed_heartbeat_removes_all_routes_except_those_to_quorum_members() -> None:
+    member, shared = {"main/kafka:9093": Publish(9093, member=True)}, {"a/db:7000": Publish(7000, member=True)}
+    by_node = {"late": {**member, **shared, "a/web": Publish(80)}, "up": shared}
+    assert reachable(by_node, {"late"}, State()) == {"late": member, "up": shared}
+    assert reachable(by_node, set(), State()) == by_node
+
+
+def test_a_start_waits_until_nginx_has_released_its_port(tmp_path: Path) -> None:
+    first, port = Authority().node(tmp_path / "first", "first", f"127.0.0.1:{three_ports()}"), free_port()
+    served = {"a/db": Publish(port)}
+    away = Ports(first, {}, frozenset(), {"edge-1": Neighbour(f"127.0.0.1:{free_port()}", "1A", served)}, {}, module())
+    control = NginxControl(folder := Path(first.home, Layout.NGINX_FOLDER))
+    control.load(away)
+    with nginx(folder, control.file.read_text(), port):
+        wait_for(lambda: control.load(away), "the first configuration")
+        control.load(away._replace(here=served))
+        control.await_release({port}, TIMEOUT_S)
+        socket.create_server(("127.0.0.1", port)).close()
+
+
+def test_a_bug_in_routing_is_a_condition() -> None:
+    async def turn() -> None:
+        raise KeyError("shop/api")
+
+    conditions = ConditionRegistry()
+    assert asyncio.run(reporting_errors(turn, conditions, "nginx")()), "it is retried"
+    assert [(item.id, "shop/api" in item.text) for item in conditions.all()] == [("faults:nginx", True)]

@@ -80,7 +80,7 @@ def check_data(units: Iterable[tuple[Declared, UnitSpec]], shared_dir: str) -> N
     owners = []
     for declared, spec in units:
         if spec.data is None:
-            if shared_dir and may_move(spec.node) and _mentions(spec, shared_dir):
+            if shared_dir and may_move(spec.node) and mentions(spec, shared_dir):
                 message = f"`{spec.name}` uses `${{data_dir}}` and may move to another node, but its data does not move"
                 declared.warn(("node",), message, "to keep the data, name one node and add `data: true`")
             continue
@@ -108,7 +108,8 @@ def check_data(units: Iterable[tuple[Declared, UnitSpec]], shared_dir: str) -> N
             second.refuse(("data",), message, hint, key=True)
 
 
-def _mentions(spec: UnitSpec, path: str) -> bool:
+def mentions(spec: UnitSpec, path: str) -> bool:
+    """Whether any setting of a unit contains a path."""
     return msgspec.json.encode(path)[1:-1] in msgspec.json.encode(spec)
 
 

@@ -106,7 +106,9 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
 
 
 def _missing_extras(spec: UnitSpec) -> list[tuple[str, str]]:
-    """The extras that a stage lacks, each with the key (`from` or `to`) that needs it."""
+    """The extras that a unit lacks, each with the key that needs it."""
+    if spec.proxy is not None and spec.proxy.acme is not None and not extras.is_installed("acme"):
+        return [("proxy", "acme")]
     if spec.stage is None:
         return []
     from headworks.connectors.table import connectors_of

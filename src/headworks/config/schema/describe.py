@@ -37,7 +37,7 @@ from headworks.config.schema.field_types import Duration, Lifetime, Percentage, 
 from headworks.config.schema.limits import UnitLimits
 from headworks.config.schema.placement import ONLY_DEPLOYED, Access, Needs
 from headworks.config.schema.platform import Application, Engines, MachineHealth, Platform
-from headworks.config.schema.proxy import HttpProxy
+from headworks.config.schema.proxy import AcmeSettings, HttpProxy
 from headworks.config.schema.section import NESTED, Section
 from headworks.config.schema.stages import Stage
 from headworks.config.schema.streams import Sasl, Streams, Tls
@@ -352,7 +352,8 @@ def page() -> str:
         ("`publish:`", Publish, None), ("`data:` of a unit", Data, None),
         ("`snapshot:` of data", DataSnapshot, None), ("`bind:`", Bind, None),
         ("`limits:`", UnitLimits, None), ("`mounts:`", ContainerMount, None),
-        ("`proxy:`", HttpProxy, None), ("`upgrade:`", Upgrade, None), ("`smoke:` of an upgrade", SmokeTest, None),
+        ("`proxy:`", HttpProxy, None), ("`acme:` of a proxy", AcmeSettings, None),
+        ("`upgrade:`", Upgrade, None), ("`smoke:` of an upgrade", SmokeTest, None),
     )  # fmt: skip
     for title, section, without in sections:
         known = fields_of(without) if without else {}

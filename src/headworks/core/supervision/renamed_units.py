@@ -47,7 +47,7 @@ def _identity(unit: UnitSpec) -> list[str]:
     if unit.publish is not None:
         parts.append(unit.publish.port)
     if unit.proxy is not None:  # its checks use a private port
-        parts.append((unit.proxy.port, unit.proxy.name))
+        parts.append((unit.proxy.port, unit.proxy.name + unit.proxy.path))
     elif unit.ready.probe is not None and unit.ready.probe.kind in ("tcp", "http"):
         target = unit.ready.probe.target
         parts.append((target, unit.vars if "${" in target else None))
@@ -84,7 +84,13 @@ def claim_holders(state: State) -> dict[str, list[str]]:
 
 def running_predecessor(state: State, instance: Instance) -> str:
     """Return a removed instance that must exit before this one starts, or an empty string."""
-    if not state.claim_holders or instance.run is not None or (unit := state.spec_of(instance)) is None:
+    if instance.run is not None or (unit := state.spec_of(instance)) is None:
+        return ""
+    if unit.proxy is not None and unit.proxy.hold_s:  # such as the standby of a configuration that was stateless
+        siblings = (other for other in state.instances.values() if other.unit == instance.unit and other.run)
+        if leftover := next((other.name for other in siblings if not unit.has_instance(other.name)), ""):
+            return leftover
+    if not state.claim_holders:
         return ""
     if instance.last is None:
         conflicts = sorted(_conflicts(unit))

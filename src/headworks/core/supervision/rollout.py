@@ -11,7 +11,7 @@ configuration of a healthy one that is removed.
 
 An instance is updated immediately if it did not work with the previous configuration, or is the only one of its unit.
 So are instances that must all release an address before any can bind the new one. A service with `proxy:` first gets a
-standby (`standby.py`), so even its only instance waits for its turn.
+standby (`standby.py`), so even its only instance waits for its turn, unless its runs must not overlap.
 
 Deployed units (`upgrade:`) have their own durations, measured from readiness, and smoke tests for each instance.
 
@@ -59,7 +59,7 @@ def begin(draft: Draft, old: PlatformSpec, name: str, now: Now) -> None:
     old_digest = run_digest(before)
     specs = {**draft.previous.get(name, {}), old_digest: PreviousSpec(before, old.root)}
     rejected, freed = _scaled_down(draft, before, now) if old_digest == applied else ("", [])
-    has_cover = len(unit.instance_names()) > 1 or unit.proxy is not None
+    has_cover = len(unit.instance_names()) > 1 or bool(unit.standby_name and before.standby_name)
     is_spared = (has_cover or bool(rejected)) and before.kind == unit.kind == "service"
     is_spared = is_spared and not waits_for_restart(draft, unit)
     is_spared = is_spared and not any(_collide(previous.unit, unit) for previous in specs.values())
@@ -180,7 +180,7 @@ def update_progress(state: State, instance: Instance, now: Now) -> Progress | No
 def _standby_progress(state: State, instance: Instance, trial_s: float, now: Now) -> Progress | None:
     """Delay the replacement of a proxied instance until the standby has served for `trial_s`."""
     spec, extra = state.unit(instance.unit), standby.standby_of(state, instance.unit)
-    if spec is None or spec.proxy is None or not standby.awaits_replacement(instance):
+    if spec is None or not spec.standby_name or not standby.awaits_replacement(instance):
         return None
     if extra is None or standby.is_outdated(state, extra):
         is_covered = extra is not None and standby.is_serving(extra) and not standby.is_serving(instance)

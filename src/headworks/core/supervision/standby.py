@@ -4,6 +4,8 @@ An instance has one run at a time, so it cannot hand over to its own successor. 
 therefore starts with the applied configuration. The regular instances are replaced only while it is serving, and it is
 removed when they serve again. If it fails, they are left alone.
 
+A stateful service (`ServiceProxy.hold_s`) has no standby: it stops first, and the proxy holds its requests.
+
 Only its name (`UnitSpec.standby_name`) marks a standby, and the ordinary rules of `supervise.py` run it.
 """
 
@@ -64,7 +66,7 @@ def _keeps_serving(state: State, spec: UnitSpec, instance: Instance) -> bool:
 
 def is_needed(state: State, spec: UnitSpec, extra: Instance) -> bool:
     """Whether to keep an instance that is not configured: the standby, or one that `instances:` has dropped."""
-    if spec.proxy is None or not extra.up or extra.held:
+    if not spec.standby_name or not extra.up or extra.held:
         return False
     regular = [instance for instance in instances_of(state, spec.full_name) if instance.up and not instance.held]
     serving = [_keeps_serving(state, spec, instance) for instance in regular if instance.status is not Status.DONE]

@@ -9,6 +9,7 @@ import msgspec
 from headworks.config.planning import Change
 from headworks.core.cluster.convergence import NodeRelease
 from headworks.model.provisions import PendingRevocation
+from headworks.model.routes import Traffic
 
 ReleaseState = Literal["current", "upgrading", "going back", "released", "rolled back", "new"]
 
@@ -56,6 +57,8 @@ class AppShape(msgspec.Struct, frozen=True):
     nodes: dict[str, NodeRelease] = {}
     missing: dict[str, str] = {}
     addresses: list[str] = []  # URLs from `proxy:` and `publish:`, of the units configured on this node
+    urls: dict[str, list[str]] = {}  # the same by service, the main URL first
+    traffic: dict[str, Traffic] = {}  # by service with `proxy:` on this node
 
 
 class CandidateShape(msgspec.Struct, frozen=True):

@@ -33,6 +33,7 @@ from headworks.host.releases.defects import check_usable
 from headworks.host.releases.folders import AppFolder
 from headworks.model.events import Event, UpgradeControlled, UpgradeRequested
 from headworks.model.releases import OF_FILES, OF_PLATFORM, Deployment, Release
+from headworks.model.routes import public_urls
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import Now, Request, State
 from headworks.system.api import cluster_apps
@@ -74,19 +75,19 @@ async def apps(context: ApiContext, http: Http) -> Apps:
     by_name = {name: _app(state, name, count, now) for name, count in counts.items()}
     by_name |= await cluster_apps.shown(context)
     by_name |= {name: cluster_apps.marked(context, shape) for name, shape in by_name.items()}
-    for app, url in sorted(set(_addresses(state))):
-        by_name[app] = msgspec.structs.replace(by_name[app], addresses=[*by_name[app].addresses, url])
+    by_name = {name: _with_web(context, shape, state) for name, shape in by_name.items()}
     remote_clients = context.nodes.apps.remote_clients.required() if context.nodes.apps is not None else None
     revocations = list(pending_revocations(context.controller.state, remote_clients))
     return Apps([shape for _, shape in sorted(by_name.items())], candidate_shapes, revocations=revocations)
 
 
-def _addresses(state: State) -> Iterable[tuple[str, str]]:
-    for unit in state.spec.units.values() if state.spec is not None else ():
-        if unit.publish is not None and unit.publish.name:
-            yield unit.app, f"https://{unit.publish.name}"
-        elif unit.proxy is not None:
-            yield unit.app, unit.proxy.url
+def _with_web(context: ApiContext, shape: AppShape, state: State) -> AppShape:
+    """Add the URLs and the traffic of an app's services."""
+    units = state.spec.units if state.spec is not None else {}
+    urls = {name: public_urls(unit) for name, unit in units.items() if unit.app == shape.name and public_urls(unit)}
+    traffic = {name: recent for name in urls if (recent := context.proxy.traffic.recent(name)) is not None}
+    addresses = sorted({url for of_unit in urls.values() for url in of_unit})
+    return msgspec.structs.replace(shape, addresses=addresses, urls=urls, traffic=traffic)
 
 
 def _app(state: State, name: str, units: int, now: Now) -> AppShape:

@@ -27,6 +27,7 @@ from headworks.system.health.metrics import METRICS as HEALTH_METRICS
 from headworks.system.health.metrics import Sample, samples
 from headworks.system.processes.broker import Broker
 from headworks.system.processes.declared_topics import DeclaredTopics
+from headworks.system.proxy import traffic
 
 if TYPE_CHECKING:
     from headworks.streams.client.connect import ClusterAddress
@@ -63,6 +64,7 @@ METRICS = {
     "headworks_broker_user_bytes_total": ("counter", "Bytes produced or fetched by the user since the broker started"),
     "headworks_broker_user_delayed_seconds_total": ("counter", "Time for which the user was throttled by a quota"),
     **stages.METRICS,
+    **traffic.METRICS,
     "headworks_commits_total": ("counter", "Commits to the store"),
     "headworks_commit_seconds_total": ("counter", "Time spent waiting for the store"),
     "headworks_loop_turns_total": ("counter", "Iterations of the control loop"),
@@ -89,7 +91,7 @@ async def metrics(context: ApiContext, http: Http) -> PlainTextResponse:
     conditions = [condition for condition in await context.survey.current() if not condition.pending]
     health = samples(await context.health.measure(), context.health.machine)
     more = [*await _of_topics(context.broker, context.topics), *health, *_of_versions(versions)]
-    more += [*stages.samples(context), ("headworks_conditions", {}, len(conditions))]
+    more += [*stages.samples(context), *context.proxy.traffic.samples(), ("headworks_conditions", {}, len(conditions))]
     more += [("headworks_condition", {"id": condition.id, "kind": condition.kind}, 1) for condition in conditions]
     for where, count in context.unit_data.dropped_values().items():
         more.append(("headworks_values_dropped_total", {"where": where}, count))

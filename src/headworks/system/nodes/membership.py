@@ -160,6 +160,7 @@ class Nodes:
     def __init__(self, home: str, own: Store, controller: Controller, boot: BootConnection) -> None:
         self.joined: JoinedNode | None = None
         self.stage_targets: Callable[[], dict[str, list[TargetState]]] = dict
+        self.on_routes_changed: Callable[[], None] = lambda: None
         self.on_members_changed: Callable[[], None] = lambda: None
         self.on_changed: Callable[[], object] = lambda: None  # also called on joining and leaving
         self.member_turn: Callable[[Request], Awaitable[str]]  # set by `serving.py`
@@ -250,6 +251,7 @@ class Nodes:
         apps = ClusterApps(this_node, self._started_at, partial(serving_units, cluster_store, self.peers))
         apps.edges.on_change.append(self._grants_changed)
         published = PublishedPorts(this_node, lambda: self.identity, cluster_store, apps.edges)
+        published.on_change = self.on_routes_changed
         node = self.joined = JoinedNode(identity, cluster_store, members, Addresses(self), apps, published)
         self._controller.on_commit.append(node.on_commit)
         self._boot.on_seen.append(self._boot_seen)

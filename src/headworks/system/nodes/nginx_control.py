@@ -14,7 +14,7 @@ import re
 import signal
 import socket
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from math import inf
 from pathlib import Path
@@ -22,12 +22,13 @@ from pathlib import Path
 from headworks import files
 from headworks.host.port_owners import LISTENING
 from headworks.host.process_sockets import open_sockets
-from headworks.host.processes import arguments
+from headworks.host.processes import arguments, family
 from headworks.nodes.published import DIGEST_SOCKET, Ports, configuration
 
 RETRY_S = 5.0  # between reloads of the same configuration; nginx itself retries a bind for 2.5 s
 LOAD_S_MAX = 30.0  # a load that logs no error counts as failed after this time
 QUERY_S = 1.0
+RELEASE_S = 4.0
 LOG_TAIL_BYTES = 64 * 1024
 _FATAL = re.compile(r"\[emerg\] (?:\d+#\d+: )?(?!\d+#|still could not bind)(.+)")
 
@@ -47,8 +48,7 @@ class NginxControl:
 
     def load(self, ports: Ports) -> bool:
         """Write the configuration and reload nginx if necessary. Call it again until it returns True."""
-        renewed_at = [os.stat(path).st_mtime_ns for path in ports.certificates.values()]
-        digest = hashlib.blake2b(os.fsencode(f"{configuration(ports)}{renewed_at}"), digest_size=16).hexdigest()
+        digest = hashlib.blake2b(os.fsencode(configuration(ports)), digest_size=16).hexdigest()
         return self.load_text(configuration(ports, digest), digest)
 
     def load_text(self, text: str, digest: str) -> bool:
@@ -91,6 +91,14 @@ class NginxControl:
         if taken and (pid := self.pid()):
             taken -= {listener.tcp.port for listener in open_sockets([pid], LISTENING)}
         return frozenset(taken)
+
+    def await_release(self, ports: Collection[int], timeout_s: float = RELEASE_S) -> None:
+        """Wait while nginx still forwards one of these loopback ports to another node."""
+        deadline = time.monotonic() + timeout_s
+        while ports and time.monotonic() < deadline and (pid := self.pid()):
+            if not any(listener.tcp.port in ports for listener in open_sockets(family(pid), LISTENING)):
+                return
+            time.sleep(0.05)
 
     def _active_digest(self) -> str:
         with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:

@@ -2,7 +2,8 @@
 
     /serves/NODE    a node's ready published services, by name
 
-The entry of a node that is down is ignored.
+The entry of a node that is down is ignored, except for the ports of quorum members: a missed heartbeat must not
+partition a healthy quorum.
 
     store_routes.py        the routes to a store that is itself behind a published port
     nginx_control.py       reloads, and why one failed
@@ -16,10 +17,11 @@ from __future__ import annotations
 import asyncio
 import re
 import shlex
-import ssl
-from collections.abc import Callable, Mapping, Sequence
+import zlib
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 
 import msgspec
@@ -31,19 +33,22 @@ from headworks.core.draft import instances_of
 from headworks.core.supervision.rollout import HEALTHY
 from headworks.errors import Error, NotFound
 from headworks.home import Layout
-from headworks.host.process_log import log
+from headworks.host.process_log import log, log_error
 from headworks.host.process_sockets import unix_connections
 from headworks.host.processes import family
-from headworks.model.conditions import Condition
+from headworks.model.conditions import Condition, ConditionRegistry
+from headworks.model.proxy import PRIVATE_PORTS, ServiceProxy, certificate_secret
 from headworks.model.specs import Publish
 from headworks.model.state import Instance, State, Status
-from headworks.nodes import host_addresses, nginx
+from headworks.nodes import host_addresses, nginx, published
 from headworks.nodes.identity import Identity, host_and_port
-from headworks.nodes.published import EDGE_SOCKET, Neighbour, Ports, Served, edge_routes
+from headworks.nodes.published import EDGE_SOCKET, PROXY_ENTRY, Announcement, Neighbour, Ports, Served, edge_routes
 from headworks.sockets import is_loopback
 from headworks.system.loop.tasks import repeat
 from headworks.system.nodes import store_routes
+from headworks.system.nodes.acme_account import account_thumbprint
 from headworks.system.nodes.app_registry import ThisNode
+from headworks.system.nodes.certificate_copies import usable_certificate
 from headworks.system.nodes.cluster_store import ClusterStore
 from headworks.system.nodes.dead_peers import close_connections, disconnect_dead_peers
 from headworks.system.nodes.edge_grants import EdgeGrants
@@ -55,7 +60,7 @@ SERVES = "/serves"
 FAILURES_MAX = 2  # consecutive failures for which clients wait for a restart before they go to other nodes
 ENDED = frozenset({Status.FAILED, Status.DONE, Status.SKIPPED})  # no start follows
 AGAIN_S = 5.0
-REFRESH_S = 300.0  # picks up renewed certificates and changed addresses
+REFRESH_S = 300.0  # picks up changed addresses
 RELOAD_S = 0.2  # between checks whether nginx has loaded its configuration
 FAILED_S = 2.0  # the same after a failure
 TAKEN_S = 0.5  # between retries of a port that is in use
@@ -110,9 +115,12 @@ class PublishedPorts:
         shared.on_published = self._use_report
         shared.on_kept = self._wake.set
         self._spec = node.controller.state.spec
-        self._here = _published(node.controller.state)  # the services assigned to this node
+        self._here = _published(node.controller.state, identity())  # the services assigned to this node
         self._served: Served | None = None  # the ready services, as last announced
         self._ports: Ports | None = None  # what nginx must serve; None if it is not needed
+        self.announcements: Sequence[Announcement] | None = None  # for the proxy; None before the first turn
+        self.on_change: Callable[[], None] = lambda: None
+        self._certificate_problems: dict[str, str] = {}  # by host name
         self._nginx = NginxControl(self._folder)
         self._installed: tuple[str, tuple[int, int]] | None = None  # nginx's stream module and version, once needed
         self._missing: NotFound | None = None  # set while nginx is needed but not installed
@@ -129,7 +137,7 @@ class PublishedPorts:
     def on_commit(self, state: State, _: set[str]) -> None:
         """Schedule an update if this node's published services or their readiness have changed."""
         if state.spec is not self._spec:
-            self._spec, self._here = state.spec, _published(state)
+            self._spec, self._here = state.spec, _published(state, self._identity())
             self._wake.set()
         elif self._here and self._ready(state) != self._served:
             self._wake.set()
@@ -142,7 +150,7 @@ class PublishedPorts:
         """Runs until it is cancelled."""
         await asyncio.gather(
             self._mirror.follow(),
-            repeat(self._turn, self._wake),
+            repeat(reporting_errors(self._turn, self._node.controller.conditions, "nginx"), self._wake),
             repeat(self._disconnect_dead_peers, self._check_peers),
             self._supervise(),
         )
@@ -169,9 +177,14 @@ class PublishedPorts:
     async def _turn(self) -> float | None:
         if self._has_reports and self._shared.answers and self._mirror.place is not None:
             self._use_store()
-        ready = self._ready(self._node.controller.state)
-        before, self._ports = self._ports, await self._all_ports(ready)
+        state = self._node.controller.state
+        self._here = _published(state, self._identity())
+        ready = self._ready(state)
+        before, self._ports = self._ports, await self._all_ports(state, self._here, ready)
         self._ports_known.set()
+        if (announced := published.announcements(self._ports) if self._ports else []) != self.announcements:
+            self.announcements = announced
+            self.on_change()
         if self._ports is not None:  # bound units start as soon as `UNIT:PORT` is announced, so it must work by then
             usable = self._forwarded.union(self._known())
             ready = {name: publish for name, publish in ready.items() if ":" not in name or name in usable}
@@ -185,7 +198,8 @@ class PublishedPorts:
             if self._mirror.place is not None:
                 await self._process.stop()  # it may have been adopted
         self._report()
-        again_s = AGAIN_S if self._missing or self._failure or self._has_reports else None
+        has_names = self._ports is not None and published.browser_routes(self._ports)  # their certificates may change
+        again_s = AGAIN_S if self._missing or self._failure or self._has_reports or has_names else None
         try:
             await asyncio.to_thread(self._directory.save)
         except OSError:  # a full disk must not keep this node from announcing its services
@@ -215,17 +229,19 @@ class PublishedPorts:
             if _is_served(state, name, publish.port, was_ready=name in known)
         }
 
-    async def _all_ports(self, ready: Served) -> Ports | None:
-        own, seen = self._identity(), self._node.members.seen
+    async def _all_ports(self, state: State, here: Served, ready: Served) -> Ports | None:
+        """Everything is read before the first `await`, so the result is one consistent snapshot."""
+        own, members = self._identity(), self._node.members
         self._missing = None
         if own is None:
             return None
-        others = {}
-        edges = self._edges.all()
-        for name in sorted(seen.keys() - {own.name, *edges}):
-            is_up = self._node.members.is_up(name) or bool(self._node.members.cut_off_at)
-            served = self._directory.by_node.get(name, {}) if is_up else {}
-            others[name] = Neighbour(seen[name].member.address, seen[name].member.serial, served)
+        servers = {
+            name: members.seen[name].member for name in sorted(members.seen.keys() - {own.name, *self._edges.all()})
+        }
+        down = set() if members.cut_off_at else {name for name in servers if not members.is_up(name)}
+        served = reachable({name: self._directory.by_node.get(name, {}) for name in servers}, down, state)
+        others = {name: Neighbour(member.address, member.serial, served[name]) for name, member in servers.items()}
+        edge_ports = self._edge_ports(state, here)
         routes = self._routes({**others, own.name: Neighbour(own.address, own.serial, ready)})
         routes = store_routes.to_other_machines(routes, own.name)
         if (
@@ -235,7 +251,7 @@ class PublishedPorts:
         ):  # no nginx is in front
             return None
         others = store_routes.with_routes(others, routes)
-        if not self._here and not any(node.served for node in others.values()):
+        if not here and not any(node.served for node in others.values()):
             return None
         try:
             module, version = self._installed = self._installed or await asyncio.to_thread(_find_nginx)
@@ -243,21 +259,33 @@ class PublishedPorts:
             self._missing = error
             return None
         self._node_ports |= {host_and_port(node.address)[1] for node in others.values()}
-        wanted = {publish.port for node in others.values() for publish in node.served.values()}
-        taken = await asyncio.to_thread(
-            self._nginx.taken_ports, wanted - {publish.port for publish in self._here.values()}
-        )
+        wanted = {publish.port for node in others.values() for publish in node.served.values() if not publish.proxy}
+        taken = await asyncio.to_thread(self._nginx.taken_ports, wanted - {publish.port for publish in here.values()})
         for port in sorted(taken - self._taken):
             log(f"cannot forward 127.0.0.1:{port} to other nodes: the port is in use; retrying")
         self._taken = taken
-        return Ports(own, self._here, frozenset(ready), others, {}, module, taken, version, self._edge_ports())
+        ports = Ports(own, here, frozenset(ready), others, {}, module, taken, version, edge_ports)
+        return ports._replace(certificates=await asyncio.to_thread(self._certificates, ports))
 
-    def _edge_ports(self) -> dict[str, frozenset[int]] | None:
+    def _certificates(self, ports: Ports) -> dict[str, str]:
+        """The usable certificates by host name. Blocks."""
+        home, routes = Path(self._node.home), published.browser_routes(ports)
+        certificates, problems = {}, {}
+        for route in routes:
+            names = [other.name for other in routes if other.unit == route.unit]
+            copy, problem = usable_certificate(home, self._folder, route.name, names)
+            if problem and (home / Layout.SECRETS / certificate_secret(route.name)).exists():
+                problems[route.name] = problem
+            if copy:
+                certificates[route.name] = str(self._folder / copy)
+        self._certificate_problems = problems
+        return certificates
+
+    def _edge_ports(self, state: State, here: Served) -> dict[str, frozenset[int]] | None:
         """The local ports that each edge node may use."""
         if not self._edges.is_known:
             return None
-        state = self._node.controller.state
-        ports = {entry: publish.port for entry, publish in self._here.items() if _is_for_clients(state, entry)}
+        ports = {entry: publish.port for entry, publish in here.items() if _is_for_clients(state, entry)}
         return {
             self._node.members.seen[name].member.serial: frozenset(
                 port for entry, port in ports.items() if grant.may_connect(entry)
@@ -281,6 +309,10 @@ class PublishedPorts:
         elif self._ports is not None and self._failure:
             command = f"tail {shlex.quote(str(self._nginx.log))}"
             faults = [Condition("nginx", self._failure, "fix the cause; Headworks retries automatically", command)]
+        for name, problem in self._certificate_problems.items() if self._ports is not None else ():
+            faults.append(
+                Condition(f"nginx:{name}", problem, "replace the secret; any previous certificate remains in use")
+            )
         self._node.controller.conditions.set("nginx", faults)
 
     # --- the process
@@ -325,10 +357,8 @@ class PublishedPorts:
             resolved = dict(zip(serving, threads.map(_with_number, serving.values()), strict=True))
         self._has_addresses = all(is_confirmed for _, is_confirmed in resolved.values())
         others = {**ports.others, **{name: node for name, (node, _) in resolved.items()}}
-        secrets = sorted(Path(self._node.home, Layout.SECRETS).glob("*.pem"))
-        certificates = {file.stem: str(file) for file in secrets if _is_certificate(file)}
         try:
-            self._is_loaded = self._nginx.load(ports._replace(others=others, certificates=certificates))
+            self._is_loaded = self._nginx.load(ports._replace(others=others))
         except OSError as error:
             self._set_failure(f"cannot write the nginx configuration for the published ports: {error}")
             raise
@@ -346,9 +376,48 @@ class PublishedPorts:
             self._loop.call_soon_threadsafe(self._wake.set)
 
 
+def reporting_errors(
+    turn: Callable[[], Awaitable[float | None]], conditions: ConditionRegistry, component: str
+) -> Callable[[], Awaitable[float | None]]:
+    """Report a bug in routing as a condition. A crash of the system process could cause a failover."""
+
+    async def guarded() -> float | None:
+        try:
+            return await turn()
+        except (Error, OSError):
+            raise
+        except Exception as error:
+            log_error(error)
+            text, fix = (
+                f"cannot update the routes: {error!r}",
+                "nginx keeps its routes; Headworks retries automatically",
+            )
+            conditions.set(component, [Condition(component, text, fix, "hw health")])
+            return AGAIN_S
+
+    return guarded
+
+
+def reachable(by_node: Mapping[str, Served], down: set[str], state: State) -> dict[str, Served]:
+    """Drop the entries of nodes that are down, except for quorum members that no other node can replace."""
+    live_ports = {item.port for node, served in by_node.items() if node not in down for item in served.values()}
+    units = state.spec.units.values() if state.spec is not None and down else ()
+    replicated = {unit.full_name for unit in units if unit.replica_of}  # version 0.2.0 does not mark its members
+
+    def is_kept(entry: str, publish: Publish) -> bool:
+        return bool(publish.member or entry.partition(":")[0] in replicated) and publish.port not in live_ports
+
+    return {
+        node: {entry: publish for entry, publish in served.items() if node not in down or is_kept(entry, publish)}
+        for node, served in by_node.items()
+    }
+
+
 def _is_for_clients(state: State, entry: str) -> bool:
     """Peer ports carry replication, often without authentication, unless the service gives them to its clients."""
     name, _, port = entry.partition(":")
+    if entry.endswith(PROXY_ENTRY):
+        return False
     if (unit := state.unit(name)) is None or not port or int(port) not in unit.peer_ports:
         return unit is not None
     addresses = (unit.provides.address, *unit.provides.env.values()) if unit.provides is not None else ()
@@ -365,18 +434,32 @@ def _find_nginx() -> tuple[str, tuple[int, int]]:
     return module, nginx.version(executable)
 
 
-def _published(state: State) -> Mapping[str, Publish]:
+def _published(state: State, identity: Identity | None) -> Served:
     """The published services assigned to this node."""
-    units = state.spec.units if state.spec is not None else {}
-    published = {}
-    for name, unit in units.items():
+    units = [unit for unit in (state.spec.units.values() if state.spec is not None else ()) if unit.instance_names()]
+    entries = {}
+    for unit in units:
         ports = (*unit.more_ports, *unit.peer_ports)
         if unit.provides is not None and unit.provides.remote_clients:
             ports += unit.provides.published
-        if unit.publish is not None and unit.instance_names():
-            published[name] = unit.publish
-        published |= {f"{name}:{port}": Publish(port) for port in ports if unit.instance_names()}
-    return published
+        own = {unit.full_name: unit.publish} if unit.publish is not None else {}
+        own |= {f"{unit.full_name}:{port}": Publish(port) for port in ports}
+        for entry, publish in own.items():
+            is_member = unit.replica_of or publish.port in unit.peer_ports
+            entries[entry] = replace(publish, member=True) if is_member else publish
+    for unit in units:
+        if unit.proxy is not None and identity and published.is_fronted(unit.proxy, published.front_port(identity)):
+            used = {publish.port for publish in entries.values()}
+            entries[unit.full_name + PROXY_ENTRY] = _proxy_entry(unit.full_name, unit.proxy, used, Path(identity.home))
+    return entries
+
+
+def _proxy_entry(unit: str, proxy: ServiceProxy, used: set[int], home: Path) -> Publish:
+    """Nodes of version 0.2.0 read only the port and the name, so they get no name that they would route wrongly."""
+    first = zlib.crc32(unit.encode()) % len(PRIVATE_PORTS)
+    port = next(port for port in chain(PRIVATE_PORTS[first:], PRIVATE_PORTS) if port not in used)
+    name = "" if proxy.path or "*" in proxy.name else proxy.name
+    return Publish(port, name, proxy.rate_limit, proxy, account_thumbprint(home) if proxy.acme else "")
 
 
 def _is_served(state: State, name: str, port: int, *, was_ready: bool) -> bool:
@@ -390,20 +473,12 @@ def _is_served(state: State, name: str, port: int, *, was_ready: bool) -> bool:
 
 def _is_ready(instance: Instance, *, was_ready: bool) -> bool:
     """Whether clients may be routed to this instance."""
-    is_wanted = instance.up and not instance.held and instance.status not in ENDED
-    starts_again = was_ready and is_wanted and instance.failures <= FAILURES_MAX
-    return instance.status in HEALTHY or starts_again
+    return instance.status in HEALTHY or (was_ready and is_returning(instance))
 
 
-def _is_certificate(file: Path) -> bool:
-    """Whether nginx can load this file. An invalid one would keep it from starting."""
-    try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(file, password="")  # otherwise OpenSSL prompts for it
-        return True
-    except OSError as error:
-        wanted = "expected the certificate chain and an unencrypted key in PEM format, each starting on a new line"
-        log(f"cannot use the certificate {file}: {wanted if isinstance(error, ssl.SSLError) else error.strerror}")
-        return False
+def is_returning(instance: Instance) -> bool:
+    """Whether it is worth waiting for an instance that is not ready."""
+    return instance.up and not instance.held and instance.status not in ENDED and instance.failures <= FAILURES_MAX
 
 
 def _with_number(node: Neighbour) -> tuple[Neighbour, bool]:

@@ -6,10 +6,16 @@ There are two tiers because a reload closes idle keep-alive connections, which f
 sending. The edge holds the clients' connections and reloads only when an address or a certificate changes. The router
 reloads whenever a run comes or goes, and has no idle connections. Both keep serving without the system process.
 
+On a cluster node, the nginx of the published ports takes the place of the edge for port 443, and reaches the routers of
+all nodes (`nodes/published.py`). Both render the same routes (`model/routes.py`, `nodes/virtual_hosts.py`).
+
     reconciler.py      compares the state with nginx, and reports to the loop
-    sites.py           the public addresses and certificates that the edge can use
+    sites.py           the routes and certificates that the edge can use
     tier.py            one supervised nginx
-    configuration.py   nginx.conf for both tiers
+    configuration.py   nginx.conf, and the router
+    holds.py           requests that wait for a stateful service
+    traffic.py         request logs and metrics
+    renewal.py         `tls: auto`; `acme_order.py` talks to the authority
 
 The decisions are in `core/supervision/routing.py` and `core/supervision/standby.py`.
 """

@@ -9,27 +9,34 @@ import asyncio
 import random
 import shlex
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from headworks.core.draft import instances_of
 from headworks.errors import NotFound
 from headworks.home import Layout
+from headworks.host.output.output import Output
 from headworks.model.conditions import Condition
 from headworks.model.keys import PLATFORM_KEY, names_in
-from headworks.model.proxy import PortAssigned, RunDrained, RunRoute, RunRouted
+from headworks.model.proxy import PRIVATE_PORTS, Acme, PortAssigned, RunDrained, RunRoute, RunRouted
 from headworks.model.state import Run, State
 from headworks.names import unit_of
-from headworks.nodes import nginx
+from headworks.nodes import identity, nginx
+from headworks.nodes.published import Announcement, acme_orderers, front_port, is_fronted
+from headworks.nodes.virtual_hosts import REQUEST_LOGS, render
 from headworks.procfs import tcp_sockets
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
-from headworks.system.proxy.configuration import EDGE, ROUTER, edge_servers, router_servers
-from headworks.system.proxy.sites import Claim, EdgeSites, HostSelection, bind_error
-from headworks.system.proxy.tier import ProxyTier
+from headworks.system.nodes.membership import Nodes
+from headworks.system.nodes.published_ports import is_returning, reporting_errors
+from headworks.system.proxy.configuration import EDGE, HOLD, ROUTER, router_servers
+from headworks.system.proxy.holds import RequestHolds
+from headworks.system.proxy.sites import Claim, EdgeSites, Selection, bind_error
+from headworks.system.proxy.tier import ProxyTier, create_directories
+from headworks.system.proxy.traffic import TrafficLog
 
-PRIVATE_PORTS = range(61000, 65536)  # above the ephemeral ports of Linux
 BUSY_S = 0.1  # between passes while a run waits for the proxy
 IDLE_S = 3.0  # between checks of nginx and the certificates
 PATIENCE_S = 5.0  # before a problem fails a run: the previous owner of a port may be about to release it
@@ -51,8 +58,27 @@ class _Backend(NamedTuple):
         return self.is_admitted and self.run.ready_at is None
 
 
+class AutomaticName(NamedTuple):
+    """A host name with `tls: auto` that this node serves."""
+
+    unit: str
+    acme: Acme
+    is_shared: bool  # by all servers of the cluster
+    may_order: bool  # this node is responsible, and the challenge can be answered
+
+
+class _Snapshot(NamedTuple):
+    """The input of a pass."""
+
+    state: State
+    backends: list[_Backend]
+    claims: list[Claim]
+    front_port: int
+    cluster: Sequence[Announcement]  # the services behind the front nginx of any node
+
+
 class _Observation(NamedTuple):
-    selection: HostSelection
+    selection: Selection
     failure: Condition | None = None
     router_loaded: bool = False
     edge_loaded: bool = False
@@ -62,15 +88,21 @@ class _Observation(NamedTuple):
 class ProxyReconciler:
     """Runs the proxy while any service on this node needs it."""
 
-    def __init__(self, home: Path, controller: Controller, boot: BootConnection) -> None:
-        self._home, self._controller = home, controller
-        self._edge, self._router = (ProxyTier(home / Layout.PROXY_FOLDER / name, boot) for name in (EDGE, ROUTER))
-        self._sites = EdgeSites(home, self._edge)
+    def __init__(self, home: Path, controller: Controller, boot: BootConnection, nodes: Nodes, output: Output) -> None:
+        self._home, self._controller, self._nodes = home, controller, nodes
+        self._directory = directory = home / Layout.PROXY_FOLDER
+        self._edge, self._router = (ProxyTier(directory / name, boot) for name in (EDGE, ROUTER))
+        self._sites, self._holds = EdgeSites(home, self._edge), RequestHolds(directory / HOLD)
+        self.traffic = TrafficLog(directory / REQUEST_LOGS, output)
+        self.automatic: dict[str, AutomaticName] | None = None  # None until the first pass
+        self.certificates_changed = asyncio.Event()
+        self._started_at = time.monotonic()
         self._wake = asyncio.Event()
+        nodes.on_routes_changed = self._wake.set
         self._units = set[str]()
         self._waiting_since: dict[tuple[str, bool], float] = {}  # by run, and whether it is draining
         self._quiet_since: dict[str, float] = {}
-        if _claims(controller.state, _backends(controller.state)):
+        if _claims(controller.state, _backends(controller.state)) or self._edge.control.pid():
             self._find_nginx()  # before boot is seen, or running processes would count as outdated
 
     def on_commit(self, state: State, keys: set[str]) -> None:
@@ -81,23 +113,30 @@ class ProxyReconciler:
 
     async def follow(self) -> None:
         """Run until cancelled."""
-        await asyncio.gather(repeat(self._pass, self._wake), self._edge.process.follow(), self._router.process.follow())
+        passes = repeat(reporting_errors(self._pass, self._controller.conditions, "proxy"), self._wake)
+        await asyncio.gather(passes, self._edge.process.follow(), self._router.process.follow())
 
     async def _pass(self) -> float | None:
+        port = front_port(self._nodes.identity or await asyncio.to_thread(identity.load, self._home))
+        cluster = self._nodes.joined.published.announcements if self._nodes.joined is not None else None
+        if port and cluster is None and time.monotonic() < self._started_at + PATIENCE_S:
+            return BUSY_S  # or the edge would reload without the cluster's redirects
         state = self._controller.state
         backends = _backends(state)
-        claims = _claims(state, backends)
-        self._units = {unit for unit, _ in claims} | {backend.unit for backend in backends}
-        if not self._units:
+        snapshot = _Snapshot(state, backends, _claims(state, backends), port, cluster or ())
+        self._units = {unit for unit, _ in snapshot.claims} | {backend.unit for backend in backends}
+        if not self._units and not any(item.proxy.redirect_port for item in snapshot.cluster):
             return await self._shut_down()
         if state.shutting_down:
             return IDLE_S
-        if assigned := list(_assign_ports(backends, claims)):
+        if assigned := list(_assign_ports(backends, snapshot.claims)):
             self._controller.report(*assigned)
-        observed = await asyncio.to_thread(self._load, backends, claims)
+        observed = await asyncio.to_thread(self._load, snapshot)
         for tier in (self._edge, self._router):
             tier.process.wake.set()
         self._controller.conditions.set("proxy", _faults(observed))
+        if observed.edge_loaded:
+            self._set_automatic(self._automatic_names(snapshot, observed.selection))
         if events := list(self._progress(backends, observed)):
             self._controller.report(*events)
         is_loading = observed.failure is None and not (observed.router_loaded and observed.edge_loaded)
@@ -105,11 +144,32 @@ class ProxyReconciler:
 
     async def _shut_down(self) -> float | None:
         self._controller.conditions.set("proxy", [])
+        self._set_automatic({})
+        self._holds.release_except(())
+        self.traffic.read({}, set())
         for tier in (self._edge, self._router):
             tier.binary = None
             tier.control.reset()
             await tier.process.stop()
         return IDLE_S if self._edge.control.pid() or self._router.control.pid() else None  # it may not be adopted yet
+
+    def _automatic_names(self, snapshot: _Snapshot, selection: Selection) -> dict[str, AutomaticName]:
+        answered = {route.name for route in selection.routes if route.thumbprint}
+        names = {}
+        for unit, proxy in selection.accepted:
+            if proxy.acme is not None:
+                is_shared = is_fronted(proxy, snapshot.front_port)
+                for name in proxy.names:
+                    names[name] = AutomaticName(unit, proxy.acme, is_shared, not is_shared and name in answered)
+        for name, item in acme_orderers(snapshot.cluster).items():
+            assert item.proxy.acme is not None
+            names[name] = AutomaticName(item.unit, item.proxy.acme, is_shared=True, may_order=item.is_local)
+        return names
+
+    def _set_automatic(self, names: dict[str, AutomaticName]) -> None:
+        if names != self.automatic:
+            self.automatic = names
+            self.certificates_changed.set()
 
     def _find_nginx(self) -> Condition | None:
         try:
@@ -119,22 +179,26 @@ class ProxyReconciler:
             return Condition("proxy", f"the proxy is unavailable: {error.message}", error.hint or "", "hw health")
         return None
 
-    def _load(self, backends: list[_Backend], claims: list[Claim]) -> _Observation:
+    def _load(self, snapshot: _Snapshot) -> _Observation:
         """Update both tiers. Blocks."""
-        selection = HostSelection([], {}, {})
+        selection, backends = Selection([], [], {}, {}), snapshot.backends
         if (failure := self._find_nginx()) or self._edge.binary is None:
             return _Observation(selection, failure)
         ports: dict[str, list[int]] = {unit: [] for unit in self._units}
         try:
-            self._edge.create_directory()
-            self._router.create_directory()
-            selection = self._sites.select(claims)
-            edge_loaded = self._edge.load(edge_servers(selection.hosts, self._edge.binary.version))
+            create_directories(self._directory)
+            self.traffic.read(snapshot.state.spec.units if snapshot.state.spec is not None else {}, self._units)
+            selection = self._sites.select(snapshot.claims, snapshot.front_port, snapshot.cluster)
+            is_kept = self._edge.keeps_older_configuration(selection.routes, (proxy for _, proxy in selection.accepted))
+            edge_loaded = is_kept or self._edge.load(render(selection.routes, self._edge.binary.version))
             for backend in backends:
                 has_address = (backend.unit, backend.route.proxy) not in selection.errors
                 if backend.is_admitted and (has_address or not backend.is_joining):
                     ports[backend.unit].append(backend.route.port)
-            router_loaded = self._router.load(router_servers(ports))
+            holds_s = {unit: hold_s for unit in ports if not ports[unit] and (hold_s := _hold_s(snapshot.state, unit))}
+            self._holds.open(holds_s)
+            if router_loaded := self._router.load(router_servers(ports, holds_s)):
+                self._holds.release_except(holds_s)
         except OSError as error:
             return _Observation(selection, Condition("proxy", f"cannot write the proxy configuration: {error}"))
         for control in (self._router.control, self._edge.control):
@@ -170,6 +234,17 @@ class ProxyReconciler:
 def _backends(state: State) -> list[_Backend]:
     runs = ((instance.unit, instance.run) for instance in state.instances.values())
     return [_Backend(unit, run, run.route) for unit, run in runs if run is not None and run.route is not None]
+
+
+def _hold_s(state: State, unit: str) -> float:
+    """How long requests wait for a unit without a serving run: only for one that is about to have one."""
+    spec = state.unit(unit)
+    if spec is None or spec.proxy is None:
+        return 0.0
+    deployment = state.deployments.get(spec.app)
+    may_roll_back = deployment is not None and deployment.rollout is not None and not deployment.rollout.paused
+    is_expected = any(is_returning(each) or (may_roll_back and each.up) for each in instances_of(state, unit))
+    return spec.proxy.hold_s if is_expected else 0.0
 
 
 def _claims(state: State, backends: list[_Backend]) -> list[Claim]:

@@ -1,4 +1,4 @@
-"""Selects the virtual hosts that the edge can serve.
+"""Selects the routes that the edge can serve.
 
 nginx rejects a whole configuration for one occupied port or bad certificate. Checking them first confines the failure
 to the service that causes it. Everything here blocks: call it in a thread.
@@ -7,30 +7,30 @@ to the service that causes it. Everything here blocks: call it in a thread.
 from __future__ import annotations
 
 import errno
-import hashlib
 import socket
-import ssl
-import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from headworks import files
-from headworks.config.certificates import CERTIFICATE_BYTES_MAX, parse_certificate
-from headworks.home import Layout
 from headworks.host.port_owners import LISTENING
 from headworks.host.process_sockets import open_sockets
 from headworks.model.proxy import ServiceProxy
-from headworks.system.proxy.configuration import VirtualHost
+from headworks.model.routes import Route, proxy_routes, redirect_routes
+from headworks.nodes.published import Announcement, acme_orderers, is_fronted
+from headworks.nodes.virtual_hosts import short_name
+from headworks.system.nodes.acme_account import account_thumbprint
+from headworks.system.nodes.certificate_copies import usable_certificate
+from headworks.system.proxy.configuration import ROUTER
 from headworks.system.proxy.tier import ProxyTier
 
-Claim = tuple[str, ServiceProxy]  # a unit and an address that it asks for
+Claim = tuple[str, ServiceProxy]  # a unit and the addresses that it asks for
 
 
-class HostSelection(NamedTuple):
-    """`warnings` holds unusable renewals by unit; those hosts keep their previous certificate."""
+class Selection(NamedTuple):
+    """`warnings` holds the problems of units that are served nevertheless."""
 
-    hosts: list[VirtualHost]
+    routes: list[Route]
+    accepted: list[Claim]
     errors: dict[Claim, str]
     warnings: dict[str, str]
 
@@ -53,30 +53,68 @@ class EdgeSites:
         self._home, self._edge = home, edge
         self._usable = set[int]()  # the ports of the last selection
 
-    def select(self, claims: Sequence[Claim]) -> HostSelection:
-        """Of conflicting claims, the first usable one wins."""
-        selection = HostSelection([], {}, {})
+    def select(self, claims: Sequence[Claim], front_port: int, cluster: Sequence[Announcement]) -> Selection:
+        """Of conflicting claims, the first usable one wins. Names behind the front nginx only get their redirect."""
+        selection, fronted = Selection([], [], {}, {}), list[Route]()
         for unit, proxy in claims:
-            if rival := next((host.unit for host in selection.hosts if host.proxy.conflicts_with(proxy)), ""):
-                if rival != unit:
-                    selection.errors[unit, proxy] = f"{rival} already uses port {proxy.port}"
+            routes, is_behind = proxy_routes(unit, proxy), is_fronted(proxy, front_port)
+            if rival := _rival(routes, [*selection.routes, *fronted]):
+                if rival.unit != unit:
+                    selection.errors[unit, proxy] = f"{rival.unit} already uses port {rival.port}"
                 continue
-            certificate, problem = self._certificate(proxy.name) if proxy.tls else ("", "")
-            if error := self._port_problem(proxy) or ("" if certificate else problem):
+            if is_behind:
+                fronted += routes
+            elif error := self._port_problem(routes[0]) or self._add(selection, routes, proxy):
                 selection.errors[unit, proxy] = error
                 continue
-            selection.hosts.append(VirtualHost(unit, proxy, certificate))
-            if problem:
-                selection.warnings[unit] = f"{problem}; the previous certificate remains in use"
-        self._usable = {host.proxy.port for host in selection.hosts}
-        return selection
+            selection.accepted.append((unit, proxy))
+        orderers = {name: announcement.thumbprint for name, announcement in acme_orderers(cluster).items()}
+        for unit, proxy in dict.fromkeys([*selection.accepted, *((item.unit, item.proxy) for item in cluster)]):
+            self._add_redirects(selection, unit, proxy, orderers if is_fronted(proxy, front_port) else None, front_port)
+        dual = {route.port: route._replace(host="::") for route in selection.routes if route.ipv6}
+        ipv6 = {port for port, route in dual.items() if not self._port_problem(route)}
+        self._usable = {route.port for route in selection.routes}
+        return selection._replace(routes=[route._replace(ipv6=route.port in ipv6) for route in selection.routes])
 
-    def _port_problem(self, proxy: ServiceProxy) -> str:
-        error = bind_error(proxy.host, proxy.port)
-        if error is None or (error.errno == errno.EADDRINUSE and self._is_own(proxy.port)):
+    def _add(self, selection: Selection, routes: list[Route], proxy: ServiceProxy) -> str:
+        """Add the routes of a claim with their certificates, or return why one has none."""
+        for index, route in enumerate(routes):
+            certificate = problem = ""
+            if proxy.tls:
+                certificate, problem = usable_certificate(self._home, self._edge.directory, route.name, proxy.names)
+            if problem and certificate:
+                selection.warnings[route.unit] = f"{problem}; the previous certificate remains in use"
+            elif problem and not proxy.acme:
+                return problem
+            routes[index] = route._replace(
+                certificate=certificate, upstream=f"unix:../{ROUTER}/{short_name(route.unit)}"
+            )
+        selection.routes.extend(routes)
+        return ""
+
+    def _add_redirects(
+        self, selection: Selection, unit: str, proxy: ServiceProxy, orderers: Mapping[str, str] | None, front_port: int
+    ) -> None:
+        """`orderers` has the thumbprints of the cluster by name, or is None if this node orders for itself."""
+        routes = redirect_routes(unit, proxy)
+        rival = _rival(routes, selection.routes)
+        if routes and (problem := f"{rival.unit} uses its port" if rival else self._port_problem(routes[0])):
+            selection.warnings[unit] = f"the redirect to HTTPS is unavailable: {problem}"
+            return
+        if orderers is None:
+            thumbprint = account_thumbprint(self._home) if proxy.acme else ""
+            selection.routes.extend(route._replace(thumbprint=thumbprint) for route in routes)
+        else:
+            selection.routes.extend(
+                route._replace(thumbprint=orderers.get(route.name, ""), https_port=front_port) for route in routes
+            )
+
+    def _port_problem(self, route: Route) -> str:
+        error = bind_error(route.host, route.port)
+        if error is None or (error.errno == errno.EADDRINUSE and self._is_own(route.port)):
             return ""
-        hint = " (lower the sysctl net.ipv4.ip_unprivileged_port_start)" if error.errno == errno.EACCES else ""
-        return f"cannot listen on {proxy.address}: {error.strerror}{hint}"
+        hint = f" (run `sudo sysctl net.ipv4.ip_unprivileged_port_start={min(route.port, 80)}`)"
+        return f"cannot listen on {route.address}: {error.strerror}{hint if error.errno == errno.EACCES else ''}"
 
     def _is_own(self, port: int) -> bool:
         if self._edge.process.run and port in self._usable and not self._edge.control.failure:
@@ -84,25 +122,6 @@ class EdgeSites:
         pid = self._edge.control.pid()
         return pid is not None and any(listener.tcp.port == port for listener in open_sockets([pid], LISTENING))
 
-    def _certificate(self, name: str) -> tuple[str, str]:
-        """Return the name of the last valid copy of a certificate, and the problem with its source, if any."""
-        source, directory = self._home / Layout.SECRETS / f"{name}.pem", self._edge.directory
-        copies, candidate = sorted(directory.glob(f"{name}_*.pem")), directory / "candidate"
-        try:
-            with source.open("rb") as file:
-                content = file.read(CERTIFICATE_BYTES_MAX)
-            copy = directory / f"{name}_{hashlib.blake2b(content, digest_size=8).hexdigest()}.pem"
-            if copy not in copies:
-                files.replace(candidate, content, durable=False)
-                ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(candidate, password="")
-                parsed = parse_certificate(content)
-                if copies and parsed is not None and (problem := parsed.problem(name, time.time())):
-                    return copies[0].name, f"cannot use the certificate {source}: it {problem}"
-                files.replace(copy, content, durable=True)
-        except OSError as error:
-            expected = "expected the chain and its unencrypted key in PEM format"
-            reason = expected if isinstance(error, ssl.SSLError) else error.strerror
-            return copies[0].name if copies else "", f"cannot use the certificate {source}: {reason}"
-        for outdated in {candidate, *copies} - {copy}:
-            files.remove(outdated)
-        return copy.name, ""
+
+def _rival(routes: Sequence[Route], others: Sequence[Route]) -> Route | None:
+    return next((other for other in others if any(map(other.conflicts_with, routes))), None)

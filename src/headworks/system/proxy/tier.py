@@ -6,16 +6,22 @@ import grp
 import hashlib
 import os
 import pwd
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 
 from headworks.host.processes import arguments, family
+from headworks.model.proxy import ServiceProxy
+from headworks.model.routes import Route
 from headworks.nodes.nginx import WORKERS, NginxBinary
+from headworks.nodes.virtual_hosts import REQUEST_LOGS
+from headworks.procfs import tcp_sockets
 from headworks.system.boot.connection import BootConnection
 from headworks.system.nodes.nginx_control import NginxControl
 from headworks.system.nodes.published_ports import GRACE_S, RANK
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
-from headworks.system.proxy.configuration import nginx_conf
+from headworks.system.proxy.configuration import EDGE, HOLD, ROUTER, nginx_conf
 
 
 def _worker_user() -> str:
@@ -24,6 +30,15 @@ def _worker_user() -> str:
         with suppress(KeyError):  # nginx then reports the missing account
             return f"nobody {grp.getgrgid(pwd.getpwnam('nobody').pw_gid).gr_name}"
     return ""
+
+
+def create_directories(top: Path) -> None:
+    """Let unprivileged workers reach the sockets. Blocks."""
+    for directory in (top, *(top / name for name in (EDGE, ROUTER, HOLD))):
+        if not directory.exists() or not directory.stat().st_mode & 0o001:
+            directory.mkdir(exist_ok=True)
+            directory.chmod(0o711)
+    (top / REQUEST_LOGS).mkdir(mode=0o700, exist_ok=True)
 
 
 class ProxyTier:
@@ -35,19 +50,25 @@ class ProxyTier:
         self.control = NginxControl(directory, "the proxied services", b"GET /\r\n")  # HTTP/0.9 returns only the body
         self.process = OwnProcess(boot, f"@{directory.name}", self._spec)
 
-    def create_directory(self) -> None:
-        """Let unprivileged workers reach the sockets. Blocks."""
-        for directory in (self.directory.parent, self.directory):
-            if not directory.exists() or not directory.stat().st_mode & 0o001:
-                directory.mkdir(exist_ok=True)
-                directory.chmod(0o711)
-
     def load(self, servers: str) -> bool:
         """Load a configuration, and return whether it handles all new connections by now. Blocks."""
         user = _worker_user()
         digest = hashlib.blake2b(nginx_conf(servers, "", user).encode(), digest_size=16).hexdigest()
         is_loaded = self.control.load_text(nginx_conf(servers, digest, user), digest)
         return is_loaded and sum(b"shutting down" not in title for title in self._workers()) <= WORKERS
+
+    def keeps_older_configuration(self, routes: Sequence[Route], claims: Iterable[ServiceProxy]) -> bool:
+        """Whether the edge of version 0.2.0 serves these routes, and has clients that a reload could fail. Blocks."""
+        if self.control.pid() is None or "log_format" in (text := self.control.file.read_text()):
+            return False
+        parts = (
+            (f"# {route.unit}\n        listen {route.address}", f'"{route.name}";', f" {route.body_bytes_max};")
+            for route in routes
+        )
+        is_same = all(part in text for part in chain(*parts, (route.certificate for route in routes)))
+        is_same &= text.count("server {  #") == len(routes) and not any(proxy.has_newer_routes for proxy in claims)
+        ports = {route.port for route in routes}
+        return is_same and any(tcp.port in ports and tcp.peer_port for tcp in tcp_sockets())
 
     def has_old_workers(self) -> bool:
         """Whether requests from before the last reload are still open. Blocks."""

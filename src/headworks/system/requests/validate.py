@@ -30,7 +30,7 @@ from headworks.home import Layout
 from headworks.host.platform_versions import versions_of
 from headworks.model import bindings
 from headworks.model.events import ConfigApplied, Event, Requested, UpgradeRequested
-from headworks.model.home_format import EXTENDED_FORMAT, IN_PIECES, extended_unit, needs_newer
+from headworks.model.home_format import EXTENDED_FORMAT, IN_PIECES, extended_unit, needs_newer, newer_proxy_unit
 from headworks.model.keys import OWN
 from headworks.model.limits import (
     ARGUMENTS_BYTES_MAX,
@@ -168,6 +168,9 @@ def check_format(event: Event, limits: Limits, home: str) -> None:
 
 def check_extended(units: Iterable[UnitSpec], home: str) -> None:
     """Raise Conflict if storing these units would prevent the rollback of a version on trial."""
+    units = list(units)
+    if (unit := newer_proxy_unit(units)) and _is_on_trial(home):
+        raise _on_trial(f"the `proxy` settings of {unit}")
     if (
         (unit := extended_unit(units))
         and _is_on_trial(home)

@@ -12,9 +12,11 @@ from msgspec.structs import replace
 from headworks.config.secret_files import SecretFiles
 from headworks.config.secrets import referenced_secrets
 from headworks.core.releases.deployed_apps import release_of
+from headworks.home import Layout
 from headworks.host.releases.build_records import read_notes
 from headworks.host.releases.folders import AppFolder
 from headworks.model import bindings
+from headworks.model.proxy import ACCOUNT_SECRET, certificate_secret
 from headworks.model.secrets import SecretCopy
 from headworks.model.state import State
 from headworks.names import short
@@ -41,7 +43,9 @@ def inventory(home: Path, state: State, requested: frozenset[str] = frozenset())
             users[name].add(short(unit.full_name))
             affected[name].update(dict.fromkeys(active, phase))
         if instances and unit.proxy is not None and unit.proxy.tls:  # nginx reloads it, so nothing restarts
-            users[f"{unit.proxy.name}.pem"].add(short(unit.full_name))
+            for name in (*map(certificate_secret, unit.proxy.names), *([ACCOUNT_SECRET] if unit.proxy.acme else ())):
+                if name == certificate_secret(unit.proxy.name) or (home / Layout.SECRETS / name).exists():
+                    users[name].add(short(unit.full_name))
     for user, names in _other_users(home, state):
         for name in names:
             users[name].add(user)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from pathlib import Path
 
 from headworks.home import Layout
 from headworks.host.clock import Clock
@@ -12,6 +13,7 @@ from headworks.model.leases import StartPermit
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Run, State, request_chain
 from headworks.system.boot.connection import BootConnection
+from headworks.system.nodes.nginx_control import NginxControl
 from headworks.system.runs import spawn_request
 from headworks.system.runs.causes import cause_lines
 from headworks.system.runs.hooks.interface import PendingRun, RunHook
@@ -29,6 +31,9 @@ class PortHook(RunHook):
         self._guard, self._check_broker_port = PortGuard(home), check_broker_port
 
     def prepare(self, run: PendingRun) -> None:
+        if run.unit.publish is not None and run.unit.proxy is None:
+            ports = {run.unit.publish.port, *run.unit.more_ports, *run.unit.peer_ports}
+            NginxControl(Path(run.installation.home, Layout.NGINX_FOLDER)).await_release(ports)
         self._guard.check(run.state, run.unit)
         if run.unit.uses_topics:
             self._check_broker_port()
