@@ -37,6 +37,7 @@ nav:
   - Run programs:
       - guides/services.md
       - guides/provisioned-services.md
+      - guides/databases.md
       - guides/tasks.md
       - guides/dependencies.md
       - guides/resources.md

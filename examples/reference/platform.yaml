@@ -149,11 +149,16 @@ classes:                        # settings that units inherit and can override
       restart: [12:00, 18:00]
       zone: Europe/London       # default: the unit's zone
 
-  database: {use: postgresql}   # a recipe defines the unit: `db: {use: postgresql}`
+  database:
+    use: postgresql             # a recipe defines the unit
+    version: 18
+    extensions: [pg_trgm]       # created in each app's database
+    settings: {timezone: Europe/Berlin}
+    locale: de-DE               # the sort order of new databases
   replicated: {use: kafka, nodes: [a, b, c]}   # one member on each of these nodes
   database-client:
     bind:                       # credentials for provisioned services; `bind: [db]` uses the defaults
-      db: {prefix: SHOP_, app: shop}      # SHOP_DATABASE_URL, for the database of the app `shop`
+      db: {prefix: SHOP_, app: shop, read_only: true}   # SHOP_DATABASE_URL, for the database of the app `shop`
   setup: {trigger: {on-apply: true}}      # a task that runs at startup and whenever its definition changes
   quorum-member:
     publish: {port: 2379, more: [2381], peers: [2380]}   # `peers` are published before the service is ready

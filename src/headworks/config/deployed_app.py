@@ -10,6 +10,7 @@ Called by `operations/releases/preparation.py`. Read next: `loading.py`.
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence, Set
@@ -22,12 +23,21 @@ import msgspec
 from headworks.config.building.build_env import resolve_build_env
 from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
+from headworks.config.installation import installed
 from headworks.config.loading import Loading, LoadingApp
 from headworks.config.reading.diagnostics import Diagnostic, Location, Report
 from headworks.config.reading.layers import MAIN, Sources, read_app
 from headworks.config.reading.regular_files import read_regular_file
 from headworks.config.reading.variables import Scope, VariableError
-from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, MappingNode, Node, ScalarNode, read, top_scalar
+from headworks.config.reading.yaml_nodes import (
+    TEXT_BYTES_MAX,
+    MappingNode,
+    Node,
+    ScalarNode,
+    core_value,
+    read,
+    top_scalar,
+)
 from headworks.config.recipes.binding import Binder
 from headworks.config.schema.platform import Application, ConfigFile
 from headworks.config.schema.units import Service
@@ -36,6 +46,7 @@ from headworks.config.secrets import referenced_secrets
 from headworks.errors import NotFound, Refused
 from headworks.home import Layout, apps_folder
 from headworks.model.bindings import provisions_of
+from headworks.model.installations import Installation
 from headworks.model.limits import NAME, RELEASE
 from headworks.model.releases import OF_PLATFORM
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
@@ -58,6 +69,8 @@ class PlatformContext:
     generates_secrets: bool = True  # False on a node that receives the release from another
     # Fetches secrets from other nodes. Arguments: the app, the names that it uses, and those that it would generate.
     pull_secrets: Callable[[str, Set[str], Set[str]], None] = lambda app, names, generated: None
+    find_installation: Callable[[str], Installation | None] = lambda app: None  # the current settings of an app
+    installation: Installation | None = None  # the settings to load the app with
 
 
 @dataclass(frozen=True)
@@ -78,6 +91,11 @@ class LoadedApp:
     def build_secrets(self) -> set[str]:
         """The names of the secrets in `build_env`."""
         return referenced_secrets(self.settings.build_env)
+
+    @property
+    def build_inputs(self) -> str:
+        """A digest of the settings through which variables can affect the build."""
+        return hashlib.sha256(f"{self.settings.build} {sorted(self.settings.build_env.items())}".encode()).hexdigest()
 
 
 def app_name(folder: Path, source: str) -> str:
@@ -106,6 +124,13 @@ def app_name(folder: Path, source: str) -> str:
     return name
 
 
+def skips_ignored(folder: Path) -> bool | None:
+    """Read `skip_ignored`, which is needed before the source is copied."""
+    file = next((folder / name for name in APP_FILES if (folder / name).is_file()), None)
+    value = core_value(top_scalar(read_regular_file(str(file), TEXT_BYTES_MAX), "skip_ignored")) if file else None
+    return value if isinstance(value, bool) else None
+
+
 def load_app(folder: Path, around: PlatformContext, checks: Checks) -> LoadedApp:
     """Load the app from its release directory. Raises ConfigError with all errors."""
     name, report = app_name(folder, str(folder)), Report()
@@ -114,6 +139,10 @@ def load_app(folder: Path, around: PlatformContext, checks: Checks) -> LoadedApp
     if name not in sources.apps:
         report.raise_errors()
     _check_sources(sources, name, report)
+    if around.installation is not None:
+        tree = installed(sources.apps[name], around.installation, set(around.platform.vars), report)
+        name = around.installation.app
+        sources.apps = {name: tree}
     loaded = _AppLoading(sources, report, checks, name, around)
     spec = loaded.run().spec
     existing_topics = loaded.topics_around

@@ -47,6 +47,7 @@ from headworks.config.reading.value_parsers import size_text
 from headworks.config.reading.variable_scopes import Overlay, VisibleVariables, overlay, text_of, variables_of
 from headworks.config.reading.variables import SECRET_NAME, Scope, VariableError
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode
+from headworks.config.recipes import service_keys
 from headworks.config.recipes.binding import Binder
 from headworks.config.recipes.definitions import read_definitions
 from headworks.config.recipes.pins import admin_secret
@@ -422,16 +423,16 @@ class Loading:
         name, location = key
         _, kind, model = next(entry for entry in _UNITS if entry[0] == section)
         context = self.context(app, _mapping(unit.get("vars")), name, data_dir=data_dir_of(app.name, unit))
-        if "nodes" in unit.entries and not text_of(unit.get("use")):
-            self.report.add(unit.keys["nodes"], "`nodes` requires `use`", "did you mean `node`?", width=len("nodes"))
-            unit = unit.only(tuple(key for key in unit.entries if key != "nodes"))
+        for stray in () if text_of(unit.get("use")) else unit.entries.keys() & {"nodes", *service_keys.KEYS}:
+            hint = "did you mean `node`?" if stray == "nodes" else "remove it; it configures a service from a recipe"
+            self.report.add(unit.keys[stray], f"`{stray}` requires `use`", hint, width=len(stray))
+            unit = unit.only(unit.entries.keys() - {stray})
         settings, invalid = validate_section(model, unit, context)
         declared = Declared(
             app.name, name, kind, location, unit, settings, invalid, zone, context, self.calendars[app.name]
         )
         declared, unit_bindings = self.binder.bind(declared)
-        spec = msgspec.structs.replace(self.built(declared), bindings=unit_bindings)
-        self.units.setdefault(declared.full_name, (declared, bindings.bound(spec, self.binder.provisions)))
+        self.units.setdefault(declared.full_name, (declared, self.binder.apply(self.built(declared), unit_bindings)))
 
     def _expand_recipes(self, app: LoadingApp) -> None:
         """File-level `env` and `env_file` are left out: a change to them must not restart a database."""

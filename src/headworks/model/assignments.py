@@ -26,6 +26,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from headworks.model.installations import Installation
 from headworks.model.placement import Here, Needs, NodeChoice
 from headworks.model.specs import Kind, UnitSpec, run_digest
 from headworks.names import without_app
@@ -112,6 +113,7 @@ class ClusterRelease(Struct, frozen=True, omit_defaults=True, forbid_unknown_fie
     by: str = ""
     at: float = 0.0
     alone: bool = False
+    installation: Installation | None = None
 
 
 class Wanted(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -318,3 +320,4 @@ class FetchTask(Struct, frozen=True):
     at: float
     holders: tuple[tuple[str, str], ...]
     is_home: bool = True  # units without `node:` run on this node
+    installation: Installation | None = None

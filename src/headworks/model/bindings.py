@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from headworks.model.provisions import PLACEHOLDERS, REPLICATED, Binding, Client, Provision
+from headworks.model.provisions import FIELD, PLACEHOLDERS, REPLICATED, Binding, Client, Provision
 from headworks.model.specs import UnitSpec
 from headworks.model.triggers import Condition
 
@@ -60,7 +60,8 @@ def with_accounts(units: Units, extra: Iterable[Client] = ()) -> dict[str, UnitS
     """Give the complete account list to each recipe unit that declares the variable."""
     result, extra = dict(units), tuple(extra)
     for service, provision in provisions_of(units).items():
-        accounts = "\n".join(client.fill(_ACCOUNT_LINE) for client in clients_of(units, service, extra))
+        clients = clients_of(units, service, extra)
+        accounts = "\n".join(client.fill(_ACCOUNT_LINE) + " read" * client.read_only for client in clients)
         for name in provision.units:
             if name in units and units[name].env.get(ACCOUNTS, accounts) != accounts:
                 result[name] = replace(units[name], env={**units[name].env, ACCOUNTS: accounts})
@@ -84,12 +85,28 @@ def remote_clients(units: Units) -> list[Client]:
 
 def bound(unit: UnitSpec, provisions: Mapping[str, Provision]) -> UnitSpec:
     """Apply the unit's bindings. Those to a service that is unknown here keep their previous effect."""
+    fields: dict[str, str] = {}
     for index, binding in enumerate(unit.bindings):
         provision = provisions.get(binding.client.service)
         if provision is not None and provision.node == binding.node:
             unit, applied = _apply(unit, binding, provision)
             unit = replace(unit, bindings=(*unit.bindings[:index], applied, *unit.bindings[index + 1 :]))
-    return unit
+            service = binding.client.service.partition("/")[2]
+            fields |= {f"<{service}.{name}>": binding.client.fill(text) for name, text in provision.fields.items()}
+    return _with_fields(unit, fields)
+
+
+def _with_fields(unit: UnitSpec, fields: Mapping[str, str]) -> UnitSpec:
+    """A variable keeps its value unless the fields of all its services are known."""
+    services = {name[1:].partition(".")[0] for name in fields}
+    unknown = [binding for binding in unit.bindings if binding.client.service.partition("/")[2] not in services]
+    values = {
+        name: FIELD.sub(lambda match: fields.get(match[0], match[0]), template)
+        for binding in unit.bindings
+        for name, template in binding.templates.items()
+        if not any(name in other.templates for other in unknown)
+    }
+    return replace(unit, env=unit.env | values) if values else unit
 
 
 def _apply(unit: UnitSpec, binding: Binding, provision: Provision) -> tuple[UnitSpec, Binding]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 
 from msgspec import Struct
 
@@ -10,14 +11,18 @@ ACCOUNT_NAME_MAX = 48  # leaves room for a prefix within the identifier limits o
 REPLICATED = "*"  # the `node` of a replicated service
 # Placeholders in the templates of a `Provision`, by recipe variable.
 PLACEHOLDERS = {"username": "<username>", "password": "<password>", "namespace": "<namespace>"}
+FIELD = re.compile(r"<([\w-]+)\.([a-z]+)>", re.ASCII)  # `${db.host}` in `Binding.templates`
+_URL = re.compile(r"[a-z]+://(?:(?P<username>[^:@/]+):(?P<password>[^@/]+)@)?(?P<host>[^:/]+):(?P<port>\d+)"
+                  r"(?:/(?P<database>[^?]+))?.*")  # fmt: skip
 
 
-class Client(Struct, frozen=True, order=True):
+class Client(Struct, frozen=True, order=True, omit_defaults=True):
     """An account on a service. `service` and `unit` are full names."""
 
     service: str
     unit: str
     namespace: str  # the app whose data the account may use
+    read_only: bool = False
 
     @property
     def secret(self) -> str:
@@ -55,6 +60,7 @@ class Provision(Struct, frozen=True, omit_defaults=True):
     version: str = ""  # the pinned version of the server
     version_command: tuple[str, ...] = ()  # verifies it before each start
     databases: tuple[str, ...] = ()  # the command that exports and imports the data of one namespace
+    read_only: bool = False  # the recipe supports read-only accounts
     engines: tuple[Client, ...] = ()
     remote_clients: tuple[Client, ...] = ()  # units of cluster apps; maintained by the system process
     node: str = ""  # only in the description that other nodes receive: the node that hosts the service
@@ -63,6 +69,12 @@ class Provision(Struct, frozen=True, omit_defaults=True):
     synced: tuple[str, ...] = ()  # the command that checks whether the member has caught up
     clients: tuple[Client, ...] = ()  # on all nodes
     granted: tuple[str, ...] = ()  # the units among them whose accounts have been created
+
+    @property
+    def fields(self) -> dict[str, str]:
+        """Templates for the first URL in a client's environment, and for its parts."""
+        url = next(filter(None, map(_URL.fullmatch, self.env.values())), None)
+        return {"url": url[0]} | {name: part for name, part in url.groupdict().items() if part} if url else {}
 
 
 class Binding(Struct, frozen=True, omit_defaults=True):
@@ -73,6 +85,7 @@ class Binding(Struct, frozen=True, omit_defaults=True):
     node: str = ""  # the other node that hosts the service
     variables: tuple[str, ...] = ()  # added to `env`
     dependencies: tuple[str, ...] = ()  # added to `depends_on`
+    templates: dict[str, str] = {}  # the unit's own variables that contain a `FIELD` of this service
 
 
 class PendingRevocation(Struct, frozen=True):

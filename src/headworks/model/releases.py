@@ -13,6 +13,7 @@ from typing import Literal
 
 import msgspec
 
+from headworks.model.installations import Installation
 from headworks.model.specs import PlatformSpec, UnitSpec, Upgrade
 
 __all__ = ["OF_FILES", "OF_PLATFORM", "Deployment", "Release", "Rollout", "Upgrade"]
@@ -41,6 +42,7 @@ class Release(msgspec.Struct, frozen=True):
     request: str = ""  # of its last upgrade
     elsewhere: dict[str, UnitSpec] = {}  # complete specs of units on other nodes; those in `spec` have `here`
     keep: int = 0  # the number of good releases to retain, from its app.yaml
+    installation: Installation | msgspec.UnsetType = msgspec.UNSET  # unless it is plain
 
     @property
     def id(self) -> str:

@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 import click
 
 import headworks
+from headworks.cli.commands.app_variables import set_variables
 from headworks.cli.commands.rebuild import rebuild, with_rebuild
 from headworks.cli.commands.self_update import self_update, version_options
 from headworks.cli.context import CliContext
@@ -235,6 +236,7 @@ def remove_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
 
 
 app.add_command(rebuild)
+app.add_command(set_variables)
 
 
 @click.command()

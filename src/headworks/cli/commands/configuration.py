@@ -294,10 +294,13 @@ def _planned(cli: CliContext, loaded: Loaded) -> Plan:
 
 
 def warn_of_abandoned_data(cli: CliContext, old: PlatformSpec | None, new: PlatformSpec) -> None:
-    """Print the data directories that the new configuration no longer uses."""
+    """Print the data directories and databases that the new configuration no longer uses."""
     from headworks.host.data_directories import abandoned_data
+    from headworks.operations.services.namespaces import empty_databases
 
     for warning in abandoned_data(cli.home, old.units.values() if old else (), new.units.values()):
+        cli.message(warning, "yellow")
+    for warning in empty_databases(cli.home.absolute(), old.units, new.units.values()) if old else ():
         cli.message(warning, "yellow")
 
 

@@ -12,6 +12,7 @@ import os
 import time
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -19,20 +20,38 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import allow_move, answer_options, timeout
 from headworks.client import Answer
 from headworks.errors import NotFound
+from headworks.model.limits import NAME
+from headworks.model.releases import OF_FILES, OF_PLATFORM
 from headworks.operations.listener import Listener
+
+
+def new_app(_context: click.Context, _parameter: click.Parameter, name: str | None) -> str | None:
+    """Check the name of an app that may not exist yet."""
+    if name is not None and (not NAME.fullmatch(name) or name in (OF_FILES, OF_PLATFORM)):
+        raise click.BadParameter(f"use letters, digits, `-` and `_`; `{OF_FILES}` and `{OF_PLATFORM}` are reserved")
+    return name
 
 
 @click.command()
 @click.argument("source", type=click.Path())
 @click.option("--release", "label", metavar="NAME", help="Release name, used if app.yaml does not set one.")
 @click.option("--again", is_flag=True, help="Rebuild the app and restart its units even if its files are unchanged.")
+@click.option(
+    "--app", metavar="NAME", callback=new_app, help="Install the app under this name, with its own data and secrets."
+)
+@click.option(
+    "--var",
+    "variables",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="Set a variable of app.yaml, in later deployments too. Repeatable.",
+)
+@click.option("--unset", multiple=True, metavar="NAME", help="Remove a variable that was set. Repeatable.")
 @allow_move
 @timeout
 @answer_options
 @click.pass_obj
-def deploy(
-    cli: CliContext, source: str, *, label: str | None, again: bool, allow_move: bool, timeout_s: float | None
-) -> None:
+def deploy(cli: CliContext, /, source: str, *, label: str | None, timeout_s: float | None, **options: Any) -> None:
     """Deploy an app from a directory or an archive.
 
     SOURCE is a directory with an app.yaml, or a .tar.gz, .tgz, .tar or .zip archive of one. The release is built and
@@ -44,6 +63,7 @@ def deploy(
     from dataclasses import replace
 
     from headworks.operations.releases import deployment
+    from headworks.operations.releases.installations import parse_variables
     from headworks.operations.releases.preparation import Source
 
     path = Path(source)
@@ -51,12 +71,15 @@ def deploy(
         raise NotFound(f"cannot find {source}", hint="specify an app directory or archive")
     app_source = Source(path, os.path.normpath(source)) if path.is_dir() else deployment.archive_source(path)
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
-    app_source = replace(app_source, label=label or app_source.label, deadline=deadline, again=again)
-    answer = deployment.deploy(Listener(cli.message), cli.client(), app_source, allow_move=allow_move)
-    _show(cli, answer)
+    app_source = replace(app_source, label=label or app_source.label, deadline=deadline, again=options["again"])
+    variables = parse_variables(options["variables"], options["unset"])
+    app_source = replace(app_source, app=options["app"] or "", installs=True, variables=variables)
+    answer = deployment.deploy(Listener(cli.message), cli.client(), app_source, allow_move=options["allow_move"])
+    show_result(cli, answer)
 
 
-def _show(cli: CliContext, answer: Answer) -> None:
+def show_result(cli: CliContext, answer: Answer) -> None:
+    """Print the result of a deployment, and exit with its status."""
     cli.show(answer, lambda *_: (), lambda shown: [shown["release"]])
     if answer["exit_code"]:
         raise click.exceptions.Exit(answer["exit_code"])
@@ -79,4 +102,4 @@ def deploy_candidate(cli: CliContext, archive: Path, timeout_s: float | None) ->
             os.replace(f"{archive}{suffix}", f"{destination}{suffix}")
     archive.rename(destination)
     deployment.note_result(destination, deployment.result_text(answer), destination.stat().st_ctime_ns)
-    _show(cli, answer)
+    show_result(cli, answer)

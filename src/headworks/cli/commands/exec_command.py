@@ -43,7 +43,14 @@ def exec_command(cli: CliContext, name: str, command: tuple[str, ...]) -> None:
     exec_in_unit(cli, name, command)
 
 
-def exec_in_unit(cli: CliContext, name: str, command: Sequence[str], env: Mapping[str, str] | None = None) -> NoReturn:
+def exec_in_unit(
+    cli: CliContext,
+    name: str,
+    command: Sequence[str],
+    env: Mapping[str, str] | None = None,
+    *,
+    keeps_directory: bool = False,
+) -> NoReturn:
     """Replace this process with the command. `env` overrides variables of the unit."""
     settings = cli.client().call("POST", "/v1/exec", {"name": name})
     for word, unit in abbreviations([name], [settings["instance"]]).items():
@@ -51,7 +58,7 @@ def exec_in_unit(cli: CliContext, name: str, command: Sequence[str], env: Mappin
     terminal = {variable: os.environ[variable] for variable in TERMINAL_VARIABLES if variable in os.environ}
     variables = {**terminal, **settings["env"], **(env or {})}
     podman = Podman(str(cli.home.absolute()))
-    _enter(settings, user_of(cli.home))
+    _enter(settings, user_of(cli.home), keeps_directory=keeps_directory)
     if run := settings.get("container"):
         options = ["--interactive", *(f"--env={name}" for name in variables)]
         options += ["--tty"] if os.isatty(0) and os.isatty(1) else []
@@ -67,13 +74,13 @@ def exec_in_unit(cli: CliContext, name: str, command: Sequence[str], env: Mappin
             raise FileNotFoundError
         os.execvpe(command[0], list(command), variables)
     except (FileNotFoundError, ValueError):
-        hint = f"the working directory is {settings['directory']}, and PATH is {variables['PATH']}"
+        hint = f"the working directory is {os.getcwd()}, and PATH is {variables['PATH']}"
         raise Error(f"cannot run `{command[0]}`: program not found", hint=hint, exit_code=NOT_FOUND) from None
     except OSError as error:
         raise Error(f"cannot run `{command[0]}`: {str(error.strerror).lower()}", exit_code=NOT_EXECUTABLE) from None
 
 
-def _enter(settings: Answer, owner: pwd.struct_passwd | None) -> None:
+def _enter(settings: Answer, owner: pwd.struct_passwd | None, *, keeps_directory: bool) -> None:
     """Switch to the unit's user, directory and umask. `owner` is the platform's user, unless that is root."""
     if owner is not None and os.geteuid() == 0:
         become(owner)
@@ -81,6 +88,11 @@ def _enter(settings: Answer, owner: pwd.struct_passwd | None) -> None:
         os.setgroups(settings["extra_groups"])
         os.setgid(settings["group"])
         os.setuid(settings["user"])
-    os.chdir(settings["directory"])
+    try:
+        os.chdir(os.getcwd() if keeps_directory else settings["directory"])
+    except OSError:
+        if not keeps_directory:
+            raise
+        os.chdir("/")  # the user may not enter it
     if settings["umask"] is not None:
         os.umask(settings["umask"])

@@ -12,6 +12,7 @@ import sys
 
 import click
 
+from headworks.cli.commands.deploy import new_app
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
 from headworks.errors import NotFound, Refused
@@ -27,9 +28,10 @@ HEADWORKS_HOME=$home exec {python} -m headworks.cli.releases.git_hooks {hook} {a
 
 @click.command("git-remote")
 @click.argument("app")
+@click.option("--of", "source", metavar="NAME", callback=new_app, help="Make APP another installation of the app NAME.")
 @answer_options
 @click.pass_obj
-def git_remote(cli: CliContext, app: str) -> None:
+def git_remote(cli: CliContext, app: str, source: str | None) -> None:
     """Set up deployment with `git push`.
 
     Creates a git repository for the app and prints its URL. A push to `main` is built and tested, with the output shown
@@ -39,6 +41,8 @@ def git_remote(cli: CliContext, app: str) -> None:
     from headworks.host.releases.folders import AppFolder
     from headworks.host.releases.repository import BRANCH, HOOKS, install
     from headworks.operations.releases.build_account import check_owner
+    from headworks.operations.releases.installations import installation_of, reserve
+    from headworks.operations.releases.source_choices import continued
 
     if not NAME.fullmatch(app) or app == "main":
         hint = "use letters, digits, `-` and `_`; `main` is reserved for the units in platform.yaml"
@@ -48,6 +52,8 @@ def git_remote(cli: CliContext, app: str) -> None:
     home = cli.home.absolute()
     cli.client().platform()  # fails unless the platform is running
     check_owner(home)
+    if source is not None:
+        reserve(cli.client(), continued(installation_of(cli.client(), app), app, source, may_create=True))
     app_directory = AppFolder(home, app)
     app_directory.path.parent.mkdir(mode=0o755, exist_ok=True)
     app_directory.create()

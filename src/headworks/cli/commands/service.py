@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from headworks.cli.commands.configuration import applied, layers
+from headworks.cli.commands.service_databases import clone_database, export_database, import_database
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, of_platform
 from headworks.cli.replicated_services import find_replicated, remove_replicated, upgrade_replicated
@@ -63,13 +63,17 @@ def exec_program(cli: CliContext, name: str, command: tuple[str, ...]) -> None:
     """Run a program with a service's credentials.
 
     For example, `hw service exec db psql` connects as the administrator. All arguments after NAME belong to the
-    program. Otherwise this works like `hw exec`.
+    program, which runs in the current directory. Otherwise this works like `hw exec`.
     """
     from headworks.cli.commands.exec_command import exec_in_unit
 
     if not (command := command[1:] if command[0] == "--" else command):
         raise click.UsageError("Missing argument 'COMMAND...'.")
-    exec_in_unit(cli, _find(cli, name)[1].full_name, command)
+    exec_in_unit(cli, find_service(cli, name)[1].full_name, command, keeps_directory=True)
+
+
+for database_command in (export_database, import_database, clone_database):
+    service.add_command(database_command)
 
 
 @service.command()
@@ -80,19 +84,20 @@ def exec_program(cli: CliContext, name: str, command: tuple[str, ...]) -> None:
 def upgrade(cli: CliContext, name: str, version: str) -> None:
     """Upgrade a service's programs and recipe.
 
-    Without VERSION, the service keeps its major version. For another major version, bound units are stopped while the
-    data is moved to a new directory; the old one is kept. A failed upgrade is rolled back. After an interruption, run
-    the command again.
+    Without VERSION, the service gets its declared `version`, or keeps its major version. For another major
+    version, bound units are stopped while the data is moved to a new directory; the old one is kept. A failed upgrade
+    is rolled back. After an interruption, run the command again.
     """
     from headworks.cli.service_upgrade import ServiceUpgrade
+    from headworks.config.recipes.service_keys import VERSION
     from headworks.operations.services.removal import exclusive_change
 
-    if version and not re.fullmatch(r"[0-9]{1,8}(\.[0-9]{1,6}){0,3}", version):
+    if version and not VERSION.fullmatch(version):
         raise Refused(f"cannot upgrade {name}: {version!r} is not a version", hint="use a number such as 18 or 18.2")
     if (definition := find_replicated(cli, short(name))) is not None:
         cli.show(upgrade_replicated(cli, definition, version), _upgraded)
         return
-    platform, unit = _find(cli, name)
+    platform, unit = find_service(cli, name)
     with exclusive_change(cli.home):
         cli.show(ServiceUpgrade(cli, platform, unit).run(version), _upgraded)
 
@@ -271,7 +276,8 @@ def _declared_packages() -> tuple[list[tuple[str, ...]], list[str]]:
     return sorted(environments), jars
 
 
-def _find(cli: CliContext, name: str) -> tuple[PlatformSpec, UnitSpec]:
+def find_service(cli: CliContext, name: str) -> tuple[PlatformSpec, UnitSpec]:
+    """The applied platform, and the main unit of a service on this node."""
     platform = applied(cli.client(), everything=True)
     unit = platform.units.get(f"main/{short(name)}") if platform else None
     if unit is None or unit.provides is None or unit.here == ():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -11,10 +12,14 @@ from headworks.config.building.declared import Declared
 from headworks.config.reading.layers import MAIN
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.stages import Stage
+from headworks.model.bindings import bound
 from headworks.model.provisions import REPLICATED, Binding, Client, Provision
 from headworks.model.releases import OF_PLATFORM
+from headworks.model.specs import UnitSpec
+from headworks.names import short
 
 _ADDRESS = re.compile(r"service:([\w-]*)(.*)", re.ASCII | re.DOTALL)
+_FIELD = re.compile(r"(?<!\$)(\$*)\$\{([\w-]+)\.([a-z]+)\}", re.ASCII)
 _PREFIX = re.compile(r"(?!HEADWORKS_)(?:[A-Za-z_]\w*)?", re.ASCII)
 KeyPath = tuple[str | int, ...]
 
@@ -29,7 +34,9 @@ class Binder:
 
     def bind(self, declared: Declared) -> tuple[Declared, tuple[Binding, ...]]:
         """Return the unit with resolved stage addresses, and its bindings."""
-        settings, bindings = declared.settings, self._explicit(declared)
+        bindings = self._explicit(declared)
+        declared = self._with_field_markers(declared, bindings)
+        settings = declared.settings
 
         def resolve(text: str, *path: str | int) -> str:
             if (reference := self._reference(declared, text, path)) is None:
@@ -44,6 +51,35 @@ class Binder:
             targets = [resolve(text, "to", index) for index, text in enumerate(settings.to)]
             declared = replace(declared, settings=settings.model_copy(update={"from_": source, "to": targets}))
         return declared, tuple(bindings.values())
+
+    def apply(self, unit: UnitSpec, bindings: tuple[Binding, ...]) -> UnitSpec:
+        """Add the results of `bind` to the unit's spec."""
+
+        def with_templates(binding: Binding) -> Binding:
+            marker = f"<{short(binding.client.service)}."
+            return replace(binding, templates={name: text for name, text in unit.env.items() if marker in text})
+
+        return bound(replace(unit, bindings=tuple(map(with_templates, bindings))), self.provisions)
+
+    def _with_field_markers(self, declared: Declared, bindings: Mapping[str, Binding]) -> Declared:
+        """Turn `${db.host}` in `env` into a marker, which `bound` fills in whenever the service changes."""
+
+        def marker(variable: str, match: re.Match[str]) -> str:
+            dollars, service, field = match.groups()
+            if len(dollars) % 2:  # escaped
+                return match[0]
+            if f"{MAIN}/{service}" not in bindings:
+                if service not in declared.settings.bind:
+                    declared.refuse(("env", variable), f"the unit does not bind `{service}`", f"add `bind: {service}`")
+            elif field not in (fields := self.provisions[f"{MAIN}/{service}"].fields):
+                hint = did_you_mean(field, fields, "fields") or "use the variables that the binding sets"
+                declared.refuse(("env", variable), f"the binding to `{service}` has no field `{field}`", hint)
+            return f"{'$' * (len(dollars) // 2)}<{service}.{field}>"
+
+        env = {name: _FIELD.sub(partial(marker, name), text) for name, text in declared.settings.env.items()}
+        if env == declared.settings.env:
+            return declared
+        return replace(declared, settings=declared.settings.model_copy(update={"env": env}))
 
     def engine(self, file: Declared, engine: str, text: str) -> str:
         """Resolve the address of an engine, and register its account."""
@@ -74,10 +110,14 @@ class Binder:
                     hint = f'add a prefix: `bind: {{{owners[variable]}: "", {name}: {prefix}}}`'
                     declared.refuse(path, f"`{owners[variable]}` and `{name}` both set {variable}", hint, key=True)
                     break
-                if variable in declared.settings.env:
+                if variable in declared.settings.env and f"${{{name}." not in declared.settings.env[variable]:
                     message = f"this overrides the {variable} of the binding to `{name}`"
                     declared.warn(("env", variable), message, "remove it to use the provisioned service")
+            if settings.read_only and not provision.read_only:
+                hint = f"only `postgresql` has them; if it is from an earlier version, run `hw service upgrade {name}`"
+                declared.refuse((*path, "read_only"), f"the recipe of `{name}` has no read-only accounts", hint)
             client = self._client(service, declared, settings.app or declared.app)
+            client = replace(client, read_only=settings.read_only)
             bindings[service] = Binding(client, settings.prefix, provision.node)
         return bindings
 

@@ -11,6 +11,7 @@ import pwd
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple
 
@@ -25,13 +26,14 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.variable_scopes import text_of
 from headworks.config.reading.variables import Scope, VariableError
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode, core_value, read
-from headworks.config.recipes import replication
+from headworks.config.recipes import replication, service_keys
+from headworks.config.recipes.extensions import choose_extensions
 from headworks.config.recipes.pins import PORT_MAX, Pin, PinnedPrograms, admin_secret, free_port, read_pins
 from headworks.config.recipes.programs import Programs, check_external, resolve_programs, upgrade_programs
 from headworks.config.recipes.recipe import RECIPE_FILE, Recipe, find_recipe, is_shipped
 from headworks.config.recipes.replication import Replication
 from headworks.config.recipes.versions import major
-from headworks.config.schema.field_types import Command, Constant, Integer, Text
+from headworks.config.schema.field_types import Boolean, Command, Constant, Integer, Text
 from headworks.config.schema.section import Section
 from headworks.config.schema.validate import ValidationContext, report_variable, validate_section
 from headworks.errors import Error, NotFound, Refused
@@ -72,6 +74,7 @@ class RecipeFile(Section):
     tasks: dict[str, dict[str, Any]] = Field(default={})
     accounts: Command | None = None
     databases: Command | None = None
+    read_only: Boolean = False
     binding: dict[str, Text] = Field(default={})
     replication: Replication | None = None
     address: Text = ""
@@ -92,6 +95,7 @@ class Use:
     name: str
     node: MappingNode
     context: ValidationContext
+    version: str = ""
 
     @property
     def location(self) -> Location:
@@ -135,7 +139,7 @@ def expand_all(uses: list[Use], checks: Checks, definitions: Mapping[str, Defini
     expansions, owners = {}, dict[int, str]()
     for use in uses:
         try:
-            _check_keys(use)
+            use = _checked(use)  # noqa: PLW2901
             if checks.replica is not None:
                 expansion = _expand_member(use, pins.get(use.name), checks, *checks.replica)
             elif "nodes" in use.node.entries:
@@ -158,11 +162,14 @@ def expand_all(uses: list[Use], checks: Checks, definitions: Mapping[str, Defini
     return expansions
 
 
-def _check_keys(use: Use) -> None:
+def _checked(use: Use) -> Use:
     if text_of(use.node.get("instances")):
         raise Refused("a unit with `use:` has one instance", hint="declare several units with the same recipe")
     if not isinstance(use.node.entries.get("vars", use.node), MappingNode):
         raise Refused("`vars` must be a mapping", hint="for example `vars: {port: 5433}`")
+    node, scope = use.node, use.context.scope
+    version = service_keys.declared_version(node, scope)
+    return Use(use.section, use.name, service_keys.as_variables(node, scope), use.context, version)
 
 
 def _expand(use: Use, pinned: Pin | None, reserved: set[int], checks: Checks) -> Expansion | None:
@@ -240,9 +247,24 @@ def _expand_member(
 
 
 def _programs(use: Use, settings: RecipeFile, pinned: PinnedPrograms, checks: Checks) -> PinnedPrograms:
+    extensions = str(use.constant("extensions") or "").split() if "extensions" in use.overrides else []
+    programs, version = settings.programs, major(use.version)
+    extensions += [name for name, package in programs.extensions.items() if package in pinned.packages]  # data needs it
     if use.name in checks.upgrades:
-        return upgrade_programs(settings.programs, pinned, checks.upgrades[use.name], checks)
-    return resolve_programs(settings.programs, pinned, checks)
+        requested = checks.upgrades[use.name] or use.version
+        if version not in ("", major(requested)):
+            raise Refused(f"`{use.name}` declares version {version}", hint="change `version:`, and run `hw apply`")
+        return choose_extensions(
+            programs, extensions, partial(upgrade_programs, pinned=pinned, version=requested, checks=checks)
+        )
+    if version and (programs.jars or not (programs.conda or programs.version_option)):
+        raise Refused("the recipe cannot select a version", hint="remove `version`")
+    if version and pinned.version and version != major(pinned.version):
+        message = f"`{use.name}` keeps running version {major(pinned.version)}"
+        use.context.report.warn(use.location, message, f"run `hw service upgrade {use.name}` to switch to {version}")
+    current = pinned if pinned.version else replace(pinned, version=use.version)
+    choose = partial(resolve_programs, pinned=current, checks=checks)
+    return choose_extensions(programs, extensions, choose, stays=bool(pinned.version and not pinned.packages))
 
 
 def _build(
@@ -274,6 +296,7 @@ def _build(
         version=programs.version,
         version_command=settings.programs.version_command(programs),
         databases=tuple(_template(use, main, word) for word in _items(tree.get("databases"))),
+        read_only=settings.read_only,
     )
     if pin.member:
         words = _items(_child(tree, "replication").get("synced"))
@@ -321,6 +344,8 @@ def _parse(use: Use, recipe: Recipe) -> _Parsed | None:
     declared = {**_child(tree, "vars").entries, **_child(tree, "ports").entries}
     for name in use.overrides.keys() - declared:
         location, hint = _child(use.node, "vars").keys[name], did_you_mean(name, declared, "variables")
+        if name in service_keys.VARIABLES:
+            hint = f"only `postgresql` has it; if it is from an earlier version, run `hw service upgrade {use.name}`"
         report.add(location, f"the recipe has no variable `{name}`", hint, width=len(name))
     scope = _scope(use, _layered(_child(tree, "vars"), _child(use.node, "vars")))
     settings, invalid = validate_section(RecipeFile, tree, replace(use.context, scope=scope))

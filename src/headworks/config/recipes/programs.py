@@ -40,6 +40,9 @@ class Programs(Section):
     version_option: Constant = ""  # makes the first command print its version
     version_min: Constant = ""  # an older server on the machine is ignored
     external: dict[str, Constant] = Field(default={})  # Debian packages by command; neither downloaded nor pinned
+    extensions: dict[str, Constant] = Field(default={})  # conda packages, for those that the server does not include
+    extension_files: list[Constant] = Field(default=[])  # one exists for an installed extension NAME of VERSION
+    extension_apt: Constant = ""  # the usual name of its Debian package
 
     def packages(self, version: str = "") -> tuple[str, ...]:
         """The conda packages, optionally with another version of the server. Raises Refused."""
@@ -78,6 +81,8 @@ def resolve_programs(programs: Programs, pinned: PinnedPrograms, checks: Checks)
         return PinnedPrograms.from_packages(packages, programs.apt)
     if pinned.packages == packages != () and (not checks.machine or pinned.is_installed(checks.home or "")):
         return pinned
+    if pinned.packages and packages and pinned.packages[1:] != packages[1:]:  # the extensions have changed
+        return PinnedPrograms.from_packages(packages, programs.apt)
     if not checks.machine or all(find_program(name, "/", ":".join(pinned.directories)) for name in programs.commands):
         return pinned
     try:

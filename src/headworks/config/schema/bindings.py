@@ -7,7 +7,7 @@ from typing import Annotated, Any
 from pydantic import BeforeValidator, Field
 
 from headworks.config.reading.yaml_nodes import TypedText
-from headworks.config.schema.field_types import Constant, Name
+from headworks.config.schema.field_types import Boolean, Constant, Name
 from headworks.config.schema.section import Section, scalar_as
 
 
@@ -16,6 +16,7 @@ class Bind(Section):
 
     prefix: Constant = Field(default="", description="A prefix for the binding's environment variables: `OLD_`.")
     app: Name | None = Field(default=None, description="The app whose data the unit uses. Default: its own app.")
+    read_only: Boolean = Field(default=False, description="Allow the unit only to read. Requires `postgresql`.")
 
 
 def _as_bindings(value: Any) -> Any:

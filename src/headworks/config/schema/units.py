@@ -269,6 +269,20 @@ class Unit(Section):
         description="With `use`: the nodes that each run a member of this "
         "[replicated service](replicated-services.md).",
     )
+    version: Constant | None = Field(
+        default=None, description="With `use`: the server's major version. Default: the machine's, or the recipe's."
+    )
+    extensions: Annotated[list[Constant], one_or_many] = Field(
+        default=[], description="With `use: postgresql`: extensions to create in each app's database: `[vector]`."
+    )
+    settings: dict[str, Constant] = Field(
+        default={}, description="With `use: postgresql`: server parameters, such as `{timezone: Europe/Berlin}`."
+    )
+    locale: Constant | None = Field(
+        default=None,
+        description="With `use: postgresql`: the ICU locale by which new databases sort, such as `de-DE`. Default: by "
+        "code point.",
+    )
     bind: Bindings = Field(
         default={},
         description="Provisioned services that the unit uses. It waits for them and receives its own credentials, "

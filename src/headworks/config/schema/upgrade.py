@@ -114,6 +114,11 @@ class ReleaseSettings(Section):
         description="Files and directories (`uploads/`) that persist across releases. Each is a symlink into "
         "`${data_dir}`; the source's own content at that path is omitted.",
     )
+    skip_ignored: Boolean | None = Field(
+        default=None,
+        description="Whether `hw deploy DIRECTORY` omits the files that Git ignores, such as `.env`. Default: they are "
+        "deployed, with a warning. Only in app.yaml itself.",
+    )
     keep: Integer = Field(
         default=3,
         ge=2,

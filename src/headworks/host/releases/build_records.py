@@ -35,6 +35,7 @@ class BuildNotes(msgspec.Struct, frozen=True, omit_defaults=True):
     failure: str = ""  # the error of the last rebuild
     failure_context: str = ""  # the defect and directory for which that rebuild was attempted
     secrets: list[str] = []  # the names of the secrets that a rebuild needs
+    inputs: str = ""  # a digest of the build commands and their environment, after substitution
 
 
 def read_notes(app: AppFolder, release: str) -> BuildNotes:

@@ -7,6 +7,7 @@
     modules/shop/logs/1.4.log    the output of its build and tests
     modules/shop/built/1.4       where it was built (`build_records.py`)
     modules/shop/source/1.4.*    its source, for other nodes (`shared_sources.py`)
+    modules/shop/installation.json   its settings before the first deployment
     modules/shop/deploy          archives that are put here are deployed
     modules/shop/git             commits that are pushed here are deployed
 
@@ -52,7 +53,7 @@ class AppFolder:
         self.path = Path(apps_folder(home), app)
         self.versions, self.data = self.path / "version", self.path / "data"
         self.logs, self.deploy, self.built = self.path / "logs", self.path / "deploy", self.path / "built"
-        self.sources = self.path / "source"
+        self.sources, self.installation = self.path / "source", self.path / "installation.json"
         self.repository = self.path / "git"  # created by `hw git-remote`
 
     def create(self) -> None:

@@ -59,10 +59,15 @@ def pins_file(app: AppFolder, release: str) -> Path:
     return app.sources / f"{release}{pins.SUFFIX}"
 
 
+def read_note(app: AppFolder, release: str) -> SourceNote:
+    """The note of a kept source. Raises FileNotFoundError or DecodeError."""
+    return msgspec.json.decode((app.sources / f"{release}{NOTE}").read_bytes(), type=SourceNote)
+
+
 def with_remote_services(platform: PlatformSpec, app: AppFolder, release: str) -> PlatformSpec:
     """Add the provisioned services that the release was bound to on the deploying node."""
     try:
-        note = msgspec.json.decode((app.sources / f"{release}{NOTE}").read_bytes(), type=SourceNote)
+        note = read_note(app, release)
     except (FileNotFoundError, msgspec.DecodeError):  # loading the release reports any missing service
         return platform
     services = {name: unit for name, unit in note.platform.units.items() if unit.provides is not None}

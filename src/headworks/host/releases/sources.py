@@ -39,7 +39,7 @@ class Content(Protocol):
 def copy_source(source: Path, target: Path, without: Collection[Path] = ()) -> Manifest:
     """Copy or unpack a source into an empty directory. Raises Refused, before writing, for a forbidden entry.
 
-    `without` lists directories to exclude, such as the platform's home.
+    `without` lists paths to exclude, such as the platform's home. Their parents must be resolved.
     """
     if source.is_dir():
         checked, directory = CheckedEntries(str(source)), _Folder(source, without)
@@ -74,7 +74,8 @@ class _Folder:
 
     def __init__(self, root: Path, without: Collection[Path]) -> None:
         self._root = root
-        self._without = {os.path.realpath(path) for path in without}
+        self._without = set(map(str, without))
+        self._real_root = os.path.realpath(root)
 
     def entries(self) -> Iterator[SourceEntry]:
         pending = [""]
@@ -91,16 +92,13 @@ class _Folder:
 
     def _entry(self, child: os.DirEntry[str], name: str) -> SourceEntry | None:
         """None for excluded files."""
-        if child.name in NOT_SOURCE:
+        if child.name in NOT_SOURCE or os.path.join(self._real_root, name) in self._without:
             return None
         status = child.stat(follow_symlinks=False)
         if stat.S_ISLNK(status.st_mode):
             return SourceEntry(name, "link", target=os.readlink(child.path))
         if stat.S_ISDIR(status.st_mode):
-            excluded = (
-                os.path.exists(os.path.join(child.path, ENVIRONMENT)) or os.path.realpath(child.path) in self._without
-            )
-            return None if excluded else SourceEntry(name, "folder")
+            return None if os.path.exists(os.path.join(child.path, ENVIRONMENT)) else SourceEntry(name, "folder")
         if not stat.S_ISREG(status.st_mode):
             return None  # a leftover socket or FIFO
         is_program = bool(status.st_mode & stat.S_IXUSR)

@@ -25,8 +25,8 @@ from headworks.operations.backup.report import Report
 from headworks.operations.backup.selection import USER_TOPS
 from headworks.operations.backup.writing import stored_state
 from headworks.operations.offsite.sandbox import run_in_sandbox
+from headworks.operations.services.databases import Databases
 from headworks.operations.services.removal import delete
-from headworks.system.runs.data_hooks import hook_process, published_installation
 
 KINDS = ("service", "database", "topic", "volume")
 FORMS = "service:NAME, database:SERVICE/APP, topic:NAME or volume:NAME"
@@ -114,24 +114,21 @@ def place_service(home: Path, copy: Path, subject: Subject, new_name: str) -> st
 
 def import_database(home: Path, copy: Path, subject: Subject, new_name: str) -> str:
     """Export the database from the restored server in a sandbox, and import it into the running one."""
-    state, saved, service = stored_state(home), _data_dir(copy, subject).spec, short(subject.name)
-    instance = state.instances.get(subject.name)
-    current = state.spec_of(instance) if instance is not None else None
-    if instance is None or current is None or instance.run is None or instance.run.ready_at is None:
-        raise Refused(f"cannot restore a database into {service}: it is not ready", hint=f"run `hw why {service}`")
-    if not (saved.provides and saved.provides.databases and current.provides and current.provides.databases):
+    saved, databases = _data_dir(copy, subject).spec.provides, Databases(home, stored_state(home), subject.name)
+    service = databases.name
+    if saved is None or not saved.databases:
         hint = f"use `--only service:{service}`"
         raise Refused(f"the recipe of {service} cannot restore a single database", hint=hint)
     with (copy.parent / "database").open("w+b") as dump:
         try:
-            run_in_sandbox(home, copy, subject.name, (*saved.provides.databases, "export", subject.app), dump)
+            export = (*saved.databases, "export", databases.namespace(subject.app))
+            run_in_sandbox(home, copy, subject.name, export, dump)
             dump.seek(0)
-            command = (*current.provides.databases, "import", subject.app, new_name)
-            hook_process(published_installation(home), state, instance.run.id, command).complete(home, stdin=dump)
+            databases.load(subject.app, dump, name=new_name)
         except Error as error:
             hint = f"check both names; if the dump itself cannot be loaded, use `--only service:{service}`"
             raise Error(f"cannot restore the database of {subject.app}: {error.message}", hint=hint) from error
-    address = current.provides.address.rpartition("/")[2].replace(PLACEHOLDERS["namespace"], new_name)
+    address = saved.address.rpartition("/")[2].replace(PLACEHOLDERS["namespace"], new_name)
     return f"the logins of {subject.app} can connect to the database `{address or new_name}` of {service}"
 
 

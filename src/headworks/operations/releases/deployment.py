@@ -26,17 +26,21 @@ from headworks.config.reading.regular_files import read_regular_file
 from headworks.core.cluster.placement import matches
 from headworks.errors import Error, NotFound, Unavailable
 from headworks.exit_codes import Exit
+from headworks.host.containers.pins import read_pins
 from headworks.host.data_directories import abandoned_data
-from headworks.host.releases.folders import ARCHIVE_ENDINGS, SIGNATURE, AppFolder
+from headworks.host.releases.build_records import copy_release
+from headworks.host.releases.folders import ARCHIVE_ENDINGS, SIGNATURE, AppFolder, ReleaseFolder
 from headworks.host.releases.shared_paths import adopt, reconcile
+from headworks.host.releases.shared_sources import is_kept, kept_source, pins_file, read_note
 from headworks.host.releases.signatures import checked_archive
 from headworks.model.placement import Node
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.nodes.identity import load
 from headworks.operations.listener import Listener
+from headworks.operations.releases.installations import installation_of
 from headworks.operations.releases.preparation import CompleteRelease, Source, prepare
 from headworks.operations.releases.rollout import follow
-from headworks.operations.services.namespaces import unused_namespaces
+from headworks.operations.services.namespaces import empty_databases
 
 ERRORS_SHOWN_MAX = 3
 SIGNATURE_BYTES_MAX = 64 * 1024
@@ -56,9 +60,10 @@ def make(listener: Listener, client: Client, source: Source) -> CompleteRelease:
     running = (unit for unit in context.platform.units.values() if unit.app == prepared.release.app)
     for warning in abandoned_data(client.home, running, prepared.release.spec.units.values()):
         listener.step(warning, "yellow")
-    if not known(prepared.release.app):
-        for warning in unused_namespaces(client.home, context.platform.units, prepared.release):
-            listener.step(warning, "yellow")
+    for warning in empty_databases(
+        client.home.absolute(), context.platform.units, prepared.release.spec.units.values()
+    ):
+        listener.step(warning, "yellow")
     return prepared
 
 
@@ -72,6 +77,7 @@ def platform_context(client: Client) -> PlatformContext:
         load(client.home) is not None,
         local_units(client),
         pull_secrets=partial(pull_secrets, client),
+        find_installation=partial(installation_of, client),
     )
 
 
@@ -183,14 +189,47 @@ def deploy(listener: Listener, client: Client, source: Source, *, allow_move: bo
         source = replace(source, signature=_signature_of(source.path))
         with checked_archive(client.home, source.path) as (path, checked):
             prepared = make(listener, client, replace(source, path=path, origin=source.origin + checked))
+    return _activate(listener, client, prepared, source.deadline, allow_move=allow_move)
+
+
+def _activate(
+    listener: Listener,
+    client: Client,
+    prepared: CompleteRelease,
+    deadline: float | None = None,
+    *,
+    allow_move: bool = False,
+) -> Answer:
     announced = announce(listener, client, prepared, "releases?allow_move=true" if allow_move else "releases")
-    remaining_s = None if source.deadline is None else max(0.0, source.deadline - time.monotonic())
+    remaining_s = None if deadline is None else max(0.0, deadline - time.monotonic())
     code = roll_out(listener, client, prepared, announced, timeout_s=remaining_s)
     summary = {"app": prepared.release.app, "release": prepared.release.name, "number": announced["release"]}
     for app in retry_unavailable(client, partial(client.call, "GET", "/v1/apps"))["apps"]:
         if app["name"] == prepared.release.app and app.get("nodes"):
             summary["pending"] = [name for name, node in app["nodes"].items() if node["number"] != app["number"]]
     return {"schema": "hw.deploy/1", **summary, "exit_code": code}
+
+
+def redeploy(listener: Listener, client: Client, app: str, variables: Mapping[str, str | None]) -> Answer | None:
+    """Deploy the files of the current release with other variables. None if the app has no current release."""
+    current = next((entry for entry in releases_of(client, app) if entry["state"] == "current"), None)
+    if current is None:
+        return None
+    directory, name = AppFolder(client.home.absolute(), app), current["name"]
+    if not directory.has(name):
+        raise NotFound(f"cannot find the files of {app} {name} on this node", hint="use a node that runs the app")
+    scratch = ReleaseFolder.create(client.home.absolute())
+    try:
+        source = Source(scratch.path, f"{app} {name}", name.partition("+")[0], current["source"], app)
+        if current["source"].startswith(FROM_ARCHIVE) and is_kept(directory, name):  # other nodes check its signature
+            source = replace(source, path=kept_source(directory, name), signature=read_note(directory, name).signature)
+        else:
+            copy_release(directory, name, scratch.path)
+        source = replace(source, variables=variables, images=read_pins(pins_file(directory, name)))
+        prepared = make(listener, client, source)
+    finally:
+        scratch.discard()
+    return _activate(listener, client, prepared)
 
 
 def _signature_of(archive: Path) -> bytes:

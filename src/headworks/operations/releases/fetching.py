@@ -61,6 +61,7 @@ def fetch(listener: Listener, client: Client, task: FetchTask) -> None:
             generates_secrets=False,
             pull_secrets=partial(pull_secrets, client),
             may_run_here=may_run_here,
+            installation=task.installation,
         )
 
         def known(app: str) -> dict[str, str]:

@@ -40,7 +40,7 @@ from headworks.host.containers.images import ImageStore
 from headworks.host.containers.pins import Pins, images_of, read_pins, with_pins, write_pins
 from headworks.host.releases import shared_paths
 from headworks.host.releases.build_commands import BuildContext, BuildLog, run_command
-from headworks.host.releases.build_records import BuildNotes, copy_release, record_build, write_notes
+from headworks.host.releases.build_records import BuildNotes, copy_release, read_notes, record_build, write_notes
 from headworks.host.releases.completeness import check_complete
 from headworks.host.releases.defects import find_defect, find_truncated, stale_reason
 from headworks.host.releases.folders import AppFolder, ReleaseFolder, remove_interrupted
@@ -53,6 +53,8 @@ from headworks.operations.images import pull_images
 from headworks.operations.listener import Listener
 from headworks.operations.proxy_setup import ensure_nginx, uses_proxy
 from headworks.operations.releases.build_account import BuildAccount, build_environment, check_owner, network_settings
+from headworks.operations.releases.installations import with_variables
+from headworks.operations.releases.source_choices import continued, ignored_files, ignored_warning, shared_secrets
 
 LABEL_DIGITS = 10  # of the digest, used to label an unnamed release
 Known = Callable[[str], Mapping[str, str]]  # an app's registered releases: name → digest
@@ -76,6 +78,8 @@ class Source:
     gitlinks: tuple[str, ...] = ()  # the submodules of a pushed commit
     environment: Mapping[str, str] = field(default_factory=dict)  # additional variables for the build
     images: Pins = field(default_factory=dict)  # as resolved by the deploying node
+    installs: bool = False  # `app` may be a new installation of an app with another name
+    variables: Mapping[str, str | None] = field(default_factory=dict)  # changes to those of the installation
 
 
 @dataclass(frozen=True)
@@ -139,32 +143,43 @@ class _Preparation:
         """Copy and validate the source. Returns its app, label, manifest and settings."""
         home = Path(self.around.home)
         manifest: Manifest = {}
+        skipped, ignored = ignored_files(self.source.path, home)
         if self.source.is_release:
             copy_release(AppFolder(home, self.source.app), self.source.release, self.folder.path)
         else:
-            manifest = copy_source(self.source.path, self.folder.path, without=[home])
-        app = AppFolder(home, app_name(self.folder.path, self.source.shown))
-        if self.source.app not in ("", app.name):
-            problem = f"its {APP_FILES[0]} declares `app: {app.name}`, but the destination is the app {self.source.app}"
-            raise Refused(
-                f"cannot deploy {self.source.shown}: {problem}", hint=f"use the app's own directory in {home}"
-            )
+            manifest = copy_source(self.source.path, self.folder.path, without=[home.resolve(), *skipped])
+        declared = app_name(self.folder.path, self.source.shown)
+        app = AppFolder(home, self._install(declared))
         if self.around.has_nodes:
             self._pull_secrets(app.name)
         loaded = self.load(self.folder.path, Checks(environment=dict(os.environ), home=self.around.home))
         self.shared_directories = {name for name in loaded.settings.shared if (self.folder.path / name).is_dir()}
         manifest = _without(manifest, self.folder.path, loaded.settings.shared)
+        for warning in (
+            *ignored_warning(ignored, manifest),
+            *shared_secrets(app.name, loaded, self.around.platform.units),
+        ):
+            self.listener.step(warning, "yellow")
         if self.source.digest not in ("", digest_of(manifest)):
             problem = "the received files do not match the digest of the release"
             raise Corrupt(f"cannot use {self.source.shown}: {problem}", hint="deploy it again")
         if not self.source.release:
             check_complete(self.folder.path, manifest, self.source.gitlinks, self.source.shown)
-        named = self.source.label.removeprefix(f"{app.name}-")  # archives are named like `shop-1.4.tar.gz`
+        named = self.source.label.removeprefix(f"{declared}-")  # archives are named like `shop-1.4.tar.gz`
         label = self.source.release or loaded.settings.release or named or digest_of(manifest)[:LABEL_DIGITS]
         if not RELEASE.fullmatch(label):
             hint = f"set a name in {APP_FILES[0]}, such as `release: 1.4`"
             raise Refused(f"cannot deploy {self.source.shown}: invalid release name `{label}`", hint=hint)
         return app, label, manifest, loaded
+
+    def _install(self, declared: str) -> str:
+        """Choose the installation, and return its name."""
+        app = self.source.app or declared
+        existing = self.around.installation or self.around.find_installation(app)
+        installation = continued(existing, app, declared, may_create=self.source.installs)
+        installation = with_variables(installation, self.source.variables)
+        self.around = replace(self.around, installation=None if installation.is_plain else installation)
+        return app
 
     def _pull_secrets(self, app: str) -> None:
         """Fetch the secrets of the build, and of the units that may run on this node."""
@@ -208,7 +223,7 @@ class _Preparation:
         name = "" if self.source.again else _same_release(app, label, digest_of(manifest), known(app.name))
         if name and not self._has_same_images(app, name):
             name = ""
-        if name and not self.source.release and (reason := self._unusable(app, name, manifest)):
+        if name and not self.source.release and (reason := self._unusable(app, name, manifest, loaded)):
             self.listener.step(f"building a new release instead of {app.name} {name} because {reason}", "yellow")
             self.source = replace(self.source, again=True)
         elif name:
@@ -225,7 +240,7 @@ class _Preparation:
         self.keep_source(app, name, loaded)
         loaded = self.build(app, name, loaded)
         if loaded.settings.build:
-            record_success(app, name, manifest, os.environ, loaded.build_secrets)
+            record_success(app, name, manifest, os.environ, loaded)
         return replace(self._release(app, name, manifest, loaded), folder=self.folder)
 
     def _pull_images(self, spec: PlatformSpec) -> None:
@@ -241,10 +256,14 @@ class _Preparation:
         pins = self.source.images
         return not pins or (self.source.release in ("", name) and read_pins(pins_file(app, name)) == pins)
 
-    def _unusable(self, app: AppFolder, name: str, manifest: Manifest) -> str:
+    def _unusable(self, app: AppFolder, name: str, manifest: Manifest, loaded: LoadedApp) -> str:
         """Why an existing release of the same source cannot be reused; empty if it can."""
         if defect := find_defect(app, name):
             return defect.reason
+        if read_notes(app, name).inputs not in ("", loaded.build_inputs) or (
+            self.source.variables and loaded.settings.build and not read_notes(app, name).inputs
+        ):
+            return "the variables of its build may have changed"
         truncated = find_truncated(app.versions / name, self.folder.path, manifest)
         return truncated and f"{truncated} is truncated"
 
@@ -307,6 +326,7 @@ class _Preparation:
         release = Release(
             app.name, name, digest_of(manifest), spec, source=self.source.origin, by=login_name(), keep=keep
         )
+        release = structs.replace(release, installation=self.around.installation or msgspec.UNSET)
         return CompleteRelease(release, tuple(loaded.settings.shared))
 
 
@@ -322,22 +342,21 @@ def load_shown(path: Path, shown: str, around: PlatformContext, checks: Checks) 
     )
 
 
-def build_in_place(source: Source, folder: ReleaseFolder, around: PlatformContext, listener: Listener) -> None:
+def build_in_place(source: Source, folder: ReleaseFolder, around: PlatformContext, listener: Listener) -> LoadedApp:
     """Build a release whose source is already in its final directory. Tests and host checks are not repeated."""
     preparation = _Preparation(source, around, folder, listener)
     loaded = preparation.load(folder.path, Checks(environment=dict(os.environ)))
     around.pull_secrets(source.app, loaded.build_secrets, set())
-    preparation.build(AppFolder(Path(around.home), source.app), source.release, loaded, is_tested=False)
+    return preparation.build(AppFolder(Path(around.home), source.app), source.release, loaded, is_tested=False)
 
 
 def record_success(
-    app: AppFolder, name: str, source: Collection[str], environment: Mapping[str, str], secrets: Collection[str]
+    app: AppFolder, name: str, source: Collection[str], environment: Mapping[str, str], loaded: LoadedApp
 ) -> None:
     """Record a successful build, with the inputs that a rebuild needs."""
     record_build(app, name, source, time.time())
-    write_notes(
-        app, name, BuildNotes(network_settings(environment), accepted=stale_reason(app, name), secrets=sorted(secrets))
-    )
+    notes = BuildNotes(network_settings(environment), stale_reason(app, name), secrets=sorted(loaded.build_secrets))
+    write_notes(app, name, structs.replace(notes, inputs=loaded.build_inputs))
 
 
 def _chosen_tests(app: str, loaded: LoadedApp, only: Sequence[str]) -> Mapping[str, Sequence[Sequence[str]]]:

@@ -33,6 +33,7 @@ from headworks.host.releases.sources import copy_source
 from headworks.operations.listener import Listener
 from headworks.operations.releases.build_account import check_owner, network_settings
 from headworks.operations.releases.deployment import failure_text, platform_context
+from headworks.operations.releases.installations import installation_of
 from headworks.operations.releases.preparation import Source, build_in_place, record_success
 
 
@@ -114,6 +115,7 @@ class Rebuild:
     def _build(self, environment: Mapping[str, str], *, from_archive: bool) -> None:
         app, release, context = self._app, self._release, platform_context(self._client)
         context = dataclasses.replace(context, platform=with_remote_services(context.platform, app, release))
+        context = dataclasses.replace(context, installation=installation_of(self._client, app.name, release))
         is_built = bool(build_directory(app, release))
         names, built_at = source_of(app, release) if is_built else ([], 0.0)
         folder = ReleaseFolder.create(Path(context.home))
@@ -125,7 +127,7 @@ class Rebuild:
             self._path.rename(self._previous)
             folder.rename_to(self._path)
             source = Source(self._path, str(self._path), app=app.name, release=release, environment=environment)
-            build_in_place(source, folder, context, self._listener)
+            loaded = build_in_place(source, folder, context, self._listener)
             for failure in reconcile(app):
                 raise failure
             written = list(_written_since(self._previous, built_at))  # running programs may have added files
@@ -140,9 +142,7 @@ class Rebuild:
             remove_atomically(self._previous)
             files.sync(app.versions)
             if is_built:
-                record_success(
-                    app, release, {*names, *written}, {**os.environ, **environment}, read_notes(app, release).secrets
-                )
+                record_success(app, release, {*names, *written}, {**os.environ, **environment}, loaded)
         finally:
             folder.complete()
 

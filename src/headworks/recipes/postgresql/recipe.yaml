@@ -5,6 +5,10 @@ programs:
   apt: postgresql
   conda: postgresql=18
   version_option: --version
+  extensions: {vector: pgvector, postgis: postgis}
+  extension_files: [/usr/share/postgresql/VERSION/extension/NAME.control, ../share/extension/NAME.control,
+                    ../share/postgresql/extension/NAME.control]
+  extension_apt: postgresql-VERSION-NAME
 users: [postgres]
 ports: {port: 5432}
 vars:
@@ -12,6 +16,9 @@ vars:
   max_slot_wal_keep_size: 2GB
   shared_buffers: auto
   pgbouncer: false
+  extensions: ""
+  settings: ""
+  locale: ""
 service:
   command:
     - sh
@@ -25,6 +32,9 @@ service:
     PGPORT: ${port}
     PGUSER: postgres
     PGPASSWORD: ${admin_password}
+    EXTENSIONS: ${extensions}
+    SETTINGS: ${settings}
+    LOCALE: ${locale}
   # A login, because pg_isready would also accept another server on this port.
   ready: {exec: [psql, -Xqw, -c, ""], timeout: 10s, within: 1h}
   # Status 1 means crash recovery, which a restart would only prolong.
@@ -42,6 +52,7 @@ service:
     load: [sh, "${recipe_dir}/load.sh"]
 accounts: [sh, "${recipe_dir}/accounts.sh"]
 databases: [sh, "${recipe_dir}/databases.sh"]
+read_only: true
 binding:
   DATABASE_URL: &url postgresql://app_${username}:${password}@127.0.0.1:${port}/app_${namespace}
 address: *url

@@ -50,5 +50,12 @@ for option; do # `auto` is a quarter of the memory limit, or 128 MB
     set -- "$@" "$option"
 done
 
+while IFS= read -r setting; do
+    [ -z "$setting" ] || set -- "$@" -c "$setting"
+done <<EOF
+${SETTINGS:-}
+EOF
+[ -z "${SETTINGS:-}" ] || postgres -C port "$@" >/dev/null || refuse 'correct the `settings` of the service'
+
 unset PGPASSWORD
 exec postgres -h 127.0.0.1 -k "" "$@"

@@ -32,6 +32,7 @@ from headworks.host import platform_versions
 from headworks.host.releases.defects import check_usable
 from headworks.host.releases.folders import AppFolder
 from headworks.model.events import Event, UpgradeControlled, UpgradeRequested
+from headworks.model.installations import Installation
 from headworks.model.releases import OF_FILES, OF_PLATFORM, Deployment, Release
 from headworks.model.routes import public_urls
 from headworks.model.specs import PlatformSpec
@@ -145,6 +146,23 @@ async def releases(context: ApiContext, http: Http) -> Releases:
     if shared:
         shared = await asyncio.to_thread(_with_pruned, shared, state, AppFolder(Path(context.home), app))
     return Releases(app, [*(shape for shape in local if shape.number not in shared), *shared.values()])
+
+
+@endpoint("GET", "/v1/apps/{app}/installation", query=("release",))
+async def installation(context: ApiContext, http: Http) -> Installation:
+    """Return the source name and variables of an app's current release, or of the latest release with a given name."""
+    app, name, state = http.path_params["app"], http.query_params.get("release"), context.controller.state
+    own = releases_of(state, app)
+    settings = {release.number: release.installation or None for release in own}
+    shapes = {release.number: _release(state, release, ()) for release in own} | cluster_apps.releases(context, app, ())
+    if context.nodes.apps is not None:
+        shared = context.nodes.apps.registry.releases.get(app, {})
+        settings |= {number: release.installation for number, release in shared.items()}
+    candidates = [shape for shape in shapes.values() if name in (None, shape.name)]
+    if not candidates:
+        raise NotFound(f"cannot find releases of {app}", hint="list apps with `hw app ls`", code="no_such_app")
+    chosen = max(candidates, key=lambda shape: (shape.state == "current", shape.number))
+    return settings.get(chosen.number) or Installation(app)
 
 
 def _with_removed(shapes: list[ReleaseShape], app_directory: AppFolder) -> list[ReleaseShape]:

@@ -305,7 +305,8 @@ class ClusterApps:
         order = migrations(release.spec.units)
         units = {unit.name: PlacedUnit.of(unit, order.get(name)) for name, unit in release.spec.units.items()}
         return ClusterRelease(
-            release.name, release.digest, home, units, release.source, release.by, release.at, alone
+            release.name, release.digest, home, units, release.source, release.by, release.at, alone,
+            release.installation or None,
         )  # fmt: skip
 
     async def hold(self, app: str, by: str, *, held: bool) -> Request:

@@ -207,7 +207,7 @@ class ReleaseFetch:
         )
         task = FetchTask(
             app, number, release.name, release.digest, release.source, release.by, release.at, holders,
-            is_home=release.home == self._name,
+            is_home=release.home == self._name, installation=release.installation,
         )  # fmt: skip
         self._attempts[app] = number
         await self._jobs.start(app, msgspec.json.encode(task).decode())

@@ -51,7 +51,7 @@ def named(state: State, release: Release, above: int = 0) -> Release:
     units = {key: _with_content(unit, release) for key, unit in release.spec.units.items()}
     release = msgspec.structs.replace(release, spec=msgspec.structs.replace(release.spec, units=units))
     current = release_of(state, app, state.deployments[app].current) if app in state.deployments else None
-    if current is not None and (current.name, current.spec) == (name, release.spec):
+    if current and (current.name, current.spec, current.installation) == (name, release.spec, release.installation):
         return current  # nothing has changed
     return msgspec.structs.replace(release, number=max([above, *(other.number for other in existing)]) + 1)
 

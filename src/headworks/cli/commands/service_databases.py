@@ -1,0 +1,126 @@
+"""`hw service export`, `import` and `clone`: the database of one app on a provisioned service."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import IO, TYPE_CHECKING
+
+import click
+
+from headworks import files
+from headworks.cli.context import CliContext
+from headworks.cli.options import of_platform
+from headworks.client import name_of
+from headworks.errors import Error, Refused
+from headworks.model.limits import NAME
+from headworks.names import short
+
+if TYPE_CHECKING:
+    from headworks.operations.services.databases import Databases
+
+replace_option = click.option("--replace", is_flag=True, help="Replace a database that already has tables.")
+
+
+def _app(_context: click.Context, _parameter: click.Parameter, name: str) -> str:
+    if not NAME.fullmatch(name):
+        raise click.BadParameter("expected the name of an app, or `main` for platform.yaml")
+    return name
+
+
+@click.command("export")
+@click.argument("name")
+@click.argument("app", callback=_app)
+@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
+@click.option("--overwrite", is_flag=True, help="Replace FILE if it exists.")
+@of_platform
+@click.pass_obj
+def export_database(cli: CliContext, name: str, app: str, file: str, overwrite: bool) -> None:
+    """Write an app's database to a file.
+
+    The dump is consistent, and the app keeps running. FILE may be `-` for stdout.
+    """
+    databases = _databases(cli, name)
+    if file == "-":
+        databases.export(app, sys.stdout.buffer)
+        return
+    if Path(file).exists() and not overwrite:
+        raise Refused(f"cannot write {file}: it already exists", hint="pass --overwrite to replace it")
+    with files.creating(Path(file), overwrite=overwrite, mode=0o600) as output:
+        databases.export(app, output)
+    cli.message(f"exported the database of {app} to {file}")
+
+
+@click.command("import")
+@click.argument("name")
+@click.argument("app", callback=_app)
+@click.argument("file", type=click.File("rb"))
+@replace_option
+@of_platform
+@click.pass_obj
+def import_database(cli: CliContext, name: str, app: str, file: IO[bytes], replace: bool) -> None:
+    """Load a dump as an app's database.
+
+    The app owns the result, and need not be deployed yet. A dump that fails to load changes nothing. Otherwise the
+    running services that use the database are restarted. FILE may be `-` for stdin.
+    """
+    _change(cli, name, app, lambda databases: databases.load(app, file, replace=replace), replace=replace)
+
+
+@click.command("clone")
+@click.argument("name")
+@click.argument("source", callback=_app)
+@click.argument("target", callback=_app)
+@replace_option
+@of_platform
+@click.pass_obj
+def clone_database(cli: CliContext, name: str, source: str, target: str, replace: bool) -> None:
+    """Copy one app's database to another app.
+
+    This works like an export of SOURCE followed by an import into TARGET.
+    """
+    _change(cli, name, target, lambda databases: databases.clone(source, target, replace=replace), replace=replace)
+
+
+def _databases(cli: CliContext, name: str) -> Databases:
+    from headworks.cli.commands.service import find_service
+    from headworks.operations.backup.writing import stored_state
+    from headworks.operations.services.databases import Databases
+
+    home, unit = cli.home.absolute(), find_service(cli, name)[1]
+    return Databases(home, stored_state(home), unit.full_name)
+
+
+def _change(cli: CliContext, name: str, app: str, load: Callable[[Databases], None], *, replace: bool) -> None:
+    from headworks.operations.services.removal import exclusive_change
+
+    databases = _databases(cli, name)
+    with exclusive_change(cli.home):
+        has_data = databases.namespace(app) in databases.with_data()
+        if has_data and not replace:
+            raise Refused(f"{app} already has data on {databases.name}", hint="pass --replace to replace it")
+        load(databases)
+    cli.message(f"{'replaced' if has_data else 'loaded'} the database of {app} on {databases.name}")
+    _restart_clients(cli, name, app)
+
+
+def _restart_clients(cli: CliContext, name: str, app: str) -> None:
+    """Their connections were closed, and their caches describe the old data."""
+    from headworks.cli.commands.service import find_service
+    from headworks.cli.progress import until_closed
+    from headworks.model.bindings import clients_of
+
+    (platform, service), client = find_service(cli, name), cli.client()
+    units = {item.unit for item in clients_of(platform.units, service.full_name) if item.namespace == app}
+    running = [
+        name_of(row)
+        for row in cli.all_nodes().call("GET", "/v1/units")["units"]
+        if f"{row['app']}/{row['name']}" in units and row["kind"] == "service" and row["wanted"] == "up"
+    ]
+    if running:
+        request = until_closed(cli, client, client.ask("restart", running), timeout_s=None)
+        if request["status"] != "done":
+            hint = f"the new data is in place; run `hw why {short(running[0])}`"
+            raise Error(f"cannot restart the services of {app}: {request['result']}", hint=hint)
+        cli.message(f"restarted {', '.join(map(short, running))}")

@@ -1,0 +1,66 @@
+"""Decides which files of a source are deployed, and as which app."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from headworks.config.deployed_app import APP_FILES, LoadedApp, skips_ignored
+from headworks.config.secrets import referenced_secrets
+from headworks.errors import Refused
+from headworks.host.releases.ignored_files import ignored_paths, is_in_work_tree
+from headworks.host.releases.sources import Manifest
+from headworks.model.escaping import escape
+from headworks.model.installations import Installation
+from headworks.model.specs import UnitSpec
+
+NAMES_SHOWN_MAX = 5
+
+
+def ignored_files(source: Path, home: Path) -> tuple[Sequence[Path], Sequence[str]]:
+    """The ignored paths to leave out, and those to warn about. Raises Refused."""
+    if source.resolve().is_relative_to(home.resolve()) or not is_in_work_tree(source):
+        return (), ()
+    if skips := skips_ignored(source):
+        return [source.resolve() / name for name in ignored_paths(source)], ()
+    with suppress(Refused):
+        return (), ignored_paths(source) if skips is None else ()
+    return (), ()
+
+
+def ignored_warning(ignored: Sequence[str], manifest: Manifest) -> Iterator[str]:
+    """Warn about the ignored paths that are part of the release."""
+    present = {str(parent) for name in manifest for parent in (Path(name), *Path(name).parents)} if ignored else set()
+    if names := [escape(name) for name in ignored if name in present]:
+        more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
+        yield (
+            f"warning: the release includes files that Git ignores: {', '.join(names[:NAMES_SHOWN_MAX])}{more}; "
+            f"set `skip_ignored: true` in {APP_FILES[0]} to omit them, or `false` to keep them"
+        )
+
+
+def continued(existing: Installation | None, app: str, declared: str, *, may_create: bool) -> Installation:
+    """The installation `app` of the source that declares the name `declared`. Raises Refused for another source."""
+    source = "" if declared == app else declared
+    if existing is None and (may_create or not source):
+        return Installation(app, source)
+    if existing is None:
+        hint = f"to install it under both names, run `hw git-remote {app} --of {declared}` or `hw deploy --app {app}`"
+        raise Refused(f"cannot deploy {declared} as {app}: its {APP_FILES[0]} declares `app: {declared}`", hint=hint)
+    if existing.source != source:
+        installed = existing.source or app
+        message = f"cannot deploy {declared} as {app}: that would replace an installation of {installed}"
+        raise Refused(message, hint=f"choose another name, or deploy a source with `app: {installed}`")
+    return existing
+
+
+def shared_secrets(app: str, loaded: LoadedApp, applied: Mapping[str, UnitSpec]) -> Iterator[str]:
+    """Warn when an app first declares a generated secret that another app already uses."""
+    for secret in sorted(loaded.settings.secrets):
+        users = {unit.app for unit in applied.values() if secret in referenced_secrets(unit)}
+        if users and app not in users:
+            yield (
+                f"warning: {', '.join(sorted(users))} already uses the secret `{secret}`, so {app} gets the same "
+                "value; for a value of its own, rename the secret"
+            )
