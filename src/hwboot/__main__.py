@@ -40,6 +40,7 @@ def main(home: str, down: bool) -> int:
     directory = home + "/runtime/boot"
     os.makedirs(directory + "/notify", 0o711, exist_ok=True)
     with open(directory + "/lock", "a") as lock:
+        os.fchmod(lock.fileno(), 0o600)  # any user who can read it could hold it
         if not take_lock(lock.fileno(), directory):
             return already(home, directory) if answers(directory) else EXIT_LOCKED
         replace(directory + "/pid", f"{os.getpid()} {proc.stat(os.getpid())[3]} {proc.boot_id()}\n")

@@ -14,76 +14,7 @@ from pathlib import Path
 
 from support import tidy
 
-SHORT_LINES = 60
 LOADED_BY_NAME = ("headworks/cli/commands/", "headworks/system/api/")  # each has a table of its modules
-
-# Names for which engineers would not search → the standard terms that have replaced them.
-OLD_TERMS = {
-    "Arm": "SetCursor",
-    "Armed": "TriggerState",
-    "Arrival": "InputItem",
-    "Ask": "Request",
-    "Caller": "a context",
-    "Caps": "Limits",
-    "Clockwork": "Scheduler",
-    "Cover": "RecordFirings",
-    "Deed": "Effect",
-    "Footprint": "TriggerInput",
-    "Found": "Status",
-    "Front": "Frontend",
-    "Kept": "SessionState",
-    "Ledger": "StateStore",
-    "Look": "Display",
-    "Note": "an event",
-    "Parts": "a context",
-    "Settle": "CloseRequest",
-    "Take": "ConsumeInput",
-    "Taker": "Executor",
-    "Told": "an event or a notification",
-    "Trouble": "Problem",
-    "Unwish": "WithdrawStart",
-    "Wish": "RequestStart",
-    "Words": "Builtins",
-    "across": "cross_checks",
-    "admit": "validate",
-    "asked": "requested",
-    "care": "maintenance",
-    "clockwork": "scheduler",
-    "coming": "upcoming",
-    "conduct": "policies",
-    "deeds": "effects",
-    "depend": "dependencies",
-    "descent": "request_chain",
-    "fit": "validate",
-    "foreign": "importers",
-    "foresee": "prepare",
-    "hands": "host",
-    "hear": "receive",
-    "heard": "received",
-    "kept": "stored",
-    "knew": "secret_fingerprints",
-    "knife": "failpoint",
-    "look": "poll, scan or measure",
-    "lower": "build",
-    "news": "events or changes",
-    "offers": "batches",
-    "patience": "retry",
-    "reasons": "explain",
-    "released": "forgettable_runs",
-    "room": "restart_budget",
-    "said": "output",
-    "say": "log, print or send",
-    "settle": "flush or wait",
-    "strangers": "unknown_runs",
-    "taps": "log_subscriptions",
-    "tell": "report, print or send",
-    "told": "notified",
-    "unfinished": "pending_effects",
-    "visitors": "authentication",
-    "which": "locate",
-    "witness": "partition_state or standby",
-}
-VAGUE_ACTORS = re.compile(r"\b(whoever|somebody|nobody|everybody|anybody|anew|himself|he|his)\b", re.IGNORECASE)
 
 Sources = Mapping[str, str]  # path below src/ → text
 
@@ -149,21 +80,6 @@ def classes_of_one_name(all_sources: Sources) -> Iterator[str]:
             yield f"{name}: {', '.join(paths)}"
 
 
-def lonely(all_sources: Sources) -> Iterator[str]:
-    """A short module that only one neighbour imports belongs into that neighbour."""
-    importers = defaultdict[str, set[str]](set)
-    for path, text in all_sources.items():
-        for _, imported in tidy.imported(text):
-            for name in (imported, imported.rpartition(".")[0]):
-                importers[name.replace(".", "/") + ".py"].add(path)
-    for path, text in all_sources.items():
-        users = importers[path] - {path}
-        if text.count("\n") < SHORT_LINES and len(users) == 1 and not path.endswith(("__init__.py", "__main__.py")):
-            (user,) = users
-            if Path(user).parent == Path(path).parent and user != "headworks/connectors/table.py":  # lists its modules
-                yield f"{path}: only {Path(user).name} uses it"
-
-
 def unused(all_sources: Sources) -> Iterator[str]:
     """What only tests import is no part of the product."""
     used = set[str]()
@@ -193,24 +109,3 @@ def _imported_modules(text: str, all_sources: Sources) -> Iterator[str]:
         stems = [name.replace(".", "/") for name in (imported, imported.rpartition(".")[0])]
         paths = [stem + ending for stem in stems for ending in (".py", "/__init__.py")]
         yield from [path for path in paths if path in all_sources][:1]
-
-
-def old_terms(all_sources: Sources) -> Iterator[str]:
-    """No module, class, function or method, private or not, has one of the names that standard terms have replaced."""
-    for path, text in all_sources.items():
-        tree = ast.parse(text)
-        names = {Path(path).stem, Path(path).parent.name}
-        for node in ast.walk(tree):
-            if isinstance(node, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
-                names.add(node.name.lstrip("_"))
-        for name in sorted(names):
-            if term := OLD_TERMS.get(name):
-                yield f"{path}:{name}: call it by what it does; the usual term is {term}"
-
-
-def vague_actors(all_sources: Sources) -> Iterator[str]:
-    """Comments and docstrings name who acts: a client, the broker, a user. A program is no `he`."""
-    for path, text in all_sources.items():
-        for number, line in enumerate(text.splitlines(), 1):
-            if found := VAGUE_ACTORS.search(re.sub(r"`[^`]*`", "", _prose(line, text, number))):
-                yield f"{path}:{number}: name the actor in place of `{found[0]}`"

@@ -356,7 +356,7 @@ def _explain_unit(old: UnitSpec, new: UnitSpec, fields: list[str]) -> Iterator[s
             reasons = _explain_change(name, old.container or Container(""), new.container or Container(""))
             yield from (reason.removeprefix("image.") for reason in reasons)
         elif name == "provides":
-            yield "the settings for its clients change"
+            yield "its ports, version or binding variables changed"
         else:
             yield from _explain_change(name, getattr(old, name), getattr(new, name))
 

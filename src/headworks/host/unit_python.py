@@ -10,7 +10,7 @@ pip` go there, so they cannot break `hw`. The PATH that the platform was started
 
 This applies only to an environment created for Headworks alone: by `./hw`, pipx or uv, or a virtual environment in
 which only Headworks was installed by name and whose `python3` is not the one of the user's shell. Otherwise units get
-the user's environment.
+the user's environment, and only `modules`.
 
 Used by `system/assemble.py`. Rationale: docs/contributors/decisions/units.md.
 """
@@ -23,6 +23,7 @@ import shutil
 import site
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
@@ -85,6 +86,10 @@ def prepare(home: Path) -> Folders:
     """Create or update the directories, since the version or location of Headworks may have changed."""
     own_bin, directory = os.path.dirname(sys.executable), home / Layout.UNIT_PYTHON
     if not is_private():
+        with suppress(OSError):
+            for path, text in _shim_files(sys.executable):
+                _write(directory / path, text)
+            return Folders(own_bin, modules=f"{directory}/modules")
         return Folders(own_bin)
     versions = versions_of(home)
     if versions is not None and os.path.exists(f"{versions.units}/python"):
@@ -113,9 +118,15 @@ def _environment_files(directory: Path) -> Iterator[tuple[str, str]]:
     yield "pyvenv.cfg", f"home = {base}\ninclude-system-site-packages = false\nversion = {full}\n"
     pth = "".join(f"import site; site.addsitedir({path!r})\n" for path in packages)
     yield f"lib/python{version[0]}.{version[1]}/site-packages/headworks-packages.pth", pth
+    yield from _shim_files(f"{directory}/first/python")
+
+
+def _shim_files(python: str) -> Iterator[tuple[str, str]]:
+    """The files that make `headworks` importable in any other Python. `python` has its dependencies."""
+    version, packages = sys.version_info, site.getsitepackages()
     yield "modules/headworks/__init__.py", Path(__file__).with_name("import_shim.py").read_text("utf-8")
     source = str(Path(headworks.__file__).parent.parent)
-    location = {"python": f"{directory}/first/python", "source": source, "packages": packages}
+    location = {"python": python, "source": source, "packages": packages}
     versions = {"version": version[:2], "oldest": OLDEST}
     yield "modules/headworks/place.json", json.dumps({**location, **versions})
 

@@ -81,7 +81,7 @@ KEYS = [
     ("service", "redirect_stderr: true", "stderr: merge"),
     ("service", "ulimits: {nofile: 1024}", "limits: {nofile: 1024}"),
     ("service", "tags: {team: a}", "labels: {team: a}"),
-    ("service", "cpu_affinity: 0", "cpus: 0"),
+    ("service", "cpuset_cpus: 0", "cpu_affinity: 0"),
     ("service", "timezone: Europe/Paris", "zone: Europe/Paris"),
     ("service", "env: [A=1, B=2]", "env: {A: 1, B: 2}"),
     ("service", "stop: 10s", "stop: {grace: 10s}"),

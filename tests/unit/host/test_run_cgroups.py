@@ -104,3 +104,14 @@ def test_a_listener_in_the_cgroup_belongs_to_the_run(tmp_path, monkeypatch):
         assert port_owners.Processes(run).listener(port).who == "unrelated"
         (tmp_path / "cgroup.procs").write_text(f"{os.getpid()}\n")
         assert port_owners.Processes(run).listener(port).who == "run"
+
+
+@pytest.mark.parametrize(("denied", "code", "expected"), [
+    (16, 0, "out of resources: its limit of 12 processes denied 16 new ones"),
+    (16, 3, "exited with status 3"),
+    (0, 0, "exited with status 0"),
+])  # fmt: skip
+def test_a_run_whose_process_limit_dropped_work_does_not_succeed(tmp_path, denied, code, expected) -> None:
+    (tmp_path / "pids.max").write_text("12\n")
+    (tmp_path / "pids.events").write_text(f"max {denied}\n")
+    assert str(ended("main/job#1", with_group_kill(tmp_path, {"code": code})).exit) == expected

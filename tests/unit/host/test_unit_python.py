@@ -99,8 +99,10 @@ def test_in_an_environment_of_the_user_nothing_is_set_apart(tmp_path: Path, monk
     """Users who installed Headworks among their own packages find those, as in their shell."""
     monkeypatch.setattr(unit_python, "MADE_FOR_US", ())
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent))
-    assert unit_python.prepare(tmp_path) == unit_python.Folders(str(Path(sys.executable).parent))
-    assert not list(tmp_path.iterdir())
+    folders = unit_python.prepare(tmp_path)
+    assert (folders.first, folders.last) == (str(Path(sys.executable).parent), "")
+    other_python = [sys.executable, "-S", "-c", "from headworks import unit"]  # as in a unit's own environment
+    assert subprocess.run(other_python, env={"PYTHONPATH": folders.modules}, check=False).returncode == 0
 
 
 @pytest.mark.parametrize(

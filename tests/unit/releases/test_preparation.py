@@ -135,7 +135,7 @@ def test_names_of_releases(place: Place, tmp_path: Path) -> None:
     assert len(place.prepare(label="").release.name) == 10  # of its digest
     with pytest.raises(Error, match="cannot deploy shop: invalid release name `a b`"):
         place.prepare(label="a b")
-    with pytest.raises(Error, match=r"its app\.yaml declares `app: shop`, but the destination is the app web"):
+    with pytest.raises(Error, match=r"as web: its app\.yaml declares `app: shop`"):
         place.prepare(app="web")
 
 

@@ -364,6 +364,7 @@ def plan_lines(planned: Plan, display: Display, replicas: list[Answer] | None = 
     for change in planned.changes:
         if change.step != "none":
             first, *rest = change.why or ("",)
+            rest += ["applies without a restart"] if change.step == "reload" else []
             rows.append([display.paint(change.step, STEP_COLOURS[change.step]), short(change.unit), first])
             rows += [["", "", reason] for reason in rest]
     for topic in planned.topics:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -13,14 +12,12 @@ from headworks.cli.commands.service_databases import clone_database, export_data
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, of_platform
 from headworks.cli.replicated_services import find_replicated, remove_replicated, upgrade_replicated
+from headworks.cli.service_lookup import find_service, unknown_service
 from headworks.cli.text import Display, age, columns
 from headworks.client import Answer
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.names import short
 from headworks.sizes import size
-
-if TYPE_CHECKING:
-    from headworks.model.specs import PlatformSpec, UnitSpec
 
 
 @click.group()
@@ -162,7 +159,7 @@ def rm(cli: CliContext, name: str, old: bool, yes: bool) -> None:
         remove_replicated(cli, definition, confirmed=yes)
         return
     if name not in rows:
-        raise _unknown(name)
+        raise unknown_service(name)
     with removal.exclusive_change(cli.home):
         paths = _old_data(cli, rows[name]) if old else _unused_data(cli, rows[name])
         if not yes:
@@ -274,16 +271,3 @@ def _declared_packages() -> tuple[list[tuple[str, ...]], list[str]]:
     if not environments and not jars:
         raise Refused("cannot fetch: no declared service has conda packages", hint="name one, such as postgresql=18")
     return sorted(environments), jars
-
-
-def find_service(cli: CliContext, name: str) -> tuple[PlatformSpec, UnitSpec]:
-    """The applied platform, and the main unit of a service on this node."""
-    platform = applied(cli.client(), everything=True)
-    unit = platform.units.get(f"main/{short(name)}") if platform else None
-    if unit is None or unit.provides is None or unit.here == ():
-        raise _unknown(name)
-    return platform, unit
-
-
-def _unknown(name: str) -> NotFound:
-    return NotFound(f"cannot find the service {name!r} on this node", hint="list services with `hw service ls`")

@@ -12,6 +12,7 @@ import click
 from headworks import files
 from headworks.cli.context import CliContext
 from headworks.cli.options import of_platform
+from headworks.cli.service_lookup import find_service
 from headworks.client import name_of
 from headworks.errors import Error, Refused
 from headworks.model.limits import NAME
@@ -84,7 +85,6 @@ def clone_database(cli: CliContext, name: str, source: str, target: str, replace
 
 
 def _databases(cli: CliContext, name: str) -> Databases:
-    from headworks.cli.commands.service import find_service
     from headworks.operations.backup.writing import stored_state
     from headworks.operations.services.databases import Databases
 
@@ -107,7 +107,6 @@ def _change(cli: CliContext, name: str, app: str, load: Callable[[Databases], No
 
 def _restart_clients(cli: CliContext, name: str, app: str) -> None:
     """Their connections were closed, and their caches describe the old data."""
-    from headworks.cli.commands.service import find_service
     from headworks.cli.progress import until_closed
     from headworks.model.bindings import clients_of
 

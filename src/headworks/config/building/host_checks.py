@@ -97,7 +97,9 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks) -> No
             _check_plugin(declared, spec.stage.plugin, checks.home)
         if spec.cpus and spec.cpus[-1] >= cpu_count:
             declared.refuse(
-                ("cpus",), f"CPU {spec.cpus[-1]} does not exist", f"this machine has CPUs 0 to {cpu_count - 1}"
+                ("cpus" if declared.settings.cpus else "cpu_affinity",),
+                f"CPU {spec.cpus[-1]} does not exist",
+                f"this machine has CPUs 0 to {cpu_count - 1}",
             )
         for files in env_files_of(spec, checks.home or "/"):
             env_files.setdefault(files, []).append(declared)

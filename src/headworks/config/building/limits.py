@@ -12,8 +12,11 @@ from headworks.model.resource_limits import ResourceLimits
 def build_rlimits(declared: Declared) -> dict[str, tuple[int, int]]:
     """Return the soft and hard value of each configured rlimit."""
     limits = declared.settings.limits
-    if limits.cpu is not None:
-        node = find_node(declared.node, ("limits", "cpu"))[0]
+    node, written = find_node(declared.node, ("limits", "cpu"))[0], find_node(declared.node, ("limits",))[0]
+    if limits.cpu is None and limits.cpus and "cpus" not in getattr(written, "entries", ()):
+        hint = f"write `cpus: {limits.cpus:g}` to keep this meaning, or `cpu: {limits.cpus:g}s` to limit CPU time"
+        declared.warn(("limits", "cpu"), f"`cpu` is a quota of {limits.cpus:g} CPUs here", hint)
+    elif limits.cpu is not None:
         if isinstance(node, ScalarNode) and node.text.isdigit():
             message = f"`cpu: {node.text}` kills the process after {node.text} s of CPU time"
             hint = f"write `cpus: {node.text}` to limit the number of CPUs, or `cpu: {node.text}s` to keep this meaning"
@@ -24,6 +27,19 @@ def build_rlimits(declared: Declared) -> dict[str, tuple[int, int]]:
             declared.warn(("limits", "cpu"), message, hint)
     names = sorted(limits.model_fields_set.difference(CGROUP_KEYS))
     return {UnitLimits.model_fields[name].alias or name: getattr(limits, name) for name in names}
+
+
+def build_affinity(declared: Declared) -> tuple[int, ...]:
+    """Return the CPUs that the unit may run on; empty for all."""
+    settings = declared.settings
+    if settings.cpus and settings.cpu_affinity:
+        declared.refuse(("cpus",), "`cpus` is the older name of `cpu_affinity`", "remove it", key=True)
+    elif len(settings.cpus) == 1:
+        number = settings.cpus[0]
+        quota = f", or `limits: {{cpus: {number}}}` for a quota" if number else ""
+        message = f"`cpus: {number}` runs the unit only on CPU number {number}"
+        declared.warn(("cpus",), message, f"write `cpu_affinity: {number}` to keep this meaning{quota}")
+    return tuple(settings.cpu_affinity or settings.cpus)
 
 
 def build_resource_limits(declared: Declared) -> ResourceLimits | None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import PurePath
 from typing import Any
 
@@ -110,7 +110,7 @@ class _Service:
             "group": unit.text("Group"),
             "umask": f"{int(mask, 8):03o}" if re.fullmatch("[0-7]+", mask) else "",
             "nice": int(nice) if re.fullmatch(r"-?\d+", nice := unit.text("Nice")) else None,
-            "cpus": ",".join(cpus.replace(",", " ").split()),
+            "cpu_affinity": ",".join(cpus.replace(",", " ").split()),
         }
 
     def environment(self) -> dict[str, Any]:
@@ -139,12 +139,19 @@ class _Service:
 
     def limits(self) -> dict[str, Any]:
         """The resource limits."""
-        limits = {}
+        limits: dict[str, Any] = {}
         for name in dict.fromkeys(
             directive.name for directive in self.unit.settings if _LIMIT.fullmatch(directive.name)
         ):
             parts = [_limit(part) for part in self.unit.text(name).split(":")]
             limits[name.removeprefix("Limit").lower()] = parts[0] if len(parts) == 1 else parts
+        for name, (key, pattern, convert) in _CGROUP_LIMITS.items():
+            if (directive := self.unit.last(name)) is None or directive.value in ("", "infinity"):
+                continue
+            if re.fullmatch(pattern, directive.value, re.ASCII):
+                limits[key] = convert(directive.value)
+            else:
+                self.draft.left_out(directive.location, name, f"set `limits: {{{key}: …}}` to an absolute value")
         return {"limits": limits}
 
     def stop(self) -> dict[str, Any]:
@@ -323,3 +330,10 @@ def _limit(text: str) -> str:
     if text == "infinity":
         return "unlimited"
     return f"{text}iB" if re.fullmatch(r"\d+[KMGT]", text) else text
+
+
+_CGROUP_LIMITS: dict[str, tuple[str, str, Callable[[str], object]]] = {
+    "MemoryMax": ("memory", r"\d{1,15}[KMGT]?", lambda text: f"{text}B" if text.isdigit() else _limit(text)),
+    "CPUQuota": ("cpus", r"\d{1,6}(\.\d+)?%", lambda text: float(text[:-1]) / 100),
+    "TasksMax": ("pids", r"\d{1,7}", int),
+}

@@ -37,7 +37,7 @@ from headworks.config.reading.diagnostics import Location
 from headworks.config.run_environment import SYSTEM_PATH
 
 _SANDBOX = "the program is not sandboxed and has all the permissions of its user"
-_RESOURCES = "this limit is not imported; see `limits:`, `nice:` and `cpus:`"
+_RESOURCES = "this limit is not imported; see `limits:`, `nice:` and `cpu_affinity:`"
 _SOCKET = "set this socket option in the program"
 KEYS = (
     Key("Description", "services.*.description"),
@@ -56,6 +56,9 @@ KEYS = (
     Key("TimeoutStopSec", "services.*.stop.grace"),
     Key("TimeoutStartSec", "services.*.ready.notify", "`timeout:` for tasks"),
     Key("WatchdogSec", "services.*.watchdog"),
+    Key("MemoryMax", "services.*.limits.memory", "requires cgroup v2, like the next two"),
+    Key("CPUQuota", "services.*.limits.cpus"),
+    Key("TasksMax", "services.*.limits.pids"),
     Key("LimitNOFILE", "services.*.limits", "and the other `Limit…` keys"),
     Key(
         "Requires", "services.*.depends_on", "and `Wants`, `BindsTo`, `PartOf`, `After`, `Before`, among imported units"
@@ -85,7 +88,6 @@ KEYS = (
     Key("StandardOutput", "", "output is captured automatically; view it with `hw logs NAME`"),
     Key("StandardError", "", "output is captured automatically; view it with `hw logs NAME`"),
     Key("SyslogIdentifier", "", "output is captured automatically; view it with `hw logs NAME`"),
-    Key("MemoryMax", "", NO_MEMORY_LIMIT),
     Key("ProtectSystem", "", _SANDBOX),
 )
 _GROUPS = (  # directives that share a remark

@@ -297,7 +297,7 @@ _UNIT = _table(
         "gid": _Key("group"),
         "niceness": _Key("nice"),
         "priority": "use `nice` for CPU priority, or `depends_on: [NAME]` for the start order",
-        "cpuset cpu_affinity cpuset_cpus": _Key("cpus", _cpus),
+        "cpuset cpuset_cpus": _Key("cpu_affinity", _cpus),
         "secrets": 'write `env: {PASSWORD: "${secret:name}"}`',
         "on_failure": "declare a task with `trigger: {after: {NAME: failed}}`",
         "variables": "use `env` for environment variables, or `vars` for `${name}` substitution in this file",

@@ -349,7 +349,8 @@ class Unit(Section):
         default=UnitLimits.defaults(), description="Limits for memory, CPUs, processes, open files and more."
     )
     nice: Integer | None = Field(default=None, ge=-20, le=19, description="Scheduling priority: 19 is the lowest.")
-    cpus: Cpus = Field(default=(), description="CPU affinity, such as `0-3`. Default: all CPUs.")
+    cpu_affinity: Cpus = Field(default=(), description="The CPUs to run on, such as `0-3`. Default: all.")
+    cpus: Cpus = Field(default=(), description="The older name of `cpu_affinity`. For a quota, use `limits.cpus`.")
     stdin: Annotated[Literal["null", "fifo"], one_of] = Field(
         default="null",
         description="`fifo` connects stdin to the named pipe `runtime/units/APP/UNIT/NUMBER/stdio/stdin` in the home, "

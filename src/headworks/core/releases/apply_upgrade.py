@@ -161,7 +161,7 @@ def _result_text(draft: Draft, app: str, rollout: Rollout, current: int) -> str:
     if current:
         return f"rolled back {app} to {running} from {attempted}: {rollout.reason}"
     if rollout.is_asked_back:
-        return f"removed {app}: {rollout.reason}"
+        return f"removed {app} ({rollout.reason})"
     return f"the first deployment of {app} failed: {rollout.reason}"
 
 

@@ -111,7 +111,8 @@ def is_retried(spec: UnitSpec, run: Run) -> bool:
 
 def never_began(run: Run) -> bool:
     """Whether a run had records or files that its program never saw. It does not count as an attempt."""
-    return run.trigger_input is not None and run.exit is not None and run.exit.cause in {"spawn", "resources"}
+    end = run.exit
+    return run.trigger_input is not None and end is not None and end.cause in {"spawn", "resources"} and end.code != 0
 
 
 def repeated_start(run: Run, cause: str, now: Now) -> Start:

@@ -55,7 +55,7 @@ def usage_of(group: Path | None) -> CgroupUsage | None:
 
 
 def with_group_kill(group: Path | None, ended: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Add an OOM kill of the whole cgroup to the boot process's `ended` event.
+    """Add an OOM kill of the whole cgroup, or the forks that it denied, to the boot process's `ended` event.
 
     This also explains the exit of an adopted run, whose status the boot process cannot read.
     """
@@ -63,6 +63,9 @@ def with_group_kill(group: Path | None, ended: Mapping[str, Any]) -> Mapping[str
         return ended
     events, limit = read_fields(group / "memory.events"), read_number(group / "memory.max")
     if limit is None or not events.get("oom_kill"):
+        denied, pids_max = read_fields(group / "pids.events").get("max"), read_number(group / "pids.max")
+        if denied and pids_max and ended.get("code") == 0:  # a pipeline succeeds although parts of it never ran
+            return {**ended, "shortage": f"its limit of {pids_max} processes denied {denied} new ones"}
         return ended
     exceeded = limit if events.get("oom") else None  # without an `oom` event, the shortage was outside this cgroup
     return {**ended, "known": True, "code": None, "signal": int(signal.SIGKILL), "oom": True, "memory_limit": exceeded}

@@ -12,6 +12,7 @@ for option; do
             echo "cannot replace $socket, which belongs to another user; remove it, or set another port" >&2
             exit 78
         fi
+        (trap : TERM; sleep infinity || rm -f "$socket") 2>/dev/null & # receives SIGTERM once the server has exited
         ;;
     esac
 done

@@ -93,14 +93,14 @@ def is_accepted(state: State, event: Event) -> bool:
 def ended(run: str, message: Mapping[str, Any]) -> RunEnded:
     """Build the event for an exited run, including the reason if its program could not be executed."""
     error, left = str(message.get("error") or ""), int(message.get("survivors_killed") or 0)
-    limit = message.get("memory_limit")
+    limit, shortage = message.get("memory_limit"), str(message.get("shortage") or "")
     end = Exit(
         code=message.get("code"),
         signal=signal_name(message.get("signal")),
         oom=bool(message.get("oom")),
         known=bool(message.get("known", True)),
-        cause="spawn" if error else "exit",
-        detail=f"exceeded its limit of {size(limit)}" if limit else error,
+        cause="spawn" if error else "resources" if shortage else "exit",
+        detail=f"exceeded its limit of {size(limit)}" if limit else error or shortage,
         left=left,
     )
     return RunEnded(run, end, float(message.get("ran_s") or 0.0), left, bool(message.get("lease_is_over")))
