@@ -34,6 +34,7 @@ from headworks.host.releases.shared_paths import adopt, reconcile
 from headworks.host.releases.shared_sources import is_kept, kept_source, pins_file, read_note
 from headworks.host.releases.signatures import checked_archive
 from headworks.model.placement import Node
+from headworks.model.routes import public_urls
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.nodes.identity import load
 from headworks.operations.listener import Listener
@@ -160,7 +161,11 @@ def roll_out(
     listener: Listener, client: Client, made: CompleteRelease, announced: Answer, *, timeout_s: float | None = None
 ) -> int:
     """Wait for the rollout to finish and return its exit status."""
-    return follow(listener, client, made.release.app, announced["request"], timeout_s=timeout_s)
+    code = follow(listener, client, made.release.app, announced["request"], timeout_s=timeout_s)
+    for unit in made.release.spec.units.values() if code == Exit.OK else ():
+        if urls := public_urls(unit):
+            listener.step(f"{unit.name} is at {', '.join(urls)}")
+    return code
 
 
 def releases_of(client: Client, app: str) -> list[Answer]:
