@@ -5,6 +5,7 @@
                                 ├─ counts (window) ─ table windows
                                 ├─ shop/mailer ─ file
                                 └─ billing (monthly) ─ invoices
+    proxy ─ shop/journal (stateful) ─ file
     MQTT ─ field/sensors ─ buffer ─ field/uplink ─ readings ─ archive ─ table readings
 
 The app `field` runs on the edge node. Every scheduled run appends its scheduled time to a file outside the disks.
@@ -48,6 +49,14 @@ class Settings:
     @property
     def mail_log(self) -> Path:
         return self.outside / "mails"
+
+    @property
+    def journal(self) -> Path:
+        return self.outside / "journal"
+
+    @property
+    def overlap_marker(self) -> Path:
+        return self.outside / "overlap"
 
 
 def edge_platform() -> Yaml:
@@ -102,7 +111,14 @@ def platform(settings: Settings) -> Yaml:
 def shop(settings: Settings, release: str) -> Yaml:
     web = {"command": ["python", "web.py"], "proxy": settings.shop_port, "upgrade": {"healthy_for": "1s"}}
     mailer = {"command": ["python", "mailer.py", str(settings.mail_log)], "upgrade": {"healthy_for": "1s"}}
-    return {"version": 1, "app": "shop", "env": {"SHOP_RELEASE": release}, "services": {"web": web, "mailer": mailer}}
+    journal = {
+        "command": ["python", "journal.py", "${data_dir}", str(settings.journal), str(settings.overlap_marker)],
+        "proxy": {"listen": settings.shop_port, "path": "/journal"},
+        "data": True,
+        "upgrade": {"healthy_for": "1s"},
+    }
+    services = {"web": web, "mailer": mailer, "journal": journal}
+    return {"version": 1, "app": "shop", "env": {"SHOP_RELEASE": release}, "services": services}
 
 
 def field_app(settings: Settings, release: str) -> Yaml:

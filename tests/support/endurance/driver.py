@@ -116,6 +116,7 @@ class Driver:
         self._eventually(lambda: ["none was sent"] * (world.receiver.heartbeats == heartbeats), "heartbeat")
         self._eventually(self._wrong_release, "shop")
         self._eventually(lambda: self._watcher.silent() + self._unresolved(), "alerts", attend=True)
+        self._require(["shop/journal ran twice at once"] * world.settings.overlap_marker.exists())
         self._require(checker.repeated_runs(workloads.scheduled_runs(world)))
         counts = ", ".join(f"{name} {len(sender.acknowledged)}" for name, sender in self._senders.items())
         covered = {name: len(records) for name, records in self._covered.items() if records}

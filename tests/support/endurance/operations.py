@@ -28,7 +28,7 @@ EDGE_TIMEOUT_S = 6 * MINUTE  # servers report a silent edge node after five minu
 CLOCK_DOUBT_S = 6 * MINUTE  # a step remains a condition for five minutes
 WEEKS_DAYS = (19, 24)  # two operations let weeks pass, so a seed covers at least 38 days
 UNITS = {
-    SERVER: ("db", "hooks", "notify", "counts", "archive", "shop/web", "shop/mailer"),
+    SERVER: ("db", "hooks", "notify", "counts", "archive", "shop/web", "shop/mailer", "shop/journal"),
     EDGE: ("field/sensors", "field/uplink"),
 }
 STAGES = {SERVER: ("main/hooks", "main/counts", "main/archive"), EDGE: ("field/sensors", "field/uplink")}

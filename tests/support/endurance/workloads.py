@@ -31,6 +31,7 @@ def request(port: int, path: str = "/", body: bytes | None = None) -> bytes:
 SOURCES: dict[str, Callable[[World, bytes], object]] = {
     "hook": lambda world, record: request(world.settings.webhook_port, "/orders", record),
     "shop": lambda world, record: request(world.settings.shop_port, "/", record),
+    "journal": lambda world, record: request(world.settings.shop_port, "/journal", record),
     "sensor": lambda world, record: world.mqtt.publish("sensors", [record]),
 }
 
@@ -80,6 +81,12 @@ ROUTES = {
         IN_ORDERS,
         lambda world: [Copy(line) for line in world.settings.mail_log.read_text().split()],
         Guarantee(readers=("shop/mailer",), exactly_once=False),
+    ),
+    "stateful service": Route(
+        ("journal",),
+        (),
+        lambda world: [Copy(line) for line in world.settings.journal.read_text().split()],
+        Guarantee(readers=()),
     ),
     "monthly job": Route(
         ORDERS,

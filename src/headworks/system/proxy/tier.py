@@ -68,7 +68,7 @@ class ProxyTier:
         is_same = all(part in text for part in chain(*parts, (route.certificate for route in routes)))
         is_same &= text.count("server {  #") == len(routes) and not any(proxy.has_newer_routes for proxy in claims)
         ports = {route.port for route in routes}
-        return is_same and any(tcp.port in ports and tcp.peer_port for tcp in tcp_sockets())
+        return is_same and any(tcp.port in ports and tcp.peer_port and tcp.inode for tcp in tcp_sockets())
 
     def has_old_workers(self) -> bool:
         """Whether requests from before the last reload are still open. Blocks."""
