@@ -46,6 +46,7 @@ nav:
   - Move data:
       - guides/topics.md
       - guides/stages.md
+      - guides/readings.md
       - guides/modbus.md
       - guides/mqtt.md
       - guides/http.md
@@ -95,6 +96,7 @@ nav:
       - Data:
           - reference/topics.md
           - reference/kafka.md
+          - reference/fields.md
           - reference/stage-sql.md
           - reference/stage-windows.md
           - reference/stage-processes.md

@@ -5,6 +5,7 @@
 
 Each program processes the same backlog from the embedded broker. CPU time runs from the start of its process until its
 output is complete, and excludes the broker. Every output is compared with the expected values.
+The workload `fields` is compared with a stage that copies, in place of the loop.
 
 Read next: stage_workloads.py, stage_loop.py, stage_quix.py.
 """
@@ -70,7 +71,7 @@ def measure(name: str, program: str, python: str, bootstrap: str, rows: Sequence
         workload.target(Path(directory), bootstrap, len(rows)) as target,
     ):
         if program == "stage":
-            spec = StageSpec("raw", (target.address,), workload.sql, window_s=workload.window_s)
+            spec = StageSpec("raw", (target.address,), workload.sql, window_s=workload.window_s, fields=workload.fields)
             arguments = ["-m", "headworks.stage"]
             env = {"HEADWORKS_BOOTSTRAP": bootstrap, "HEADWORKS_APP": "main", "HEADWORKS_UNIT": "bench"}
             env["HEADWORKS_STAGE"] = msgspec.json.encode(spec).decode()
@@ -142,8 +143,10 @@ def main() -> None:
             fill_source(broker.address, rows)
             for name in options.only:
                 samples = defaultdict(list)
-                for program in [*pythons] * options.rounds:
-                    if (program, name) != ("quix", "sqlite"):
+                for program in ["stage", "copy"] * options.rounds if name == "fields" else [*pythons] * options.rounds:
+                    if program == "copy":
+                        samples["loop"].append(measure("copy", "stage", sys.executable, broker.address, rows))
+                    elif (program, name) != ("quix", "sqlite"):
                         samples[program].append(measure(name, program, pythons[program], broker.address, rows))
                 print(table_row(name, samples), flush=True)
     finally:

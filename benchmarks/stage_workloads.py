@@ -68,6 +68,10 @@ def _filtered(rows: Sequence[Row]) -> list[Row]:
     return [{"n": row["n"], "sensor": row["sensor"], "fahrenheit": row["celsius"] * 1.8 + 32} for row in good]
 
 
+def _selected(rows: Sequence[Row]) -> list[Row]:
+    return [{name: row["voltage" if name == "volts" else name] for name in FIELDS} for row in rows]
+
+
 def _aggregated(rows: Sequence[Row]) -> list[Row]:
     groups = defaultdict(list)
     for row in rows[:-KEYS]:
@@ -152,12 +156,24 @@ class Workload(NamedTuple):
     expected: Callable[[Sequence[Row]], list[Row]] = list
     sql: str = ""
     window_s: float = 0.0
+    fields: tuple[tuple[str, str], ...] = ()
 
 
 FILTER = "select n, sensor, celsius * 1.8 + 32 as fahrenheit from records where quality = 'good'"
 AGGREGATE = "select key, count(*) as n, avg(celsius) as mean, max(celsius) as peak from records group by key"
+FIELDS = {
+    "n": "int",
+    "sensor": "text",
+    "celsius": "float null=-999",
+    "humidity": "float",
+    "volts": "voltage float",
+    "running": "bool",
+}
 WORKLOADS = {
     "copy": Workload("copy", _topic),
+    "fields": Workload(
+        "six `fields`, with a copying stage as the loop", _topic, _selected, fields=tuple(FIELDS.items())
+    ),
     "sql": Workload("SQL", _topic, _filtered, FILTER),
     "window": Workload("window", _topic, _aggregated, AGGREGATE, WINDOW_MS / 1000),
     "postgresql": Workload("to PostgreSQL, with the server", _postgresql),

@@ -208,6 +208,11 @@ stages:                         # services that move records; they also accept a
     to: parquet:archive/?every=1d
   alarms: {from: warm, to: alarms, command: [awk, "/pump-1/"]}   # a program that reads and writes JSON lines
   # meter: {from: "modbus://plc/1", to: readings, fields: {level: holding 0 int16 * 0.01}}   # needs the extra modbus
+  typed:
+    from: levels
+    to: typed
+    format: json                # of the payloads: json, text, form, influx
+    fields: {time: Time, celsius: probe.temperature float null=-999}   # name: path, type and options
   decoded:
     from: alarms
     to: decoded

@@ -179,6 +179,7 @@ class Loading:
         self.topics: dict[str, TopicSpec] = {}
         self.volumes: list[DeclaredVolume] = []
         self.shared_topics: tuple[str, ...] = ()
+        self.zone = "UTC"
         self.console: ConsoleSpec | None = None
         self.broker: BrokerSpec | None = None
         self.streams = self.store = self.values = "embedded"  # set when the main file is read
@@ -212,7 +213,7 @@ class Loading:
             settings, zone = self.head(app)
             if isinstance(settings, Platform):
                 engines = {"streams": self.streams, "store": self.store, "values": self.values}
-                self.shared_topics = tuple(settings.shared_topics)
+                self.shared_topics, self.zone = tuple(settings.shared_topics), zone
                 health_directories = tuple(
                     os.path.join(app.folder, os.path.expanduser(path)) for path in settings.health.folders
                 )
@@ -252,7 +253,7 @@ class Loading:
             name=self.platform, units=units, engines=engines, vars=self._variables(), root=root, topics=self.topics
         )
         spec = msgspec.structs.replace(spec, shared_topics=self.shared_topics, health=self.health, alerts=self.alerts)
-        spec = msgspec.structs.replace(spec, console=self.console, disk_limit_bytes=self.disk_limit)
+        spec = msgspec.structs.replace(spec, console=self.console, disk_limit_bytes=self.disk_limit, zone=self.zone)
         spec = msgspec.structs.replace(spec, apps_directory=self.apps_directory, broker=self.broker, pools=self.pools)
         spec = msgspec.structs.replace(spec, digest=digest(spec))
         warnings = tuple(sorted(self.report.warnings))

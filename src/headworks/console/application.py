@@ -67,7 +67,7 @@ class Application:
         self._pages = Pages()
         self._is_public = bool(settings.frames)
         self._zone = settings.zone or zone_of_machine()
-        self._is_zone_fixed = bool(settings.zone)
+        self._is_zone_fixed, self._platform_zone = bool(settings.zone), settings.platform_zone
         self._status = StatusPage(client, settings.frames, self._zone)
         self._tabs = 0
 
@@ -208,6 +208,7 @@ class Application:
             "version": version,
             "zone": zone,
             "zone_fixed": self._is_zone_fixed,
+            "platform_zone": self._platform_zone,
             "clocks": clocks(zone, time.time()),
             "platform": shown_name(self._client.home),
             "host": socket.gethostname(),

@@ -39,6 +39,7 @@ class Settings(msgspec.Struct, frozen=True):
     proxy: Proxy | None = None
     frames: tuple[str, ...] = ()  # origins of pages that may show the status page in a frame
     zone: str = ""  # display time zone; if empty, users choose, and the default is the machine's
+    platform_zone: str = "UTC"  # in which charts read times without an offset
 
     @property
     def public_host(self) -> str:

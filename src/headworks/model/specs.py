@@ -461,6 +461,7 @@ class PlatformSpec(msgspec.Struct, frozen=True):
     apps_directory: str = ""  # where deployed apps are; empty: in the home
     broker: BrokerSpec | None = None
     pools: dict[str, int] = {}  # name: slots, the maximum number of concurrent runs of its tasks
+    zone: str = "UTC"  # also of times without an offset in CSV files and charts
 
 
 @lru_cache(maxsize=32)

@@ -21,6 +21,7 @@ import msgspec
 from headworks.addresses import without_login
 
 Start = Literal["oldest", "newest"]
+PayloadFormat = Literal["json", "text", "form", "influx"]
 SHARED = "shared"  # in place of a cluster
 READS_HERE = "stage"  # the first word of the offset metadata that marks a stage's position
 HANDS_OVER = ("leaving", "paused", "joining")  # likewise, while its chain is being changed

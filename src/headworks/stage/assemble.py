@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import threading
+from collections.abc import Mapping
 from functools import partial
 from importlib import import_module
 from typing import cast
@@ -17,6 +18,7 @@ from headworks.connectors.table import SOURCES, TARGETS, parse_address, write_in
 from headworks.connectors.topics import UPLINK_CODEC
 from headworks.errors import Refused
 from headworks.extras import install_command
+from headworks.model.device_values import stage_zone
 from headworks.model.field_types import FieldTypes
 from headworks.model.stages import Address, StageSpec, group_of
 from headworks.names import split_app
@@ -98,16 +100,25 @@ def group_at(address: Address, group: str) -> str:
 
 
 def transform_of(
-    stage: StageSpec, home: str, over: threading.Event | None = None, types: FieldTypes = NO_TYPES
+    stage: StageSpec,
+    home: str,
+    over: threading.Event | None = None,
+    types: FieldTypes = NO_TYPES,
+    env: Mapping[str, str] | None = None,
 ) -> Transform:
-    """Create a stage's transform. `types` are the field types that its target requires."""
+    """Create a stage's transform. `types` are the field types that its target requires; `env` is for a program."""
+    transform: Transform = Program(stage.program, env, over) if stage.program else Unchanged()
     if stage.plugin:
         from headworks.stage.plugin import PluginTransform
 
-        return PluginTransform(home, stage.plugin, stage.options)
-    if stage.sql:
-        return Sql(stage.sql, types)
-    return Program(stage.program, over=over) if stage.program else Unchanged()
+        transform = PluginTransform(home, stage.plugin, stage.options)
+    elif stage.sql:
+        transform = Sql(stage.sql, types)
+    if stage.fields and not SOURCES[parse_address(stage.source).kind].check_fields:
+        from headworks.stage.fields import Interpreted
+
+        return Interpreted(dict(stage.fields), stage_zone(os.environ), transform)
+    return transform
 
 
 def wiring_of(spec: StageSpec) -> Wiring:

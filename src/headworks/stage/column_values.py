@@ -8,10 +8,9 @@ Read next: `postgresql_values.py` and `sqlite_values.py`.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, tzinfo
 from decimal import Decimal
 from typing import Any, NamedTuple
 
@@ -25,7 +24,6 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 CENTURY_START_NS, CENTURY_END_NS = 946_684_800 * 10**9, 4_102_444_800 * 10**9  # the years 2000 and 2100
 SHOWN_CHARS_MAX = 80
 PADDING_ZEROS_MAX = 40  # a number that needs more keeps its exponent
-_NUMBER = re.compile(r"\s*-?(0|[1-9]\d*)(\.\d+([eE][-+]?\d{1,3})?|[eE][-+]\d{1,3})?\s*", re.ASCII)
 Conversion = Callable[[Any], Any]
 
 
@@ -46,6 +44,7 @@ class Binding(NamedTuple):
     epoch_unit: str = ""
     is_managed: bool = False  # a stage created the table, so no user chose the column's type
     is_serialized: bool = False  # a record's key, headers or whole value, rather than a JSON field
+    zone: tzinfo = UTC  # of times without an offset
 
 
 class Inexact(Refused):
@@ -59,11 +58,6 @@ class Inexact(Refused):
 def shown(value: Any) -> str:
     """A value in an error message."""
     return (repr(value) if isinstance(value, str) else field_text(value))[:SHOWN_CHARS_MAX]
-
-
-def parse_number(text: str) -> Decimal | None:
-    """The number in a string, unless its spelling suggests a code, as in "01067", "+49" and "12E3"."""
-    return Decimal(text) if _NUMBER.fullmatch(text) else None
 
 
 def exact_double(value: int | Decimal, declared: FieldType | None) -> float | None:
@@ -97,13 +91,19 @@ def from_epoch(number: int | Decimal, unit: str) -> tuple[datetime, bool]:
 
 
 def is_timestamp(value: Any, unit: str) -> bool:
-    """Whether an undeclared value is a point in time."""
+    """Whether an undeclared value is a point in time, from a clock that was set."""
     if type(value) in (int, Decimal):
         with suppress(Refused):
             return bool(from_epoch(value, unit))
     with suppress(TypeError, ValueError):
-        return bool(datetime.fromisoformat(value))
+        return datetime.fromisoformat(value).year != EPOCH.year
     return False
+
+
+def unix_seconds(binding: Binding, value: Any) -> float:
+    """A value that passes `is_timestamp`, as a Unix time."""
+    moment = datetime.fromisoformat(value) if type(value) is str else from_epoch(value, binding.epoch_unit)[0]
+    return moment.replace(tzinfo=moment.tzinfo or binding.zone).timestamp()
 
 
 def as_text(value: Any) -> str:

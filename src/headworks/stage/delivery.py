@@ -99,7 +99,8 @@ class Delivery:
         if (since := self._busy_since) is not None and time.monotonic() - since > STALLED_S:
             causes = "a table may be locked, a program may be hung, or the network may be slow"
             return f"{self.name}: a step has taken over {STALLED_S:.0f} s; {causes}"
-        return "; ".join(filter(None, (self._source.doubt, self._transform.doubt, getattr(self._target, "doubt", ""))))
+        doubts = (self._source.doubt, getattr(self._source, "time_doubt", ""), self._transform.doubt)
+        return "; ".join(filter(None, (*doubts, getattr(self._target, "doubt", ""))))
 
     def run(self, over: threading.Event) -> None:
         """Run until `over` is set. An unexpected exception also sets it, so that the stage restarts."""

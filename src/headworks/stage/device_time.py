@@ -5,11 +5,11 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Any
 
+from headworks.connectors.fields import ARRIVAL, TIMESTAMPTZ
 from headworks.durations import duration_text
-from headworks.model.field_types import FieldType
+from headworks.model.device_values import UNSET_BEFORE_MS
 
-ARRIVAL = "arrival_time"
-ARRIVAL_TYPES = {ARRIVAL: FieldType("timestamptz")}
+ARRIVAL_TYPES = {ARRIVAL: TIMESTAMPTZ}
 AHEAD_S_MAX = 300.0  # less than any error of a time zone
 AGE_S_MAX = 30 * 86400.0
 
@@ -21,6 +21,8 @@ def stamp(fields: dict[str, Any], device_ms: int, arrival_ms: int, age_s_max: fl
     fields[ARRIVAL] = datetime.fromtimestamp(arrival_ms / 1000, UTC)
     if device_ms - arrival_ms > AHEAD_S_MAX * 1000:
         return arrival_ms, f"more than {duration_text(AHEAD_S_MAX)} in the future"
-    if device_ms <= 0 or arrival_ms - device_ms > age_s_max * 1000:
-        return arrival_ms, f"more than {duration_text(age_s_max)} old" if device_ms > 0 else "not after 1970"
+    if device_ms < UNSET_BEFORE_MS:
+        return arrival_ms, "from a clock that was never set"
+    if arrival_ms - device_ms > age_s_max * 1000:
+        return arrival_ms, f"more than {duration_text(age_s_max)} old"
     return device_ms, ""

@@ -9,19 +9,26 @@ since the previous batch, which delays none after a quiet period. Receiving cont
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from math import inf
 
 from headworks.connectors.table import commit_interval_s
-from headworks.errors import Refused
+from headworks.durations import span
+from headworks.errors import Error, Refused
 from headworks.stage.interface import Backlog, Batch, Position
+from headworks.stage.notices import Notices
 from headworks.stage.route import Route
 from headworks.stage.topics import OffsetPositions
+from headworks.streams.client.interface import END, START
 from headworks.streams.log.record_batch import Record
 
 MALFORMED = "hw-malformed"
 BATCH_RECORDS_MAX, BATCH_BYTES_MAX = 1000, 1 << 20  # such a batch is committed at once
+OUTAGE_S_MIN = 20.0
+BURST_S, BURST_RECORDS_MIN = 1.0, 2  # after an outage, so many records were queued
 
 
 def malformed(record: Record, reason: str) -> Record:
@@ -34,6 +41,8 @@ class LiveSource:
     the position; it must not contain spaces or slashes.
     """
 
+    has_sender_queue = False  # the sender keeps messages while the stage does not receive
+
     def __init__(self, route: Route) -> None:
         self.name = route.target.name  # dead letters go to TARGET.dlq
         self.lost, self.doubt, self.note = 0, "", ""
@@ -42,6 +51,14 @@ class LiveSource:
         self._pending: list[Record] = []  # passed to the delivery, but not durable yet
         self._held: list[Record] = []
         self._held_bytes, self._commit_at = 0, -inf
+        has_device_time = "time" in dict(route.spec.fields) or route.spec.payload_format == "influx"
+        has_device_time |= bool(re.search(r"\bas\s+\W?time\b", route.spec.sql, re.IGNORECASE))
+        self._queue = DrainedQueue(route) if self.has_sender_queue and not has_device_time else None
+
+    @property
+    def time_doubt(self) -> str:
+        """A warning that records have misleading timestamps."""
+        return str(self._queue.notices) if self._queue else ""
 
     @property
     def is_holding(self) -> bool:
@@ -81,6 +98,8 @@ class LiveSource:
         deadline = time.monotonic() + wait_s
         while (due_at := self._batch_due_at()) > (now := time.monotonic()):
             records = self.receive(max(0.0, min(deadline, due_at) - now))
+            if self._queue:
+                self._queue.observe(len(records), wait_s)
             if records and not self._held:
                 self._commit_at = max(self._commit_at, time.monotonic())
             self._held += records
@@ -121,6 +140,44 @@ class LiveSource:
 
     def close(self) -> None:
         """Disconnect. A no-op unless a subclass holds a connection."""
+
+
+class DrainedQueue:
+    """Detects messages that a sender has queued during an outage, and that all get the time at which it ends.
+
+    An outage is a pause in receiving. Before the first read, it began with the newest record of the target.
+    """
+
+    def __init__(self, route: Route) -> None:
+        self._route, self.notices = route, Notices()
+        self._received_at: float | None = None
+        self._outage_s, self._burst_until, self._count = 0.0, 0.0, 0
+
+    def observe(self, count: int, wait_s: float) -> None:
+        """Account for a read that has returned `count` records, after waiting up to `wait_s`."""
+        now = time.monotonic()
+        pause_s = self._target_age_s() if self._received_at is None else now - self._received_at - wait_s
+        self._received_at = now = time.monotonic()
+        if pause_s >= OUTAGE_S_MIN:
+            self._outage_s, self._burst_until, self._count = pause_s, now + BURST_S, 0
+        self._count += count
+        if now < self._burst_until and self._count >= BURST_RECORDS_MIN:
+            self._burst_until = 0.0
+            text = f"messages that were queued for up to {span(self._outage_s)} have their arrival time"
+            self.notices.add("backlog", f"{text}, which distorts windows; declare the device's `time` in `fields`")
+
+    def _target_age_s(self) -> float:
+        """The last offset may be a transaction marker."""
+        name = self._route.target.name
+        with suppress(Error, KeyError), self._route.client(self._route.target) as client:
+            partitions = [(name, partition.number) for partition in client.topics([name])[name].partitions]
+            starts, ends = client.offsets(partitions, START), client.offsets(partitions, END)
+            places = {at: max(starts[at], ends[at] - 2) for at in partitions if ends[at] > starts[at]}
+            times_ms = (
+                [record.timestamp_ms for batch in client.fetch(places) for record in batch.records] if places else []
+            )
+            return time.time() - max(times_ms) / 1000 if times_ms else 0.0
+        return 0.0
 
 
 def _reject_malformed(record: Record) -> Record:

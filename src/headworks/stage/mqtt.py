@@ -38,6 +38,8 @@ log = logging.getLogger("headworks")
 class MqttSource(LiveSource):
     """See `LiveSource`. The key of a record is the MQTT topic."""
 
+    has_sender_queue = True
+
     def __init__(self, route: Route) -> None:
         super().__init__(route)
         self._address, self._report = route.source, route.report

@@ -34,6 +34,7 @@ from headworks.durations import duration
 from headworks.errors import Conflict, Unavailable
 from headworks.model.stages import stage_of_group
 from headworks.stage.interface import Position
+from headworks.stage.notices import Notices
 from headworks.stage.parquet_columns import Columns
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
@@ -91,14 +92,11 @@ class RecordBuffer:
 
 
 class ParquetTarget:
-    """`Target` for a directory. `name` is the file name prefix, and `over` is set when the stage stops.
-
-    `doubt` lists the columns that this process has widened.
-    """
+    """`Target` for a directory. `name` is the file name prefix, and `over` is set when the stage stops."""
 
     def __init__(self, folder: str, name: str, every_s: float = EVERY_S, over: threading.Event | None = None) -> None:
         self._folder, self._name, self.delay_s, self._over = Path(folder), name, max(every_s, 1e-9), over
-        self.throttled_until, self.doubt, self._shown = 0.0, "", folder.rstrip("/")
+        self.throttled_until, self._notices, self._shown = 0.0, Notices(), folder.rstrip("/")
         self._widenings: dict[str, str] = {}  # the latest warning of each column
         self._schema = pa.schema([])  # of the newest file
         self._last = self._folder / f".{name}.last"
@@ -108,6 +106,11 @@ class ParquetTarget:
         self._places: dict[int, Position] = {}
         self._stored: dict[int, Position] = {}  # in a file
         self._buffer, self._since = RecordBuffer(), 0.0
+
+    @property
+    def doubt(self) -> str:
+        """The columns that this process has widened, and the values that did not fit."""
+        return "; ".join(filter(None, [*self._widenings.values(), str(self._notices)]))
 
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
         self.close()
@@ -190,7 +193,10 @@ class ParquetTarget:
                 warning = f"column `{field.name}` changes from {field.type} to {widened} in {path.name}"
                 logging.getLogger("headworks").warning("%s", warning)
                 self._widenings[field.name] = warning
-        self.doubt = "; ".join(self._widenings.values())
+        for name, value in columns.placeholders.items():
+            self._notices.add(name, f"column `{name}` of {self._shown}: the placeholder {value!r} is stored as null")
+        for name in columns.mixed - self._widenings.keys():
+            self._notices.add(name, f"the string column `{name}` of {self._shown} receives numbers")
         self._store(schema)
         self._number += 1
         self._schema, self._buffer, self.written = schema, RecordBuffer(), dict(self._places)

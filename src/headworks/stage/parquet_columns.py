@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 
 from headworks.errors import Refused
+from headworks.model.device_values import is_placeholder
 from headworks.model.field_types import (
     BOOLEAN,
     DECIMAL,
@@ -55,6 +56,7 @@ _ARROW: dict[Kind, pa.DataType] = {
 }
 _NATIVE: dict[str, set[type]] = {"boolean": {bool}, "float64": {int, float}, "text": {str}}  # Arrow checks their range
 _NATIVE |= {kind: {int} for kind in INTEGER_BITS}
+_NUMBERS = {int, float, Decimal}
 _PARSED = ("bytes", "date", "time", "timestamp", "timestamptz")  # strings in JSON
 
 
@@ -74,6 +76,8 @@ class Columns:
             for field in schema
             if field.name not in ("key", "time")
         }
+        self.placeholders: dict[str, str] = {}  # an example for each column in which one became null
+        self.mixed: set[str] = set()  # the string columns that have received undeclared numbers
         self._spellings = {name.casefold(): name for name in reversed(self._columns)}
 
     @property
@@ -92,6 +96,8 @@ class Columns:
         arrays = [keys, pa.array([record.timestamp_ms for record in records], TIME)]
         for name in dict.fromkeys([*self._columns, *declared]):
             values, before = [row.get(name) for row in rows], self._columns.get(name)
+            if declared.get(name) is None and (before is None or before.type != TEXT) and str in map(type, values):
+                values = self._without_placeholders(name, values)
             for candidate in _candidates(values, before, declared.get(name)):
                 if _rounds_decimals(values, declared.get(name), candidate):
                     continue
@@ -99,8 +105,17 @@ class Columns:
                     arrays.append(_array(values, candidate))
                     is_small = (before is None or before.fits_double) and _fits_double(values, candidate)
                     self._columns[name] = ColumnState(candidate, is_small)
+                    if candidate == TEXT and not declared.get(name) and _NUMBERS.intersection(map(type, values)):
+                        self.mixed.add(name)
                     break
         return pa.Table.from_arrays(arrays, schema=self.schema)
+
+    def _without_placeholders(self, name: str, values: list[Any]) -> list[Any]:
+        """A placeholder is null, unless other values make the column a string."""
+        if not all(is_placeholder(value) for value in values if type(value) is str):
+            return values
+        self.placeholders.setdefault(name, next(value for value in values if type(value) is str))
+        return [None if type(value) is str else value for value in values]
 
     def _rows(self, records: Sequence[Record]) -> tuple[list[dict[str, Any]], dict[str, FieldType | None]]:
         """The values of each record by column, and all their columns with the latest declared type."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta
 from decimal import Decimal
 from functools import partial
@@ -15,6 +16,7 @@ from typing import Any
 import msgspec
 
 from headworks.errors import Refused
+from headworks.model.device_values import parse_number
 from headworks.model.field_types import JSON, NON_FINITE, TEXT, FieldType, decimal_digits, fits, infer_type
 from headworks.stage.column_values import (
     EPOCH,
@@ -27,7 +29,6 @@ from headworks.stage.column_values import (
     exact_double,
     from_epoch,
     is_fraction,
-    parse_number,
     shown,
 )
 from headworks.streams.typed_records import binary_field, encode_exact, field_text
@@ -174,12 +175,21 @@ def _is_too_precise(column: TableColumn, text: str) -> bool:
     return fraction is not None and len(fraction[1]) > (column.size[0] if column.size else SECOND_DIGITS)
 
 
+def _with_offset(binding: Binding, value: Any) -> Any:
+    """The server would read a time without an offset in the zone of its session."""
+    with suppress(TypeError, ValueError):
+        if not (moment := datetime.fromisoformat(value)).tzinfo:
+            is_utc = binding.declared is not None and binding.declared.kind == "timestamptz"  # as in `coerce`
+            return moment.replace(tzinfo=UTC if is_utc else binding.zone).isoformat()
+    return value
+
+
 def _timestamp(binding: Binding, value: Any) -> str:
     column = binding.column
     if type(value) in (int, Decimal):
         moment, is_exact = from_epoch(value, binding.epoch_unit)
     elif column.type == TIMESTAMPTZ:
-        return _time(binding, value)
+        return _time(binding, _with_offset(binding, value))
     else:
         try:
             moment, is_exact = datetime.fromisoformat(value), not _is_too_precise(column, value)

@@ -13,6 +13,7 @@ from math import inf, isfinite
 from typing import Any
 
 from headworks.errors import Refused
+from headworks.model.device_values import NUMERIC, parse_number
 from headworks.model.field_types import BYTES, FRACTIONAL, INTEGER_BITS, JSON, FieldType
 from headworks.stage.column_values import (
     BINARY,
@@ -24,7 +25,6 @@ from headworks.stage.column_values import (
     as_text,
     exact_double,
     is_fraction,
-    parse_number,
     shown,
 )
 from headworks.streams.typed_records import DOUBLE_DIGITS, encode_exact
@@ -36,7 +36,6 @@ _TYPE_NAMES = {
     "bytes": "blob",
 }
 _AFFINITIES = (("int", "numeric"), ("char|clob|text", "text"), ("blob|^$", "none"), ("real|floa|doub", "real"))
-_NUMERIC_LITERAL = re.compile(r"\s*[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?\s*", re.ASCII)
 _INFINITIES = {"Infinity": inf, "-Infinity": -inf}  # NaN stays a string, because SQLite would store NULL
 
 
@@ -97,7 +96,7 @@ def _number(affinity: str, declared: FieldType | None, value: int | Decimal) -> 
 def _string(affinity: str, declared: FieldType | None, text: str) -> float | str:
     if text in _INFINITIES and declared is not None and declared.kind in FRACTIONAL:
         return _INFINITIES[text]
-    if affinity == "none" or not _NUMERIC_LITERAL.fullmatch(text):
+    if affinity == "none" or not NUMERIC.fullmatch(text):
         return text
     if (number := parse_number(text)) is None:
         raise Refused(f"SQLite would convert the string {shown(text)} to a number")

@@ -7,10 +7,13 @@ Read next: `columns.py` for column names, `column_values.py` for values.
 
 from __future__ import annotations
 
+import os
+import re
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
+from functools import partial
 from types import NoneType
 from typing import Any
 
@@ -18,10 +21,21 @@ import msgspec
 
 from headworks.connectors.table_targets import epoch_units, upsert_key
 from headworks.errors import Conflict, Refused
+from headworks.model.device_values import example, is_placeholder, number_or_text, parse_number, stage_zone
 from headworks.model.field_types import JSON, JSON_NULL, FieldTypes
 from headworks.model.wire_format import without_schema_id
-from headworks.stage.column_values import BINARY, Binding, Conversion, Inexact, is_timestamp, parse_number
+from headworks.stage.column_values import (
+    BINARY,
+    Binding,
+    Conversion,
+    Inexact,
+    TableColumn,
+    as_text,
+    is_timestamp,
+    unix_seconds,
+)
 from headworks.stage.database import COMPUTED
+from headworks.stage.notices import Notices
 from headworks.stage.table_schema import TableSchema
 from headworks.stage.table_writer import Run, TableWriter
 from headworks.streams.log.record_batch import Record
@@ -30,6 +44,7 @@ from headworks.streams.sql_statements import ALONE, OWN
 from headworks.streams.typed_records import decode_fields, field_text, parse_types, raw_types
 
 TIME_FIELD_COLUMN = "value_time"  # takes the field `time` if the table has it; queries use the same name
+_NUMERIC_COLUMN = re.compile(r"(small|big)?int(eger)?|(numeric|decimal)[\d(), ]*|real|double precision|boolean")
 _decode_array = msgspec.json.Decoder(list[Any], float_hook=Decimal).decode
 
 
@@ -43,12 +58,15 @@ class _Shape:
     unmapped: list[str]  # fields that have no column, which is acceptable while they are null
     metadata: list[str]
     key_indexes: list[int]
+    time_field: str = ""  # an undeclared field that fills the column for timestamps of a managed table
     plans: dict[tuple[type, ...], list[tuple[int, Conversion]]] = field(default_factory=dict)
     conversions: dict[tuple[int, type], Conversion | None] = field(default_factory=dict)
 
 
 class RowMapper:
-    """Use it inside a transaction. `warnings` collects the losses that the caller must report if it commits."""
+    """Use it inside a transaction. `warnings` collects the losses that the caller must report if it commits, and
+    `notices` the values that were not stored as they came.
+    """
 
     def __init__(self, database: TableWriter, schema: TableSchema, options: Mapping[str, str]) -> None:
         self._types, self._naming, self._schema = database.types, database.naming, schema
@@ -58,7 +76,9 @@ class RowMapper:
         self._shapes: dict[tuple[Any, ...], _Shape] = {}
         self._plan_count = 0
         self._latest = Record(None, None)  # the latest record with a value
+        self._zone = stage_zone(os.environ)
         self.warnings: set[str] = set()
+        self.notices = Notices()
 
     def key_columns(self) -> tuple[str, ...]:
         """The columns of the upsert key; empty for a target that appends."""
@@ -86,16 +106,26 @@ class RowMapper:
             rows.append(row)
         return [run for run in runs if run.rows]
 
-    def _row(self, record: Record) -> tuple[_Shape, list[Any]]:
-        fields = decode_fields(record.value, decimals=True)
+    def _row(self, record: Record, fields: dict[str, Any] | None = None) -> tuple[_Shape, list[Any]]:
+        fields = fields or decode_fields(record.value, decimals=True)
         is_object = fields is not None
         header = raw_types(record) if record.headers and is_object else None
         if fields is None:
-            fields = {ALONE: self._plain_value(record.value)}
+            fields = self._plain_fields(record.value)
         signature = (header, is_object, *fields)
         shape = self._shapes.get(signature) if self._table is self._schema.table else None
         if shape is None or (shape.unmapped and any(fields[name] is not None for name in shape.unmapped)):
-            shape = self._shapes[signature] = self._shape(fields, parse_types(header), is_object)
+            self._drop_placeholders(fields, parse_types(header))
+            if shape is None or any(fields[name] is not None for name in shape.unmapped):
+                shape = self._shapes[signature] = self._shape(fields, parse_types(header), is_object)
+        if (
+            (name := shape.time_field)
+            and fields[name] is not None
+            and not is_timestamp(fields[name], self._unit("time"))
+        ):
+            value = fields.pop(name)
+            self.notices.add(name, f"field `{name}`: {example(value)} is not a valid time, so it is in `time_text`")
+            return self._row(record, fields | {"time_text": as_text(value)})
         row = [*fields.values()] if len(fields) == len(shape.fields) else [*map(fields.get, shape.fields)]
         for name in shape.metadata:
             if name == "key":
@@ -114,15 +144,44 @@ class RowMapper:
                 row[index] = self._approximation(shape, index, error)
         return shape, row
 
-    def _plain_value(self, value: bytes | None) -> str | bytes | None:
+    def _drop_placeholders(self, fields: dict[str, Any], declared: FieldTypes) -> None:
+        """A placeholder must not decide the type of a new column."""
+        columns = self._schema.table.columns
+        if (self._schema.is_managed or not columns) and any(map(is_placeholder, fields.values())):
+            for name, column in zip(list(fields), self._column_names(fields), strict=True):
+                if name not in declared and column not in (*columns, *self.key_columns(), "key"):
+                    fields[name] = self._unless_placeholder(column, None, fields[name])
+
+    def _unless_placeholder(self, column: str, convert: Conversion | None, value: Any) -> Any:
+        if not is_placeholder(value):
+            return convert(value) if convert else value
+        self.notices.add(column, f"{self._table.name}.{column}: the placeholder {example(value)} is stored as null")
+        return None
+
+    def _number_as_text(self, column: str, value: Any) -> str:
+        advice = "change its type, or declare the field in `fields`"
+        self.notices.add(column, f"the text column {self._table.name}.{column} receives numbers; {advice}")
+        return as_text(value)
+
+    def _is_numeric(self, column: TableColumn) -> bool:
+        return bool(_NUMERIC_COLUMN.fullmatch(column.type)) or (not column.type and self._schema.is_managed)
+
+    def _plain_fields(self, value: bytes | None) -> dict[str, Any]:
+        """A stream may mix numbers and words, as MQTT topics do. Then the words get a column of their own."""
         if value is None:
-            return None
+            return {ALONE: None}
         columns = self._schema.table.columns
         column = columns.get(ALONE) or columns.get(self._column_names([ALONE])[0])
         if column is None and columns and not self._schema.is_managed:
             raise Refused(f"the value is not a JSON object, and {self._table.name} has no column `{ALONE}` for it")
         payload = _serialized(without_schema_id(value), column.type if column else "")
-        return payload if isinstance(payload, str) else value
+        plain = payload if isinstance(payload, str) else value
+        if columns and not self._schema.is_managed:
+            return {ALONE: plain}
+        if type(plain) is str and (column is None or column.type == "text" or self._is_numeric(column)):
+            plain = number_or_text(plain)  # type: ignore[assignment]
+        is_word = type(plain) in (str, bytes) and not is_placeholder(plain)
+        return {f"{ALONE}_text" if is_word and column and self._is_numeric(column) else ALONE: plain}
 
     def _widen(self, binding: Binding) -> bool:
         if wider := binding.is_managed and self._types.wider_type(binding):
@@ -136,7 +195,8 @@ class RowMapper:
         subject = f"the {column.type}{size} column {self._table.name}.{column.name}"
         if not isinstance(error, Inexact) or error.approximation is None or index in shape.key_indexes:
             raise Refused(f"cannot write to {subject}: {error.message}") from error
-        self.warnings.add(f"values were rounded to fit {subject}; use a wider type, or round them in the query")
+        if column.size or not column.type.startswith(("time", "interval")):  # microseconds are the finest unit
+            self.warnings.add(f"values were rounded to fit {subject}; use a wider type, or round them in the query")
         return error.approximation
 
     # --- planning
@@ -152,7 +212,9 @@ class RowMapper:
         return self._units.get(column.casefold()) or self._units.get("", "")
 
     def _binding(self, column: str) -> Binding:
-        return Binding(self._schema.table.columns[column], None, self._unit(column), self._schema.is_managed)
+        return Binding(
+            self._schema.table.columns[column], None, self._unit(column), self._schema.is_managed, zone=self._zone
+        )
 
     def _shape(self, fields: Mapping[str, Any], declared: FieldTypes, is_object: bool) -> _Shape:
         schema = self._schema
@@ -178,7 +240,12 @@ class RowMapper:
         columns = tuple(binding.column.name for binding in bindings)
         _require_key(self.key_columns(), columns)
         unmapped = [name for name in fields if names[name] not in self._table.columns]
-        return _Shape(columns, bindings, mapped, unmapped, metadata, [*map(columns.index, self.key_columns())])
+        shape = _Shape(columns, bindings, mapped, unmapped, metadata, [*map(columns.index, self.key_columns())])
+        if schema.is_managed and "time" in writable and "time" not in self.key_columns():
+            is_timed = self._table.columns["time"].type in (self._types.time_type, "timestamp with time zone")
+            undeclared = (name for name in mapped if names[name] == "time" and name not in declared)
+            shape.time_field = next(undeclared, "") if is_timed else ""
+        return shape
 
     def _column_types(self, fields: Mapping[str, Any], declared: FieldTypes, *, with_nulls: bool) -> dict[str, str]:
         """The columns that the fields would get in a new table."""
@@ -197,10 +264,13 @@ class RowMapper:
         _require_key(key, types)
         for column, (name, value) in zip(self._column_names(fields), fields.items(), strict=True):
             if column in metadata and name not in declared:
-                if column == "time" and value is not None and not is_timestamp(value, self._unit(column)):
-                    if column in key or TIME_FIELD_COLUMN in types:
-                        continue
-                    types[TIME_FIELD_COLUMN] = types[column]
+                if column == "time" and column not in key and TIME_FIELD_COLUMN not in types:
+                    types[TIME_FIELD_COLUMN] = "text" if value is None else types[column]
+                    if is_timestamp(value, self._unit(column)):
+                        advice = "to make it the record's time, declare `time` in `fields`"
+                        self.notices.add(name, f"{self._table.name} stores `{name}` in `{TIME_FIELD_COLUMN}`; {advice}")
+                elif column == "time" and value is not None and not is_timestamp(value, self._unit(column)):
+                    continue
                 types[column] = metadata[column]
         self._schema.create(types, key)
 
@@ -226,7 +296,21 @@ class RowMapper:
             if kind is NoneType and binding.column.type in ("json", "jsonb", "text"):
                 return lambda _: "null"
             binding = binding._replace(declared=JSON)
-        return None if kind is NoneType else self._types.conversion(binding, kind)
+        convert, column = None if kind is NoneType else self._types.conversion(binding, kind), binding.column
+        if binding.declared or index >= len(shape.fields) or index in shape.key_indexes:
+            return convert
+        if shape.fields[index] == shape.time_field and column.type == "real" and kind is not NoneType:
+            return partial(unix_seconds, binding)
+        if kind is str and self._is_numeric(column):
+            return partial(self._unless_placeholder, column.name, convert)
+        if (
+            kind in (int, Decimal)
+            and column.type == "text"
+            and binding.is_managed
+            and column.name not in (*OWN, TIME_FIELD_COLUMN)
+        ):
+            return partial(self._number_as_text, column.name)
+        return convert
 
     # --- upsert keys
 

@@ -35,6 +35,11 @@ class TableTarget:
         self.written: dict[int, Position] = {}
         self.delay_s, self.takes_several, self.throttled_until = 0.0, True, 0.0
 
+    @property
+    def doubt(self) -> str:
+        """See `Target`."""
+        return str(self._mapper.notices)
+
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
         self._database.connect()
         positions = self._positions.claim(partitions)

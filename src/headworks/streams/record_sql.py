@@ -27,9 +27,11 @@ from dataclasses import dataclass
 from itertools import chain, repeat
 
 from headworks.errors import Refused
+from headworks.model.device_values import UNSET_BEFORE_MS
 from headworks.model.field_types import FieldTypes
 from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.streams.log.record_batch import Record
+from headworks.streams.sql_aggregates import original_name
 from headworks.streams.sql_results import ResultPlan
 from headworks.streams.sql_rows import SHAPES_MAX, Layout, RowReader
 from headworks.streams.sql_statements import missing_columns, statement_for
@@ -66,6 +68,8 @@ class RecordQuery:
         self._seen: set[str] = set()
         self._database = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
         self._database.set_progress_handler(self._is_late, _STEPS)
+        self._aggregates = self._reader.aggregates
+        self._aggregates.register(self._database.create_function)
         self._cursor, self._deadline = self._database.cursor(), 0.0
         self._prepared: dict[Layout, _Prepared] = {}
         self._batches_to_skip = 0
@@ -77,21 +81,31 @@ class RecordQuery:
         self._deadline = 0.0
         try:
             parameters = values + [None] * len(prepared.absent) if prepared.absent else values
-            rows = self._cursor.execute(prepared.statement, parameters).fetchall()
+            if self._aggregates.operands:
+                rows = self._aggregates.run(
+                    lambda: self._cursor.execute(prepared.statement, parameters).fetchall(),
+                    self._reader.warn,
+                    layout.types,
+                )
+            else:
+                rows = self._cursor.execute(prepared.statement, parameters).fetchall()
         except (sqlite3.Error, OverflowError, ValueError) as error:
             reason = f"timed out after {QUERY_S_MAX:.0f} s" if str(error) == "interrupted" else str(error)
             raise Refused(f"cannot run the query: {reason}", code="sql") from error
         if not rows or self._reader.is_filter:
             return [record] * len(rows)
         plan = prepared.plan or self._plan(prepared, layout)
-        return [plan.record(row, record, values, fields) for row in rows]
+        results = [plan.record(row, record, values, fields) for row in rows]
+        if results[0].timestamp_ms < UNSET_BEFORE_MS <= record.timestamp_ms:
+            self._reader.warn("the query sets a `time` in 1970; a `time` in `fields` would detect unset clocks")
+        return results
 
     def apply_batch(self, records: Sequence[Record]) -> list[Record] | None:
         """Like `apply` on each record, at about half the cost.
 
         Returns None unless the records are uniform and none fails; the caller then falls back to `apply`.
         """
-        if len(records) < BATCH_RECORDS_MIN:
+        if len(records) < BATCH_RECORDS_MIN or self._aggregates.operands:
             return None
         if self._batches_to_skip:
             self._batches_to_skip -= 1
@@ -116,7 +130,7 @@ class RecordQuery:
 
     def _plan(self, prepared: _Prepared, layout: Layout) -> ResultPlan:
         """Build the result plan from the cursor, so the statement must already have run."""
-        columns = [column[0] for column in self._cursor.description]
+        columns = [original_name(column[0]) for column in self._cursor.description]
         prepared.plan = ResultPlan(self.sql, columns, layout, prepared.absent, self._types)
         return prepared.plan
 
@@ -124,7 +138,9 @@ class RecordQuery:
         absent = missing_columns(self.sql, layout.columns)
         if len(self._prepared) >= SHAPES_MAX:
             self._prepared.clear()
-        prepared = self._prepared[layout] = _Prepared(statement_for(self.sql, (*layout.columns, *absent)), absent)
+        prepared = self._prepared[layout] = _Prepared(
+            statement_for(self._aggregates.sql, (*layout.columns, *absent)), absent
+        )
         self._seen |= self._reader.names.intersection(map(str.casefold, layout.columns))
         self.unknown = {name for name in {*self.unknown, *absent} if name.casefold() not in self._seen}
         return prepared

@@ -9,10 +9,11 @@ Read next: `sql_expressions.py`.
 from __future__ import annotations
 
 import base64
+import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, tzinfo
 from decimal import ROUND_HALF_UP, Context, Decimal
 from functools import partial
 from itertools import chain, compress, repeat
@@ -23,6 +24,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from headworks.errors import Refused
+from headworks.model.device_values import SECONDS_MAX, in_utc, seconds_of, stage_zone
 from headworks.model.field_types import BOOLEAN, FLOAT64, INT64, JSON, JSON_NULL, TEXT, FieldType, FieldTypes
 from headworks.model.wire_format import VALUE_ID_HEADER
 from headworks.streams.log.record_batch import Headers, Record
@@ -41,7 +43,6 @@ from headworks.streams.typed_records import (
     without_types,
 )
 
-SECONDS_MAX = 10**11  # the year 5138; a larger time is in milliseconds, microseconds or nanoseconds
 GUARD_DIGITS = 8  # beyond the scale of a computed decimal; later digits count as floating-point error
 _NO_OFFSET = Record(None, None).offset
 _new_record = partial(tuple.__new__, Record)
@@ -71,7 +72,7 @@ class ResultPlan:
         absent: Sequence[str] = (),
         required: FieldTypes = NO_TYPES,
     ) -> None:
-        self._layout = layout
+        self._layout, self._zone = layout, stage_zone(os.environ)
         inputs = {column.casefold(): column for column in (*layout.columns, *absent)}
         scope = {name: Origin(layout.types.get(column), (column,)) for name, column in inputs.items()}
         origins, positions = result_origins(sql, scope), _positions(columns, layout.columns)
@@ -131,7 +132,9 @@ class ResultPlan:
                     value = next((fields[field] for index, field in sources if values[index] == value), value)
                 key = _bytes(value)
             elif name == "time":
-                time_ms = time_ms if value == time_ms / 1000 else milliseconds(value)
+                is_field = bool(origin.sources)  # SQLite's date functions return UTC
+                zone = self._zone if is_field else UTC
+                time_ms = time_ms if value == time_ms / 1000 else milliseconds(value, zone, time_ms)
             elif value != headers_column(source):
                 headers = _headers(value)
         data = self._value(row, source, values, fields)
@@ -221,12 +224,13 @@ def _column(output: _Output, values: tuple[Any, ...], results: list[list[Any]], 
 
 
 def window_records(
-    sql: str, columns: Sequence[str], rows: Iterable[Sequence[Any]], types: FieldTypes, time_ms: int
+    sql: str, columns: Sequence[str], rows: Iterable[Sequence[Any]], inputs: Layout, time_ms: int
 ) -> list[Record]:
-    """The records for the result of a normalized query over a window. `types`: of the input columns."""
-    types = {name: JSON if field_type == JSON_NULL else field_type for name, field_type in types.items()}
-    plan = ResultPlan(sql, columns, Layout(tuple(types), {}, types))
-    source, values = Record(None, b"{}", (), time_ms), [None] * len(types)
+    """The records for the result of a normalized query over a window."""
+    types = {name: JSON if field_type == JSON_NULL else field_type for name, field_type in inputs.types.items()}
+    names = tuple(dict.fromkeys([*types, *inputs.columns]))
+    plan = ResultPlan(sql, columns, Layout(names, {}, types))
+    source, values = Record(None, b"{}", (), time_ms), [None] * len(names)
     return [plan.record(row, source, values, {}) for row in rows]
 
 
@@ -297,17 +301,11 @@ def _bytes(value: Any) -> bytes | None:
     return value if value is None or isinstance(value, bytes) else str(value).encode()
 
 
-def seconds_of(number: float) -> float:
-    """Convert a Unix timestamp in seconds, milliseconds, microseconds or nanoseconds to seconds."""
-    return number / next((per_s for per_s in (1, 10**3, 10**6) if abs(number) < SECONDS_MAX * per_s), 10**9)
-
-
-def milliseconds(value: Any) -> int:
-    """Parse a record's time from a Unix timestamp or an ISO 8601 string, which defaults to UTC."""
+def milliseconds(value: Any, zone: tzinfo = UTC, near_ms: int = 0) -> int:
+    """Parse a record's time from a Unix timestamp or an ISO 8601 string. See `in_utc` for the arguments."""
     try:
         if isinstance(value, str):
-            parsed = datetime.fromisoformat(value)
-            seconds = parsed.replace(tzinfo=parsed.tzinfo or UTC).timestamp()
+            seconds = in_utc(datetime.fromisoformat(value), zone, near_ms).timestamp()
         else:
             seconds = seconds_of(float(value) if isinstance(value, Decimal) else value)
         if 0 <= seconds < SECONDS_MAX:

@@ -18,11 +18,13 @@ from math import inf
 from typing import Any, NamedTuple
 
 from headworks.errors import Refused
+from headworks.model.device_values import NUMERIC, number_or_text
 from headworks.model.escaping import encode_json
 from headworks.model.field_types import BOOLEAN, FLOAT64, FRACTIONAL, FieldType, FieldTypes, fits
 from headworks.model.wire_format import without_schema_id
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import decoding_fault, text_of
+from headworks.streams.sql_aggregates import Aggregates
 from headworks.streams.sql_expressions import usage_of
 from headworks.streams.sql_statements import ALONE, OWN, columns_of, missing_columns
 from headworks.streams.sql_text import normalized
@@ -41,7 +43,6 @@ SHAPES_MAX = 500  # cached combinations of fields
 SIGNATURES_MAX = 5000  # cached combinations of value types, over all shapes
 WARNINGS_MAX = 5
 _NON_FINITE = {"NaN": None, "Infinity": inf, "-Infinity": -inf}
-_NUMERIC = re.compile(r"\s*[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?\s*", re.ASCII)
 _Conversion = Callable[[Any], Any]
 
 
@@ -84,9 +85,10 @@ def text_or_bytes(data: bytes | None) -> str | bytes | None:
         return data
 
 
-def plain_value(record: Record) -> str | bytes | None:
+def plain_value(record: Record) -> int | Decimal | str | bytes | None:
     """The column `value` of a record that is not a JSON object."""
-    return None if record.value is None else text_or_bytes(without_schema_id(record.value))
+    value = None if record.value is None else text_or_bytes(without_schema_id(record.value))
+    return number_or_text(value) if isinstance(value, str) else value
 
 
 def headers_column(record: Record) -> str | None:
@@ -106,8 +108,11 @@ class RowReader:
         self._usage, self._per_record = usage_of(sql), per_record
         self.names, self.is_filter = self._usage.names, per_record and self._usage.is_filter
         self.warnings: list[str] = []
+        self.aggregates = Aggregates(sql)
+        self._unguarded = usage_of(normalized(self.aggregates.sql)).in_arithmetic
+        self._selects_time = re.search(r"(?<![\w.])`?time`?\s+as\s+`?time\b", sql, re.IGNORECASE) is not None
         if self._usage.miscompares_datetime:
-            self._warn("datetime() is compared as a string with a different time format; use it on both sides")
+            self.warn("datetime() is compared as a string with a different time format; use it on both sides")
         self._binds_all = self._usage.has_star and not self.is_filter
         self._required = missing_columns(sql, (*OWN, ALONE))
         self._has_key, self._has_headers = (self._binds_all or name in self.names for name in ("key", "headers"))
@@ -178,6 +183,8 @@ class RowReader:
         columns = (*self._metadata, *bound)
         if len(columns) > FIELDS_MAX:
             raise Refused(f"cannot query a record with {len(columns)} fields", hint=f"the limit is {FIELDS_MAX}")
+        if self._selects_time and "time" in map(str.casefold, fields):
+            self.warn("`time` is the record's timestamp; the field of that name is the column `value_time`")
         declared = parse_types(header)
         types = dict(zip(columns_of(declared), declared.values(), strict=True))  # also of missing fields
         types = {column: field_type for column, field_type in types.items() if column not in bound}
@@ -214,20 +221,20 @@ class RowReader:
             if is_fractional:
                 return lambda text: _NON_FINITE.get(text, text)
             if name in usage.compared_with_number and "typeof" not in self.names:
-                self._warn(f"`{column}` is a string but is compared with a number; use cast({column} as real)")
+                self.warn(f"`{column}` is a string but is compared with a number; use cast({column} as real)")
             if operands := usage.compared_with_times.get(name):
                 return partial(self._checked_time, column, operands)
-            return partial(self._checked_string, column) if name in usage.in_arithmetic else None
+            return partial(self._checked_string, column) if name in self._unguarded else None
         if kind in (dict, list):
             return field_text
         if kind not in (bool, int, float, Decimal):
             return None
         if name in usage.compared_with_string and not ("typeof" in self.names or name in usage.in_arithmetic):
-            self._warn(f"`{column}` is not a string but is compared with one")
+            self.warn(f"`{column}` is not a string but is compared with one")
         if name in self._divided and declared is None:
             self._divided[name].add(kind)
             if self._divided[name] >= {int, float}:
-                self._warn(f"`{column}` has integers and fractions, and integer division truncates; use 1.0 * {column}")
+                self.warn(f"`{column}` has integers and fractions, and integer division truncates; use 1.0 * {column}")
         if kind is int:
             return partial(self._integer, column, is_fractional and usage.divides)
         return int if kind is bool else partial(self._double, column) if kind is Decimal else None
@@ -241,21 +248,22 @@ class RowReader:
     def _double(self, column: str, value: Decimal) -> float:
         name, usage = column.casefold(), self._usage
         if (not self._per_record or name in usage.in_arithmetic or name in usage.compared) and not fits(value, FLOAT64):
-            self._warn(f"the query rounds `{column}` to double precision (15 to 17 digits)")
+            self.warn(f"the query rounds `{column}` to double precision (15 to 17 digits)")
         return float(value)
 
     def _checked_time(self, column: str, operands: Iterable[TimeOperand], text: str) -> str:
         for operand in operands:
             if operand.conflicts_with(text):
                 advice = f"compare datetime({column}) with datetime(…)"
-                self._warn(f"`{column}` is compared as a string with a different time format or offset; {advice}")
+                self.warn(f"`{column}` is compared as a string with a different time format or offset; {advice}")
         return text
 
     def _checked_string(self, column: str, text: str) -> str:
-        if not _NUMERIC.fullmatch(text) and "typeof" not in self.names:
-            self._warn(f"`{column}` has non-numeric strings, which arithmetic treats as 0 or truncates")
+        if not NUMERIC.fullmatch(text) and "typeof" not in self.names:
+            self.warn(f"`{column}` has non-numeric strings, which arithmetic treats as 0 or truncates")
         return text
 
-    def _warn(self, warning: str) -> None:
+    def warn(self, warning: str) -> None:
+        """Add to `warnings`."""
         if warning not in self.warnings and len(self.warnings) < WARNINGS_MAX:
             self.warnings.append(warning)

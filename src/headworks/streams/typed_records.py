@@ -12,6 +12,8 @@ from __future__ import annotations
 
 import base64
 import json
+import re
+from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
@@ -31,6 +33,7 @@ NO_TYPES: FieldTypes = MappingProxyType({})
 DEPTH_MAX = 200  # of nested arrays and objects; Python decodes more levels than it can encode
 CACHED_HEADERS_MAX, CACHED_DECODERS_MAX = 500, 32
 _SCALAR = str | int | float | bool | None
+_C_LITERAL = re.compile(rb'"(?:[^"\\]|\\.)*+"?|(-?\b(?:nan|ovf)\b)|(-?)\b(inf(?:inity)?)\b', re.IGNORECASE | re.DOTALL)
 DOUBLE_DIGITS = 15  # a double preserves any number with this many digits
 
 
@@ -152,12 +155,20 @@ def _struct_decoder(fields: tuple[str, ...], exact: frozenset[str]) -> Callable[
     return msgspec.json.Decoder(row, float_hook=_fraction).decode
 
 
+def repaired_json(value: bytes, quote: bytes = b"") -> bytes:
+    """JSON without the byte order mark of Windows, the terminator of a C string, or the `nan` and `inf` of `printf`."""
+    value = value.removeprefix(BOM_UTF8).rstrip(b"\0 \t\r\n")
+    return _C_LITERAL.sub(
+        lambda match: b"null" if match[1] else quote + match[2] + b"Infinity" + quote if match[3] else match[0], value
+    )
+
+
 def _decode_lenient(value: bytes, decimals: bool) -> Any:
-    """Accept the byte order mark of Windows and the non-finite literals of Python. NaN is null. An infinite field is a
-    Decimal, but a nested infinity is a string, because databases require its document to be valid JSON.
+    """NaN is null. An infinite field is a Decimal, but a nested infinity is a string, because databases require its
+    document to be valid JSON.
     """
-    text, parse_float = value.decode("utf-8-sig"), Decimal if decimals else _fraction
-    fields = json.loads(text, parse_constant=lambda name: None if name == "NaN" else name, parse_float=parse_float)
+    text, parse_float = repaired_json(value).decode(), Decimal if decimals else _fraction
+    fields = json.loads(text, parse_constant=str, parse_float=parse_float)
     encode_exact(fields)  # rejects lone surrogates
     if type(fields) is dict and "Infinity" in text:
         literals = json.loads(text, parse_constant=Decimal).items()

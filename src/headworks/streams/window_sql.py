@@ -17,6 +17,7 @@ from typing import Any
 from headworks.errors import Refused, Unavailable
 from headworks.model.field_types import JSON, JSON_NULL, FieldType
 from headworks.streams.log.record_batch import Record
+from headworks.streams.sql_aggregates import original_name
 from headworks.streams.sql_results import window_records
 from headworks.streams.sql_rows import FIELDS_MAX, Layout, RowReader
 from headworks.streams.sql_statements import OWN, missing_columns
@@ -36,6 +37,7 @@ class WindowQuery:
         self._required = missing_columns(self._sql, OWN)
         self._database = sqlite3.connect("", isolation_level=None, check_same_thread=False)
         self._database.execute(f"pragma cache_size = -{CACHE_KB}")
+        self._reader.aggregates.register(self._database.create_function)
         self._columns: dict[str, str] = {}  # by case-folded name
         self._types: dict[str, set[FieldType]] = {}
 
@@ -134,19 +136,21 @@ class WindowQuery:
             return []
         table = f"select {', '.join(map(_quoted, self._columns.values()))} from main.rows"
         table += f" where {_NUMBER} between ? and ?" if between else " not indexed"
-        try:
-            cursor = self._database.execute(f"with records as ({table}) select * from (\n{self._sql}\n)", between)
-            columns, rows = [column[0] for column in cursor.description], cursor.fetchall()
-        except sqlite3.Error as error:
-            if getattr(error, "sqlite_errorcode", 0) & 0xFF in _STORAGE_ERRORS:
-                raise
-            raise Refused(f"cannot run the query: {error}", code="sql") from error
         types = {
             self._columns.get(name, name): min(candidates)
             for name, candidates in self._types.items()
             if len(candidates) == 1
         }
-        return window_records(self._sql, columns, rows, types, time_ms)
+        aggregates, cursor = self._reader.aggregates, self._database.cursor()
+        statement = f"with records as ({table}) select * from (\n{aggregates.sql}\n)"
+        try:
+            rows = aggregates.run(lambda: cursor.execute(statement, between).fetchall(), self._reader.warn, types)
+        except sqlite3.Error as error:
+            if getattr(error, "sqlite_errorcode", 0) & 0xFF in _STORAGE_ERRORS:
+                raise
+            raise Refused(f"cannot run the query: {error}", code="sql") from error
+        columns = [original_name(column[0]) for column in cursor.description]
+        return window_records(self._sql, columns, rows, Layout(tuple(self._columns.values()), {}, types), time_ms)
 
 
 def _quoted(name: str) -> str:

@@ -19,12 +19,14 @@ from headworks.model.stages import StageSpec
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.delivery import Delivery
 from headworks.streams.client.connect import connect
+from headworks.streams.client.dead_letter_backlog import pending_dead_letters
 from headworks.streams.client.dead_letter_topics import DeadLetterTopics
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.client.topics import empty
 from headworks.streams.log.record_batch import Record, header_text
 from headworks.unit.topics import Topics
-from support.broker_server import Running
+from support.broker_server import Running, running
+from support.ports import own_folder
 from support.stages import catch_up, consume, produce, stages_by_hand, values
 
 Process = Callable[..., Delivery]
@@ -161,3 +163,11 @@ def test_a_reason_may_quote_a_binary_key(broker: Running, raw: str) -> None:
     with closing(DeadLetters(connect(broker.address), "cook")) as dead:
         dead.add(raw, 0, [(Record(b"\xff", b"1"), "unknown key \udcff")])
     assert values(broker.address, f"{raw}.dlq") == [1]
+
+
+def test_a_record_that_two_targets_reject_counts_once() -> None:
+    records = [Record(None, b"bad", offset=offset) for offset in (3, 4)]
+    with running(own_folder()) as server, connect(server.address) as client:
+        for group, failed in (("s.to.a", records), ("s.to.b", records[:1])):
+            DeadLetters(client, group).add("raw", 0, [(record, "malformed") for record in failed])
+        assert pending_dead_letters(client, None, {}) == {"raw": 2}

@@ -16,6 +16,7 @@ import pytest
 
 from headworks.errors import Unavailable
 from headworks.model.stages import StageSpec
+from headworks.stage import live_source
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Position
 from headworks.stage.mqtt_connection import PAYLOAD_BYTES_MAX
@@ -418,3 +419,21 @@ def test_the_target_obeys_the_limits_of_the_broker(tmp_path: Path, publish: Star
         delivery = deliver(publish(f"{hub.url}/a{options}", *((None, payload) for payload in payloads)), 200)
         wait_for(lambda: [payload for _, payload in received] == payloads)
         assert ("supports only QoS 0" in delivery.doubt) == (config == "max_qos 0")
+
+
+@pytest.mark.parametrize("age_s", [600, -600])
+def test_a_backlog_with_arrival_times_is_reported(
+    broker: Running,
+    hub: Mosquitto,
+    topic: str,
+    start: Start,
+    monkeypatch: pytest.MonkeyPatch,
+    age_s: int,
+) -> None:
+    monkeypatch.setattr(live_source, "BURST_S", 600.0)
+    start(f"{hub.url}/plant/#")._close()
+    with connect(broker.address) as client:
+        client.producer().append(topic, [Record(None, b"0", (), round(time.time() - age_s) * 1000)])
+    hub.publish("plant/a", range(5))
+    delivery = deliver(start(f"{hub.url}/plant/#"), 5)
+    assert ("were queued for up to" in delivery.doubt, bool(delivery.doubt)) == (age_s > 0, age_s > 0)

@@ -58,7 +58,9 @@ class Place:
         """The dead letters."""
         sent = self._sent[stage] = [*self._sent.get(stage, ()), *values]
         target = target_at(self.address(f"table=t&{options}"), stage, report=self.incidents.append)
-        return deliver(ListedSource(sent), target)
+        dead_letters = deliver(ListedSource(sent), target)
+        self.doubt = target.doubt
+        return dead_letters
 
     def source(self, by: str = "id") -> Any:
         source = source_at(self.address(f"table=t&by={by}"))
@@ -175,8 +177,48 @@ def test_values_become_what_their_columns_are(pg: Place) -> None:
 
 @pytest.mark.parametrize("time", [1700000000.25, 1700000000250, 1700000000250000000, "2023-11-14T23:13:20.25+01:00"])
 def test_a_field_with_a_time_fills_a_column_for_times(pg: Place, time: Any) -> None:
+    pg.sql("create table t (time timestamptz)")
     assert pg.write([{"time": time}]) == {}
     assert pg.sql("select time from t") == [(datetime(2023, 11, 14, 22, 13, 20, 250000, UTC),)]
+
+
+def test_the_time_of_a_new_table_is_that_of_the_record(any_: Place) -> None:
+    times = ["2026-12-31T02:52:34", "1970-01-01T00:00:05", "10:22"]
+    assert any_.write([{"Time": time} for time in times]) == {}
+    seconds = "time" if any_.is_sqlite else "extract(epoch from time)::float8"
+    assert any_.sql(f"select {seconds}, value_time from t") == [(TIME_MS / 1000, time) for time in times]
+    assert "declare `time` in `fields`" in any_.doubt
+
+
+def test_an_older_table_reads_a_time_field_in_the_stage_zone(any_: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TZ", "Europe/Berlin")
+    any_.write([{"n": 0}])
+    times = ["2024-01-01T01:00:00", "2024-01-01T00:00:00.123456789Z", "10:22", "1970-01-01T00:00:05"]
+    assert any_.write([{"Time": time, "n": n} for n, time in enumerate(times, 1)]) == {}
+    seconds = "time" if any_.is_sqlite else "extract(epoch from time)::float8"
+    assert any_.sql(f"select {seconds}, time_text from t where n > 0 order by n") == [
+        (1704067200.0, None),
+        (pytest.approx(1704067200.123456, abs=2e-6), None),
+        (TIME_MS / 1000, "10:22"),
+        (TIME_MS / 1000, "1970-01-01T00:00:05"),
+    ]
+    assert "'10:22' is not a valid time" in any_.doubt and not any_.incidents
+
+
+def test_a_placeholder_is_null_and_decides_no_type(any_: Place) -> None:
+    readings = ["unknown", 9.5, "NaN", 100.25, "unavailable"]
+    assert any_.write([{"celsius": reading, "zip": "01067", "state": "on"} for reading in readings]) == {}
+    assert any_.sql("select max(celsius), count(celsius), count(*), max(zip) from t") == [(100.25, 2, 5, "01067")]
+    assert "t.celsius: the placeholder 'unknown' is stored as null" in any_.doubt and not any_.incidents
+    assert any_.write([{"state": "unknown"}, {"state": 7}]) == {}
+    assert any_.sql("select state from t where zip is null") == [("unknown",), ("7",)]
+    assert "the text column t.state receives numbers" in any_.doubt
+
+
+def test_bare_numbers_are_numbers_and_words_keep_their_own_column(any_: Place) -> None:
+    assert any_.write([b"unavailable", b"9.50", b"1200.00", b"on", b"01067"]) == {}
+    rows = [(None, None), (9.5, None), (1200.0, None), (None, "on"), (None, "01067")]
+    assert any_.sql("select value, value_text from t") == rows
 
 
 def test_sqlite_can_calculate_with_the_time(lite: Place) -> None:

@@ -18,6 +18,7 @@ from support.cli import Site, site
 from support.waiting import wait_for
 
 PLATFORM = """
+zone: Asia/Tokyo
 console: {zone: Europe/Berlin}
 topics: {raw: {partitions: 2}, imported: {}, busy: {}, odd: {}, source: {}, minutes: {}}
 stages:
@@ -116,7 +117,7 @@ def test_imported_rows_are_charted_against_a_time_field(here: Site, tab: Tab) ->
     expect(tab.page.locator("main")).to_contain_text("248 records are hidden by later ones")
     tab.page.get_by_role("combobox", name="Series").select_option(label="sensor")
     figure = expect_chart(tab, "8 series, 248 values from 0.5 to 217.5")
-    expect(figure).to_contain_text("2024-03-01 08:00:00 to 2024-03-31 08:00:00 CEST")
+    expect(figure).to_contain_text("2024-03-01 00:00:00 to 2024-03-31 00:00:00 CET")
     expect(tab.page.locator("main")).to_contain_text("Showing 8 of 9 series")
     tab.picture("chart-csv", full=False)
 
@@ -129,13 +130,13 @@ def test_window_results_are_charted(here: Site, tab: Tab) -> None:
 
 
 def test_time_formats_and_unusable_records(here: Site, tab: Tab) -> None:
-    same = ["2024-01-01T00:00:00Z", "2023-12-31T20:30-03:30", "2024/01/01 01:00", 1704067200, 1704067200000]
-    invalid = ["2024-02-31", "01/02/2024", "9999-01-01", None, 1e300]
+    same = ["2024-01-01T00:00:00Z", "2023-12-31T20:30-03:30", "2024/01/01 09:00", 1704067200, 1704067200000]
+    invalid = ["2024-02-31", "01/02/2024", "9999-01-01", "1970-01-01T00:00:07", None, 1e300]
     values = [{"time": at, "tank": {"full": True}} for at in [*same, *invalid]]
     produce(here, "odd", [("k", 0, value) for value in [*values, "x" * 5000, [], None]])
     tab.open("topics/odd?chart=value.tank.full")
     expect(expect_chart(tab, "1 series, 1 value from 1 to 1")).to_contain_text("2024-01-01 01:00:00")
-    expect(tab.page.locator("main")).to_contain_text("Skipped 8 records")
+    expect(tab.page.locator("main")).to_contain_text("Skipped 9 records")
     tab.page.get_by_role("combobox", name="Field").select_option(label="time")
     tab.page.get_by_role("combobox", name="Time axis").select_option("timestamp")
     expect_chart(tab, "1 series, 1 value from 1.000e+300 to 1.000e+300")

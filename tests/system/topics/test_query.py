@@ -24,7 +24,7 @@ from support.waiting import wait_for
 
 pytestmark = pytest.mark.long
 PLATFORM = """
-topics: {raw: {partitions: 2}, plant.odd: {}, empty: {}, few: {}}
+topics: {raw: {partitions: 2}, plant.odd: {}, empty: {}, few: {}, plain: {}, quoted: {}}
 stages:
   lake: {from: raw, to: "service:server/plant/?every=1s&partition=date"}
   archive: {from: raw, to: "parquet:it's[1]/?every=1s"}
@@ -80,6 +80,18 @@ def test_mixed_types_and_malformed_records_are_reported(here: Site) -> None:
     result = here.hw("query", 'select v, value from "plant.odd"', "--json").good()
     assert [row["v"] or row["value"] for row in result.json["rows"]] == ["9", "off", "{broken"]
     assert "mixed types" in result.err and "1 record without" in result.err and len(result.json["warnings"]) == 2
+
+
+def test_warnings_concern_only_the_values_that_the_query_uses(here: Site) -> None:
+    assert "mixed types" not in here.hw("query", 'select count(key) from "plant.odd"').good().err
+    here.hw("topic", "produce", "plain", "9.50", "1200.00", "unavailable").good()
+    result = here.hw("query", "select min(value) as low, max(value) as high from plain", "--json").good()
+    assert result.json["rows"] == [{"low": 9.5, "high": 1200}] and "'unavailable'" in result.err
+    here.hw("topic", "produce", "quoted", '{"t":"9.5","p":{"t":9.5},"s":"a"}', '{"t":"12.25","p":{"t":12}}').good()
+    for expression, warns in (("q.t", True), ("p->>'t'", True), ("t::double", False), ("s", False)):
+        assert ("as text" in here.hw("query", f"select max({expression}) from quoted q").good().err) == warns
+    sql = "select max(x), min(y) from (select t::double as x from quoted where t > '0'), (select 1 as y)"
+    assert rows(here, sql) == [(12.25, 1)]
 
 
 def test_writers_that_disagree_round_nothing_and_a_damaged_file_fails(here: Site) -> None:

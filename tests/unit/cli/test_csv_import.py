@@ -15,7 +15,7 @@ from headworks.errors import Refused
 
 def parse(content, **options):
     data = content if isinstance(content, bytes) else content.encode()
-    return [json.loads(value) for _, _, value in CsvTable(io.BytesIO(data), CsvOptions(**options))]
+    return [json.loads(record.value) for _, record in CsvTable(io.BytesIO(data), CsvOptions(**options))]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "cp1252"])
@@ -84,3 +84,48 @@ def test_random_input_gives_json_or_an_error():
             start = generator.choice([b"", b"a\n", b"a;b\n1;"])
             count += len(parse(start + b"".join(generator.choices(pieces, k=generator.randrange(12)))))
     assert count > 100
+
+
+TOA5 = """"TOA5","Mast","CR1000X","4711","CR1000X.Std.05","CPU:mast.CR1X","1234","Table10"
+"TIMESTAMP","RECORD","AirT","RH"
+"TS","RN","Deg C","%"
+"","","Avg","Smp"
+"2025-10-26 02:50:00",1,"NAN",-7999
+"2025-10-26 02:00:00",2,"NAN",81.5
+"""
+
+
+def test_a_column_of_placeholders_is_null_and_a_logger_file_needs_no_options():
+    assert parse(TOA5)[1] == {"TIMESTAMP": "2025-10-26 02:00:00", "RECORD": 2, "AirT": None, "RH": 81.5}
+
+
+def test_an_error_code_does_not_turn_numbers_into_text_silently():
+    with pytest.raises(Refused, match="is numeric, but line 2 contains 'ERR'"):
+        parse("a,b\n1,ERR\n2,ERR\n3,ERR\n4,9.5\n5,12.5\n")
+    table = CsvTable(io.BytesIO(b"a,b\n1,A\n2,B\n3,7\n"), CsvOptions())
+    assert table.warnings == ["the column 'b' has numbers, but is imported as text because of 'A'"]
+
+
+def test_fields_set_types_and_times():
+    fields = ("time=TIMESTAMP zone=Europe/Berlin", "celsius=AirT float", "humidity=RH * 0.01 null=-7999")
+    content = TOA5.replace('"2025', '"2025-10-26 01:50:00",0,4,80\n"2025', 1)
+    _, first, second = [record for _, record in CsvTable(io.BytesIO(content.encode()), CsvOptions(fields=fields))]
+    assert (first.timestamp_ms, second.timestamp_ms) == (1761439800_000, 1761440400_000)  # the clocks went back
+    assert [json.loads(record.value)["humidity"] for record in (first, second)] == [None, 0.815]
+    assert json.loads(dict(first.headers)["hw-types"])["celsius"] == "float64"
+    rows = parse("Datum;T (°C);Nr\n31.01.2026 08:00;1.004,5;007\n", fields=("t='T (°C)' float", "*=."))
+    assert rows == [{"t": 1004.5, "Datum": "31.01.2026 08:00", "Nr": "007"}]
+
+
+@pytest.mark.parametrize(
+    ("field", "message"),
+    [
+        ("t=b float", "line 3: field `t`: 'E17' is not a valid float64"),
+        ("time=a", "line 3: field `time`: 1970-01-01T00:00:05"),
+        ("t=c float", "it has no column 'c'"),
+        ("t=b double", "invalid --field: unexpected `double`"),
+    ],
+)
+def test_a_value_that_a_field_cannot_interpret_rejects_the_file(field, message):
+    with pytest.raises(Refused, match=message):
+        parse("a,b\n2026-01-01 00:00:00,1\n1970-01-01 00:00:05,E17\n", fields=(field, "s=b text"))

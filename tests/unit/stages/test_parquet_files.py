@@ -242,3 +242,19 @@ def test_headers_have_a_column(tmp_path: Path) -> None:
     files(tmp_path, [Record(None, b'{"headers":1}', (("site", b"north"),)), typed('{"n":1}', n="int32")])
     assert column(tmp_path, "headers") == ['{"site":"north"}', None]
     assert column(tmp_path, "value_headers") == [1, None]
+
+
+def test_placeholders_are_null_unless_the_column_has_other_strings(tmp_path: Path) -> None:
+    target = ParquetTarget(str(tmp_path), "s", 0.0)
+    values = [{"celsius": "unknown"}, {"celsius": 9.5, "state": "on"}, {"celsius": "NAN", "state": "unknown"}]
+    assert deliver(ListedSource([*values, {"celsius": 100.25, "state": 7}], 1), target) == {}
+    assert column(tmp_path, "celsius") == [None, 9.5, None, 100.25]
+    assert column(tmp_path, "state") == [None, "on", "unknown", "7"]
+    assert "the placeholder 'unknown' is stored as null" in target.doubt and "`state`" in target.doubt
+
+
+def test_bare_numbers_are_numbers_except_in_an_existing_string_column(tmp_path: Path) -> None:
+    files(tmp_path / "new", [b"9.50", b"1200.00", b"unavailable"])
+    assert column(tmp_path / "new", "value") == [9.5, 1200.0, None]
+    files(tmp_path / "old", [b"on", b"9.50", b"01067"], at_once=1)
+    assert column(tmp_path / "old", "value") == ["on", "9.50", "01067"]

@@ -255,6 +255,7 @@ def tail(cli: CliContext, /, name: str, **options: Any) -> None:
 @click.option("--last-line", type=click.IntRange(min=1), metavar="N", help="CSV: last line of data.")
 @click.option("--columns", metavar="A,B,C", help="CSV: column names. Add --header-line to replace an existing header.")
 @click.option("--string", "strings", multiple=True, metavar="COLUMN", help="CSV: import as text. Repeatable.")
+@click.option("--field", "fields", multiple=True, metavar="NAME=DEFINITION", help="CSV: as in `fields`. Repeatable.")
 @click.option("--null", "nulls", multiple=True, metavar="TEXT", help="CSV: marks a missing value. Repeatable.")
 @of_platform
 @click.pass_obj

@@ -50,6 +50,7 @@ class _Inferred(msgspec.Struct):
     columns: dict[str, ColumnState] = {}
     spellings: dict[str, str] = {}
     numeric: list[str] = []
+    placeholders: dict[str, str] = {}
 
 
 class _Converted(msgspec.Struct):
@@ -67,12 +68,12 @@ class _ObservedColumns(Columns):
     def __init__(self, inferred: _Inferred) -> None:
         super().__init__(pa.schema([]))
         self._columns, self._spellings = dict(inferred.columns), dict(inferred.spellings)
-        self.numeric, self.unparsed = set(inferred.numeric), 0
+        self.numeric, self.unparsed, self.placeholders = set(inferred.numeric), 0, dict(inferred.placeholders)
         self._latest: list[dict[str, Any]] = []
 
     @property
     def inferred(self) -> _Inferred:
-        return _Inferred(self._columns, self._spellings, sorted(self.numeric))
+        return _Inferred(self._columns, self._spellings, sorted(self.numeric), self.placeholders)
 
     def _rows(self, records: Sequence[Record]) -> tuple[list[dict[str, Any]], dict[str, FieldType | None]]:
         self._latest, declared = self._plain_rows(records) or super()._rows(records)
@@ -120,6 +121,11 @@ class TopicConversion:
         """The string columns that also had numbers."""
         columns, numeric = self._inferred.columns, self._inferred.numeric
         return [name for name, column in columns.items() if column.type == FieldType("text") and name in numeric]
+
+    @property
+    def placeholders(self) -> dict[str, str]:
+        """An example for each column in which a placeholder became null."""
+        return self._inferred.placeholders
 
     @property
     def _schema(self) -> TopicSchema | None:

@@ -5,18 +5,21 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from copy import deepcopy
 from itertools import chain
 from typing import Any, NamedTuple
 
 import duckdb
 
-from headworks.cli.query.scan import ALL_TIME, narrowed
+from headworks.cli.query.scan import ALL_TIME, expressions, narrowed, select_of
 from headworks.cli.query.tables import Catalog, column_types
 from headworks.errors import Error, Refused
+from headworks.model.device_values import example
 
 FETCH_ROWS = 2048
 NESTED = ("list", "array", "struct", "map")
+_ORDERING = dict.fromkeys(("min", "max", "median"), 0) | dict.fromkeys(("arg_min", "arg_max", "min_by", "max_by"), 1)
 _SETTINGS = ("autoinstall_known_extensions", "autoload_known_extensions")
 
 
@@ -60,9 +63,11 @@ def _result(sql: str, catalog: Catalog, memory: str, *, may_narrow: bool) -> Ite
             tree = _parse(database, sql)
             if may_narrow:
                 catalog.scan = narrowed(database, tree, catalog.scan)
-            for schema, name in dict.fromkeys(_table_names(tree, frozenset())):
-                _create_view(database, catalog, schema, name)
+            tables = dict.fromkeys(_table_names(tree, frozenset()))
+            catalog.used = _used_names(sql, tree, [name for _, name in tables])
+            views = [_create_view(database, catalog, schema, name) for schema, name in tables]
             relation = database.sql(sql)
+            _warn_of_string_order(database, catalog, tree, views)
             types: list[str] = [column.id for column in relation.types]
             casts = [f"{'to_json' * (kind in NESTED)}(#{index})::varchar" for index, kind in enumerate(types, 1)]
             texts = database.execute(f"select {', '.join(casts)} from query(?)", [sql])
@@ -101,8 +106,8 @@ def _table_names(node: Any, ctes: frozenset[str]) -> Iterator[tuple[str, str]]:
         yield from _table_names([child for key, child in node.items() if key != "cte_map"], ctes)
 
 
-def _create_view(database: duckdb.DuckDBPyConnection, catalog: Catalog, schema: str, name: str) -> None:
-    """Writers choose their types independently. Where they disagree, DuckDB's common type could round a value."""
+def _create_view(database: duckdb.DuckDBPyConnection, catalog: Catalog, schema: str, name: str) -> str:
+    """Return the view's name. Where the types of writers disagree, DuckDB's common type could round a value."""
     writers = catalog.files(schema, name)
     relations = [
         database.read_parquet([*map(str, paths)], union_by_name=True, hive_partitioning=False) for paths in writers
@@ -128,9 +133,43 @@ def _create_view(database: duckdb.DuckDBPyConnection, catalog: Catalog, schema: 
         selects.append(f"select {columns} from read_parquet([{files}], union_by_name=1, hive_partitioning=0) {where}")
     if schema:
         database.execute(f"create schema if not exists {_quoted(schema)}")
-    database.execute(
-        f"create view {_quoted(schema or 'main')}.{_quoted(name)} as {' union all by name '.join(selects)}"
-    )
+    view = f"{_quoted(schema or 'main')}.{_quoted(name)}"
+    database.execute(f"create view {view} as {' union all by name '.join(selects)}")
+    return view
+
+
+def _used_names(sql: str, tree: Any, tables: list[str]) -> set[str] | None:
+    """See `Catalog.used`."""
+    nodes = list(expressions(tree))
+    names = {name.lower() for node in nodes for name in node.get("column_names", ())}
+    has_row = any(node.get("column_names") == [table] for node in nodes for table in tables)
+    if has_row or any(node["class"] in ("STAR", "POSITIONAL_REFERENCE") for node in nodes):
+        return None
+    return None if re.search(r"\b(natural|using)\b", sql, re.IGNORECASE) else names
+
+
+def _warn_of_string_order(database: duckdb.DuckDBPyConnection, catalog: Catalog, tree: Any, views: list[str]) -> None:
+    """Strings with numbers, as `->>` returns them, are ordered by their first digit. Other aggregates reject them."""
+    for node in expressions(tree):
+        function, arguments = node.get("function_name"), node.get("arguments") or node.get("children", ())
+        if function not in _ORDERING or len(arguments) <= _ORDERING[function]:
+            continue
+        operand = deepcopy(next(expressions(arguments[_ORDERING[function]])))
+        for reference in expressions(operand):
+            del reference.get("column_names", [])[:-1]  # the table's alias
+        is_reported = catalog.mixed.intersection(map(str.lower, operand.get("column_names", ())))
+        for view in () if is_reported else views:
+            if text := _number_in_string(database, operand, view):
+                catalog.warn(f"{function} compares strings such as {example(text)} as text; use try_cast(… as double)")
+
+
+def _number_in_string(database: duckdb.DuckDBPyConnection, expression: Any, view: str) -> str:
+    with suppress(duckdb.BinderException, duckdb.CatalogException):  # it belongs to another table or to a subquery
+        values = f"({select_of(database, expression)} from {view})"
+        if str(database.sql(f"from {values}").types[0]) in ("VARCHAR", "JSON"):
+            rows = database.execute(f"from {values} where try_cast(bound::varchar as double) is not null limit 1")
+            return next((text for (text,) in rows.fetchall()), "")
+    return ""
 
 
 def _quoted(text: str, quote: str = '"') -> str:

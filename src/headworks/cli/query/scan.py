@@ -35,7 +35,7 @@ def narrowed(database: duckdb.DuckDBPyConnection, tree: Any, scan: Scan) -> Scan
         return scan
     if select["sample"] or table["sample"] or table["column_name_alias"]:
         return scan
-    if any(node["class"] == "SUBQUERY" for node in _expressions(select)):
+    if any(node["class"] == "SUBQUERY" for node in expressions(select)):
         return scan
     if not select["where_clause"]:
         return scan._replace(rows=_rows(database, select))
@@ -54,7 +54,7 @@ def _rows(database: duckdb.DuckDBPyConnection, select: Any) -> int | None:
     is_grouped = select["group_sets"] or select["aggregate_handling"] != "STANDARD_HANDLING"
     if is_grouped or select["having"] or select["qualify"] or limit.get("limit_type", "ROW_COUNT") != "ROW_COUNT":
         return None
-    if any(node["class"] not in ("COLUMN_REF", "STAR") for node in _expressions(select["select_list"])):
+    if any(node["class"] not in ("COLUMN_REF", "STAR") for node in expressions(select["select_list"])):
         return None
     count = _evaluate(database, limit["limit"], "bound::bigint") if limit["limit"] else None
     offset = _evaluate(database, limit["offset"], "bound::bigint") if limit["offset"] else 0
@@ -82,20 +82,25 @@ def _is_time(node: Any) -> bool:
 
 def _evaluate(database: duckdb.DuckDBPyConnection, expression: Any, conversion: str) -> int | None:
     """The converted value of an expression; None unless it is constant."""
-    for node in _expressions(expression):
+    for node in expressions(expression):
         if node["class"] not in ("CONSTANT", "CAST", "TYPE") and node.get("function_name") not in _STABLE_FUNCTIONS:
             return None
-    tree = json.loads(database.execute("select json_serialize_sql('select 1')").fetchall()[0][0])
-    tree["statements"][0]["node"]["select_list"] = [expression | {"alias": "bound"}]
-    select = database.execute("select json_deserialize_sql(?::json)", [json.dumps(tree)]).fetchall()[0][0]
     value: int | None = None
     with suppress(duckdb.BinderException):
-        value = database.execute(f"select try({conversion}) from ({select})").fetchall()[0][0]
+        value = database.execute(f"select try({conversion}) from ({select_of(database, expression)})").fetchall()[0][0]
     return value
 
 
-def _expressions(node: Any) -> Iterator[Any]:
+def select_of(database: duckdb.DuckDBPyConnection, expression: Any) -> str:
+    """The statement `select EXPRESSION as bound`."""
+    tree = json.loads(database.execute("select json_serialize_sql('select 1')").fetchall()[0][0])
+    tree["statements"][0]["node"]["select_list"] = [expression | {"alias": "bound"}]
+    return str(database.execute("select json_deserialize_sql(?::json)", [json.dumps(tree)]).fetchall()[0][0])
+
+
+def expressions(node: Any) -> Iterator[Any]:
+    """All expressions in a syntax tree."""
     if isinstance(node, dict) and "class" in node:
         yield node
     for child in node.values() if isinstance(node, dict) else node if isinstance(node, list) else ():
-        yield from _expressions(child)
+        yield from expressions(child)

@@ -43,6 +43,8 @@ class Catalog:
     def __init__(self, cli: CliContext, scratch: Path, scan: Scan) -> None:
         self._cli, self.scratch, self.scan = cli, scratch, scan
         self.warnings: list[str] = []
+        self.mixed: set[str] = set()
+        self.used: set[str] | None = None  # the names in the query, in lower case; None if it may use any column
 
     def warn(self, text: str) -> None:
         """Print a warning, and keep it for the JSON result."""
@@ -52,7 +54,13 @@ class Catalog:
 
     def warn_mixed(self, table: str, column: str) -> None:
         """Strings compare differently from numbers, so `max` and `order by` could mislead."""
-        self.warn(f"column `{column}` of {table} has mixed types and is read as a string; convert it with try_cast")
+        self.mixed.add(column.lower())
+        self.warn_of(table, column, "has mixed types and is read as a string; convert it with try_cast")
+
+    def warn_of(self, table: str, column: str, predicate: str) -> None:
+        """Warn about a column if the query uses it."""
+        if self.used is None or column.lower() in self.used:
+            self.warn(f"column `{column}` of {table} {predicate}")
 
     def files(self, schema: str, name: str) -> Files:
         """An unqualified name is a topic if that exists, and otherwise a stage."""
@@ -87,6 +95,8 @@ class Catalog:
             topic.add_records([record for _, record in newest if record.timestamp_ms not in period])
         for column in topic.mixed:
             self.warn_mixed(name, column)
+        for column, value in topic.placeholders.items():
+            self.warn_of(name, column, f"has placeholders such as {value!r}, which are read as null")
         if topic.unparsed and {*topic.columns} - {"headers", "value"}:
             self.warn(f"{name} has {many(topic.unparsed, 'record')} without a JSON object; see the column `value`")
         return topic.paths

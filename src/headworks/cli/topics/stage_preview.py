@@ -7,35 +7,40 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Mapping
-from contextlib import chdir, closing
+from collections.abc import Iterator, Mapping
+from contextlib import chdir, closing, contextmanager
 from functools import partial, reduce
 from pkgutil import resolve_name
 from typing import cast
 
 import msgspec
 
+from headworks.cli.applied_spec import applied_spec
 from headworks.cli.commands.topic import connected
 from headworks.cli.context import CliContext, print_lines
 from headworks.cli.text import Display, many
 from headworks.cli.topics.as_read import TopicReader
+from headworks.cli.topics.field_proposal import proposal
 from headworks.cli.topics.records import line_of, newest_records, print_records
 from headworks.config.run_environment import Launch, RunFacts, expand_unit
 from headworks.connectors.table import SOURCES, parse_address, shown_address
 from headworks.errors import NotFound, Refused
+from headworks.model.field_types import FieldTypes
+from headworks.model.schema_types import schema_types
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import Address, StageSpec
+from headworks.model.stages import FORMAT_FIELD, Address, StageSpec, without_topic_options
 from headworks.names import short
 from headworks.nodes.topic_location import uses_shared
 from headworks.stage.assemble import routes_of, source_of, transform_of
 from headworks.stage.decoding import avro_decoder, with_schema_types
 from headworks.stage.interface import Preview, Previewable
-from headworks.stage.transform import Program, Transform
+from headworks.stage.transform import Transform
 from headworks.stage.window_grid import grid_of
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
 from headworks.streams.sql_statements import query_problem
+from headworks.streams.typed_records import raw_types
 from headworks.streams.window_sql import WindowQuery
 
 
@@ -49,15 +54,17 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
         stage = msgspec.structs.replace(stage, sql=sql, program=(), plugin="")
     source = parse_address(stage.source)
     origin = source.name or source.shown
-    with chdir(launch.directory):  # addresses and programs use paths relative to it
+    with chdir(launch.directory), _in_zone(launch.env.get("TZ", "UTC")):  # addresses use paths relative to it
         inputs = (
             _newest(cli, source, limit, launch, moves=uses_shared(unit))
             if source.in_kafka
             else _sample(cli, unit.name, stage, limit)
         )
+        if inputs is None:
+            return
         if not inputs:
             raise NotFound(f"cannot preview {name}: {origin} has no records")
-        transform = Program(stage.program, launch.env) if stage.program else transform_of(stage, str(cli.home))
+        transform = transform_of(stage, str(cli.home), None, _target_types(cli, stage), launch.env)
         results, failed, warning = _transformed(stage, transform, inputs, launch.env)
     if cli.form == "json":
         entries = [json.loads(RecordFields(0, record).line(name)) for record in results]
@@ -78,6 +85,31 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
         cli.message(f"would be dead-lettered: {reason}", "yellow")
     if warning:
         cli.message(warning, "yellow")
+    connector = SOURCES[source.kind]
+    is_raw = not (connector.replayable and (stage.changes_records or raw_types(inputs[-1]) or unit.bypass))
+    lacks_fields = not connector.check_fields and dict(stage.fields).keys() <= {FORMAT_FIELD}
+    if is_raw and lacks_fields and (lines := proposal(inputs, stage.payload_format)):
+        cli.message("to give the values types, check these keys and add them to the stage:")
+        print(*lines, sep="\n", file=sys.stderr)
+
+
+@contextmanager
+def _in_zone(zone: str) -> Iterator[None]:
+    """SQLite and the transforms take the stage's zone from the process."""
+    before, os.environ["TZ"] = os.environ.pop("TZ", None), zone
+    time.tzset()
+    try:
+        yield
+    finally:
+        del os.environ["TZ"]
+        os.environ.update({} if before is None else {"TZ": before})
+        time.tzset()
+
+
+def _target_types(cli: CliContext, stage: StageSpec) -> FieldTypes:
+    """The types that the schema of the first target requires of a query's results."""
+    topic = applied_spec(cli.client()).topics.get(without_topic_options(stage.targets[0])) if stage.sql else None
+    return schema_types(topic.schema.text) if topic and topic.schema else {}
 
 
 def _line(record: Record, display: Display) -> str:
@@ -106,8 +138,8 @@ def _newest(cli: CliContext, source: Address, limit: int, launch: Launch, *, mov
     return decoded
 
 
-def _sample(cli: CliContext, name: str, stage: StageSpec, limit: int) -> list[Record]:
-    """The latest records of a source that is not a topic."""
+def _sample(cli: CliContext, name: str, stage: StageSpec, limit: int) -> list[Record] | None:
+    """The latest records of a source that is not a topic; None if it has only listed its contents."""
     with closing(source_of(routes_of(stage, 1, threading.Event())[0]._replace(stage_name=name))) as source:
         if browse := SOURCES[parse_address(stage.source).kind].preview:
             source.open()
@@ -122,7 +154,7 @@ def _sample(cli: CliContext, name: str, stage: StageSpec, limit: int) -> list[Re
         print("  ".join(map(str.ljust, row, widths)).rstrip(), file=sys.stderr)
     if warning:
         cli.message(warning, "yellow")
-    return records
+    return None if rows and not records else records
 
 
 def _launch(cli: CliContext, name: str) -> tuple[UnitSpec, Launch]:

@@ -20,13 +20,14 @@ from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import VariableError, expand
 from headworks.config.schema.stages import Stage
 from headworks.connectors.declaration import COMMIT_INTERVAL_S, UNRESOLVED
+from headworks.connectors.fields import check_fields
 from headworks.connectors.http import WEBHOOK, listen_problem
 from headworks.connectors.table import SOURCES, TARGETS, parse_address
 from headworks.durations import duration_text
 from headworks.errors import Error
 from headworks.model.limits import NAME
 from headworks.model.specs import TopicSpec, UnitSpec
-from headworks.model.stages import SHARED, Address, StageSpec, group_of, is_topic, without_topic_options
+from headworks.model.stages import FORMAT_FIELD, SHARED, Address, StageSpec, group_of, is_topic, without_topic_options
 from headworks.streams.sql_text import groups_by_key
 
 PROGRAM = ("python", "-m", "headworks.stage")  # `python` is replaced with Headworks' interpreter at each start
@@ -84,14 +85,17 @@ def _fields(declared: Declared, settings: Stage, source: str) -> tuple[tuple[str
         check = SOURCES[address.kind].check_fields
     except (ValueError, KeyError):
         return ()
-    if check is None:
-        if settings.fields:
-            declared.refuse(("fields",), "`fields` requires a Modbus source", "select fields with `sql`", key=True)
-        return ()
+    if check and settings.format:
+        declared.refuse(("format",), f"`{address.kind}:` has no payloads", "remove `format`", key=True)
+    elif not check and settings.window and (settings.fields or settings.format):
+        key, hint = "fields" if settings.fields else "format", "move it to the stage that writes the source topic"
+        declared.refuse((key,), f"a stage with a `window` cannot have `{key}`", hint, key=True)
     fields = {name: declared.text(text, "fields", name) for name, text in settings.fields.items()}
-    for name, message, hint, is_warning in () if "fields" in declared.wrong else check(address, fields):
+    for name, message, hint, is_warning in (
+        () if "fields" in declared.wrong else (check or check_fields)(address, fields)
+    ):
         (declared.warn if is_warning else declared.refuse)(("fields", name) if name else ("from",), message, hint)
-    return tuple(fields.items())
+    return (*fields.items(), *([(FORMAT_FIELD, settings.format)] if settings.format else []))
 
 
 def _check_distinct(declared: Declared, source: str, targets: Sequence[str]) -> None:
@@ -247,7 +251,7 @@ def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
             hint = did_you_mean(stage.source, {*topics, *written}, "topics")
             hint = f"{hint}\nif a client or a stage in another file creates it, {example}" if hint else example
             declared.refuse(("from",), f"unknown topic `{stage.source}`", hint)
-        elif topic is not None and topic.schema is not None and stage.sql:
+        elif topic is not None and topic.schema is not None and stage.sql and not stage.fields:
             _check_columns(declared, _with_files(stage.sql) or stage.sql, topic.schema.text)
 
 

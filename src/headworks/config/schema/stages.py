@@ -12,7 +12,7 @@ from pydantic import Field
 from headworks.config.schema.field_types import Boolean, Command, Constant, Duration, Text, one_of
 from headworks.config.schema.section import one_or_many
 from headworks.config.schema.units import Service
-from headworks.model.stages import Start
+from headworks.model.stages import PayloadFormat, Start
 
 
 class Stage(Service):
@@ -36,8 +36,14 @@ class Stage(Service):
     )
     fields: dict[str, Text] = Field(
         default={},
-        description="The values that a Modbus source reads, by name, such as `level: holding 0 int16 * 0.01` or "
-        "`pump: coil 3`. Addresses count from 0.",
+        description="The fields to read from each payload, by name, such as `watts: ENERGY.Power float null=-1`, "
+        "`room: $topic.1` or `time: Time zone=Europe/Berlin`. A value that does not fit its type becomes null and is "
+        "reported. For Modbus they are registers, such as `level: holding 0 int16 * 0.01`, and for OPC UA nodes.",
+    )
+    format: Annotated[PayloadFormat | None, one_of] = Field(
+        default=None,
+        description="The format of the source's payloads: `json`, which includes plain values and is the default with "
+        "`fields`; `text`; `form` for `a=1&b=2`; or `influx` for InfluxDB line protocol.",
     )
     sql: Text | None = Field(
         default=None,

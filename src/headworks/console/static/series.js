@@ -1,10 +1,11 @@
 // Converts records and readings to time series: lists of [Unix time, value], in which null starts a gap.
 
-import { local } from "./zone.js";
+import { platformOffset } from "./zone.js";
 
 const DEPTH_MAX = 4;
 const FIELDS_MAX = 200;
 const GAP_INTERVALS = 3;
+const UNSET_YEAR = 1970; // of a clock that was never set
 const [EPOCH_S_MIN, EPOCH_S_MAX] = [1e8, 1e10]; // other numbers are unlikely to be timestamps
 const ISO_TIME = /^(\d{4})[-/](\d\d?)[-/](\d\d?)(?:[T ](\d\d?):(\d\d)(?::(\d\d(?:\.\d+)?))? ?(Z|UTC|([+-])(\d\d):?(\d\d)?)?)?$/;
 
@@ -40,11 +41,10 @@ export function toTime(value) {
   if (!match) return null;
   const [year, month, day, hour, minute, second, , , zoneHours, zoneMinutes] = match.slice(1).map((part) => Number(part ?? 0));
   const date = new Date(Date.UTC(year, month - 1, day));
-  if (year < 1900 || date.getUTCMonth() !== month - 1 || hour > 24 || minute > 59 || second >= 61) return null;
+  if (year < 1900 || year === UNSET_YEAR || date.getUTCMonth() !== month - 1 || hour > 24 || minute > 59 || second >= 61) return null;
   const wall = date / 1000 + hour * 3600 + minute * 60 + second;
   if (match[7]) return wall - (match[8] === "-" ? -1 : 1) * (zoneHours * 3600 + zoneMinutes * 60);
-  const offset = (at) => Math.round(local(at).date / 1000 - at);
-  return wall - offset(wall - offset(wall));
+  return wall - platformOffset(wall - platformOffset(wall));
 }
 
 /** Sorts a Map from time to value, and inserts a gap wherever an interval is much longer than the median. */

@@ -73,7 +73,9 @@ class Console:
             self._asked = configured is None  # running without `console:` implies a request, so keep it running
         if configured is None and not self._asked:
             return None
-        settings = msgspec.json.encode(configured or ConsoleSpec()).decode()
+        spec = self._controller.state.spec
+        given = msgspec.to_builtins(configured or ConsoleSpec()) | {"platform_zone": spec.zone if spec else "UTC"}
+        settings = msgspec.json.encode(given).decode()
         return ProcessSpec(
             folder=self._folder,
             module="headworks.console",

@@ -34,10 +34,11 @@ class Column:
     def __init__(self, name: str, decimal: str | None, nulls: Collection[str], *, is_string: bool) -> None:
         self.name, self.is_string, self._nulls = name, is_string, {"", *nulls}
         self.marks = set(decimal or ".,")  # the decimal separators that fit all numbers so far
-        self.is_empty = True
+        self.is_empty, self.is_declared = True, False  # `--field` interprets the cells that are not numbers
+        self.warning = ""
         self.separated = ""  # the first number that contains a point or a comma
         self._numbers = self._booleans = self._others = 0
-        self._first_other = (0, "")
+        self._first_other, self._repeats = (0, ""), 0
 
     def observe(self, line: int, cell: str) -> None:
         """Account for one cell."""
@@ -46,7 +47,7 @@ class Column:
         self.is_empty = False
         if self.is_string or text.lower() in MISSING:
             return
-        if _IDENTIFIER.fullmatch(text):
+        if _IDENTIFIER.fullmatch(text) and not self.is_declared:
             self.is_string = True
         elif marks := {mark for mark in self.marks if _NUMBERS[mark].fullmatch(text)}:
             self.marks = marks
@@ -56,18 +57,23 @@ class Column:
         else:
             self._first_other = self._first_other if self._others else (line, text)
             self._others += 1
+            self._repeats += text == self._first_other[1]
             self._booleans += text.lower() in _BOOLEANS
 
     def choose_type(self) -> None:
         """Raises Refused for text in a mostly numeric column, which is usually a unit, a footer or an error code."""
-        if not self.is_string and self._numbers >= self._others > 0:
-            line, text = self._first_other
+        if self.is_string or self.is_declared:
+            return
+        line, text = self._first_other
+        if self._numbers and self._others and (self._numbers >= self._others or self._repeats == self._others):
             hint = (
                 f"use `--null {shlex.quote(text[:80])}` for a missing value, `--string {shlex.quote(self.name)}` "
                 "to import the column as text, or --header-line and --data-line to skip leading lines"
             )
             raise Refused(f"the column {self.name!r} is numeric, but line {line} contains {text[:80]!r}", hint=hint)
-        self.is_string |= bool(self._others) if self._numbers else not 0 < self._booleans == self._others
+        self.is_string = self._others > (0 if self._numbers else self._booleans)
+        if self._numbers and self._others:
+            self.warning = f"the column {self.name!r} has numbers, but is imported as text because of {text[:80]!r}"
 
     def convert(self, cell: str) -> Decimal | bool | str | None:
         """Return the value of a cell. Numbers keep all their digits."""
@@ -77,7 +83,13 @@ class Column:
             return text[2:-1] if text[0] == "=" and _IDENTIFIER.fullmatch(text) else cell
         if text.lower() in MISSING:
             return None
-        return _BOOLEANS[text.lower()] if self._booleans else Decimal(text.translate(_NORMALIZE[max(self.marks)]))
+        if self.is_declared and not _NUMBERS[max(self.marks)].fullmatch(text):
+            return text
+        return (
+            _BOOLEANS[text.lower()]
+            if self._booleans and not self.is_declared
+            else Decimal(text.translate(_NORMALIZE[max(self.marks)]))
+        )
 
 
 def resolve_types(columns: Sequence[Column], delimiter: str) -> None:

@@ -35,6 +35,7 @@ class CsvOptions(NamedTuple):
     strings: tuple[str, ...] = ()
     nulls: tuple[str, ...] = ()
     key_column: str | None = None
+    fields: tuple[str, ...] = ()
 
 
 class CsvRow(NamedTuple):
@@ -78,6 +79,8 @@ class TableLayout(NamedTuple):
 
 def detect_layout(file: IO[str], options: CsvOptions) -> TableLayout:
     """Return the only plausible layout, or raise Refused."""
+    if re.match(r'"?TOA5"?,', next(_lines(file), "")) and not options.columns:  # by Campbell Scientific's loggers
+        options = options._replace(header_line=options.header_line or 2, data_line=options.data_line or 5)
     declared = re.fullmatch(r'"?sep=(.)"?\r?\n?', next(_lines(file), ""))  # an Excel convention
     first_line = options.header_line or (options.columns and options.data_line) or (2 if declared else 1)
 

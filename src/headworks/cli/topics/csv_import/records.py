@@ -10,9 +10,13 @@ import io
 import json
 import shutil
 import tempfile
+import time
 from collections.abc import Collection, Iterator, Mapping
+from datetime import UTC, tzinfo
+from math import inf
 from typing import IO, Any
 
+from headworks.cli.applied_spec import applied_spec
 from headworks.cli.context import CliContext
 from headworks.cli.text import many
 from headworks.cli.topics.csv_import.columns import Column, resolve_types
@@ -20,9 +24,13 @@ from headworks.cli.topics.csv_import.decoding import FALLBACK, detect_encoding
 from headworks.cli.topics.csv_import.layout import CsvOptions, detect_layout
 from headworks.cli.topics.records import parse_headers, writable_topic
 from headworks.client import Answer
+from headworks.connectors.fields import TIMESTAMPTZ
 from headworks.control_characters import spelled
 from headworks.errors import Refused
-from headworks.model.specs import TopicSpec
+from headworks.model.device_values import parse_zone
+from headworks.model.field_types import TEXT
+from headworks.model.specs import DEFAULT_RETENTION_S, TopicSpec
+from headworks.stage.fields import Interpreter
 from headworks.streams.client import dead_letters
 from headworks.streams.client.conversion import ReadRecords
 from headworks.streams.client.interface import KafkaClient
@@ -36,37 +44,70 @@ BATCH_BYTES = 400_000
 class CsvTable:
     """A parsed file. `strings` adds to the columns in `options.strings`, but may include unknown ones."""
 
-    def __init__(self, file: IO[bytes], options: CsvOptions, strings: Collection[str] = ()) -> None:
+    def __init__(self, file: IO[bytes], options: CsvOptions, strings: Collection[str] = (), zone: tzinfo = UTC) -> None:
+        self._interpreter = _interpreter(options.fields, zone) if options.fields else None
+        rules = [rule for rule in self._interpreter.rules if rule.path] if self._interpreter else []
         self.encoding = detect_encoding(file, options.encoding)
         self._text = io.TextIOWrapper(file, self.encoding, newline="")
         self.layout = detect_layout(self._text, options)
         names = [name or f"column_{number}" for number, name in enumerate(self.layout.names, 1)]
         if len(set(names)) < len(names):
             raise Refused("a column has no name", hint="name the columns with --header-line and --columns")
-        for name in (*options.strings, options.key_column):
+        for name in (*options.strings, options.key_column, *(rule.path[0] for rule in rules)):
             if name is not None and name not in names:
                 raise Refused(f"it has no column {name!r}", hint=f"the columns are {', '.join(names)[:500]}")
         self._key_index = names.index(options.key_column) if options.key_column else None
         strings = {*strings, *options.strings}
         columns = [Column(name, options.decimal, options.nulls, is_string=name in strings) for name in names]
+        for rule in rules:
+            column = columns[names.index(rule.path[0])]
+            column.is_declared |= bool(rule.type or rule.nulls)
+            column.is_string |= rule.type in (TEXT, TIMESTAMPTZ)
+        if self._interpreter and self._interpreter.is_fixed:  # the contents of unused columns do not matter
+            for column in columns:
+                column.is_string |= all(rule.path != (column.name,) for rule in rules)
         for line, cells in self.layout.rows(self._text):
             for column, cell in zip(columns, cells, strict=True):
                 column.observe(line, cell)
         resolve_types(columns, self.layout.delimiter)
+        self.warnings = [column.warning for column in columns if column.warning]
         self._columns = [
             (index, column) for index, column in enumerate(columns) if self.layout.names[index] or not column.is_empty
         ]
 
-    def __iter__(self) -> Iterator[tuple[int, bytes | None, bytes]]:
-        """Yield the line number, key and JSON value of each row."""
+    def __iter__(self) -> Iterator[tuple[int, Record]]:
+        """Yield the line number and record of each row. Its timestamp is 0 unless a field sets it."""
+        now_ms = near_ms = time.time_ns() // 1_000_000
         for line, cells in self.layout.rows(self._text):
             key = None if self._key_index is None else cells[self._key_index].strip().encode()
             value = encode_exact({column.name: column.convert(cells[index]) for index, column in self._columns})
             if key == b"":
                 raise Refused(f"the key column is empty on line {line}")
-            if len(value) + len(key or b"") > RECORD_BYTES_MAX:
+            record = Record(key, value)
+            if self._interpreter:
+                try:
+                    (record,), _, _ = self._interpreter.apply([record._replace(timestamp_ms=now_ms)], near_ms)
+                except Refused as error:
+                    raise Refused(f"line {line}: {error.message}", hint=error.hint) from error
+                near_ms = record.timestamp_ms
+            if len(record.value or b"") + len(record.key or b"") > RECORD_BYTES_MAX:
                 raise Refused(f"the record on line {line} is larger than {RECORD_BYTES_MAX:,} bytes")
-            yield line, key, value
+            yield line, record
+
+
+def _interpreter(entries: Collection[str], zone: tzinfo) -> Interpreter:
+    def refuse(subject: str, problem: str, _: str) -> None:
+        hint = "correct the --field, or declare a marker for missing values with `null=`"
+        raise Refused(problem, hint="check its `zone=` and `format=`" if subject in ("time", "clock") else hint)
+
+    try:
+        fields = {name.strip(): text for name, _, text in (entry.partition("=") for entry in entries)}
+        if len(fields) < len(entries) or "$" in "".join(text.lstrip()[:1] for text in [*fields, *fields.values()]):
+            raise ValueError("a name occurs twice, or a path starts with `$`")
+        return Interpreter(fields, zone, refuse, age_s_max=inf)
+    except ValueError as error:
+        message, _, hint = str(error).partition("; ")
+        raise Refused(f"invalid --field: {message}", hint=hint) from error
 
 
 def import_csv(
@@ -76,24 +117,35 @@ def import_csv(
     spec, source = writable_topic(cluster, name, about), choice["csv_file"]
     key = None if choice["key"] is None else choice["key"].encode("utf-8", "surrogateescape")
     headers = dead_letters.signed(Record(key, b"", parse_headers(choice["headers"])), "hw", spec).headers
+    zone = parse_zone(applied_spec(cli.client()).zone) if options.fields else UTC
+
+    def completed(row: Record) -> Record:
+        return row._replace(key=row.key or key, headers=headers + row.headers)
+
     with tempfile.TemporaryFile() as copy:
         shutil.copyfileobj(source, copy)
         try:
-            table, readers, total = CsvTable(copy, options, _string_fields(spec)), ReadRecords(), 0
-            for line, row_key, value in table:
-                if fault := readers.usable(Record(row_key or key, value, headers), spec)[1]:
+            table, readers, total = CsvTable(copy, options, _string_fields(spec), zone), ReadRecords(), 0
+            retention_s = (spec.retention_s if spec else DEFAULT_RETENTION_S) or inf
+            for line, row in table:
+                if fault := readers.usable(completed(row), spec)[1]:
                     raise Refused(f"line {line} is not valid for {name}: {fault}")
+                if 0 < row.timestamp_ms / 1000 < time.time() - retention_s:
+                    hint = "raise the topic's `retention`, or the record could be deleted at once"
+                    raise Refused(f"the time on line {line} is beyond the retention of {name}", hint=hint)
                 total += 1
         except Refused as error:
             hint = "; ".join(filter(None, ["nothing was written", error.hint]))
             raise Refused(spelled(f"cannot import {source.name}: {error.message}"), hint=spelled(hint)) from None
         if table.encoding == FALLBACK and not options.encoding:
             cli.message(f"the file is not UTF-8; reading it as {FALLBACK} (override with --encoding)", "yellow")
+        for warning in table.warnings:
+            cli.message(spelled(warning), "yellow")
         if table.layout.title_rows:
             cli.message(f"skipped {many(table.layout.title_rows, 'title row')} above the header")
         producer, written = cluster.producer(), 0
         try:
-            for batch in _batches(Record(row_key or key, value, headers) for _, row_key, value in table):
+            for batch in _batches(completed(row) for _, row in table):
                 producer.append(name, batch, choice["partition"])
                 written += len(batch)
         finally:

@@ -32,6 +32,7 @@ class DeadLetterConditions:
         self._context = context
         self._counts: dict[str, int] = {}
         self._grew_at: dict[str, float] = {}
+        self._counted: dict[tuple[str, int], tuple[int, ...]] = {}
         self._polled_at = -inf
         self._is_polling = False  # a request that timed out may still be in progress
 
@@ -61,7 +62,7 @@ class DeadLetterConditions:
             from headworks.streams.client.dead_letter_backlog import pending_dead_letters
 
             with connect(self._context.broker.place(), 0.0) as cluster:
-                counts = pending_dead_letters(cluster, only)
+                counts = pending_dead_letters(cluster, only, self._counted)
             now = 0.0 if self._polled_at == -inf else time.time()  # after a start, growth cannot be detected
             self._grew_at = {
                 topic: now if count > self._counts.get(topic, 0) else self._grew_at.get(topic, 0.0)

@@ -1,0 +1,94 @@
+"""Proposes `format` and `fields` for sample messages, for `hw stage try`. Pure."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from datetime import UTC
+from decimal import Decimal
+from typing import Any
+
+from headworks.connectors.fields import ARRIVAL, field_type
+from headworks.errors import Refused
+from headworks.model.device_values import is_placeholder, number_or_text, parse_time
+from headworks.stage.payloads import Document, documents
+from headworks.streams.log.record_batch import Record
+
+PROPOSED_MAX = 40
+YEAR_S = 365 * 86400
+_TIME_NAME = re.compile(r"time|timestamp|ts|date_?time|dateutc|at|last_seen|received_at|measured_at", re.IGNORECASE)
+_IDENTIFIER = re.compile(r"(.*_)?(id|eui|serial|zip|version|firmware)", re.IGNORECASE)
+Path = tuple[str, ...]
+
+
+def proposal(records: Sequence[Record], payload_format: str) -> list[str]:
+    """Lines of YAML; none if no record is readable."""
+    samples, chosen = defaultdict[Path, list[Any]](list), payload_format or _format_of(records[-1].value or b"")
+    for record in records:
+        with suppress(Refused):
+            for document in documents(record.value or b"", chosen) if record.value else ():
+                for path, value in _leaves(document, ()):
+                    samples[path] += [] if value is None or value == "" or is_placeholder(value) else [value]
+    now_ms, entries = records[-1].timestamp_ms, dict[str, str]()
+    for path, values in list(samples.items())[:PROPOSED_MAX]:
+        steps = [step if re.fullmatch(r"\w[\w:-]*", step) else f"'{step}'" for step in path]
+        text = "." * (field_type(".".join(steps)) is not None) + ".".join(steps)
+        if "time" not in entries and _TIME_NAME.fullmatch(path[-1]) and _are_times(values, now_ms):
+            entries["time"] = text
+        else:
+            name = _name(path, entries)
+            entries[name] = f"{text * (text != name)} {_type(name, values, now_ms)}".strip()
+    lines = [
+        f"  {name}: {text if re.fullmatch(r'[A-Za-z][A-Za-z0-9_. ]*', text) else json.dumps(text)}"
+        for name, text in entries.items()
+    ]
+    return [*[f"format: {chosen}"] * (chosen != "json"), "fields:", *lines] if lines else []
+
+
+def _format_of(payload: bytes) -> str:
+    for candidate in () if payload.lstrip()[:1] in b'{["' else ("influx", "form"):
+        with suppress(Refused):
+            documents(payload, candidate)
+            return candidate
+    return "json"
+
+
+def _leaves(document: Document, path: Path) -> Iterator[tuple[Path, Any]]:
+    for name, value in document.items():
+        if name.isprintable() and "'" not in name and len(name) < 100 and len(path) < 8:
+            yield from _leaves(value, (*path, name)) if type(value) is dict else [((*path, name), value)]
+
+
+def _name(path: Path, taken: dict[str, str]) -> str:
+    """The shortest end of the path that is free, in snake case."""
+    words = [re.sub(r"\W+", "_", re.sub(r"(?<=[a-z])(?=[A-Z])", "_", step)).strip("_").lower() for step in path]
+    names = ["_".join(words[-count:]) for count in range(1, len(words) + 1)]
+    names += [f"value_{names[-1][:50]}", f"field_{len(taken) + 1}"]
+    reserved = {*taken, "time", "key", "headers", ARRIVAL, "null", "true", "false"}
+    return next(
+        (name for name in names if name not in reserved and re.fullmatch(r"[a-z]\w{0,62}", name)), names[-1] + "_"
+    )
+
+
+def _are_times(values: list[Any], now_ms: int) -> bool:
+    """A number counts only if one sample is recent, since it may be an uptime."""
+    with suppress(ValueError):
+        times = [parse_time(value, UTC, now_ms).timestamp() for value in values]
+        is_recent = any(abs(time - now_ms / 1000) < YEAR_S for time in times)
+        return is_recent or (bool(values) and all(type(value) is str and ":" in value for value in values))
+    return False
+
+
+def _type(name: str, values: list[Any], now_ms: int) -> str:
+    """Whole numbers are floats too, because a device prints 21.0 as 21."""
+    kinds = {type(number_or_text(value) if type(value) is str else value) for value in values}
+    if _IDENTIFIER.fullmatch(name) and kinds <= {int, Decimal, str}:
+        return "int" if {*map(type, values)} == {int} else "text"
+    if kinds <= {int, Decimal}:
+        return "decimal" if any(type(value) is int and abs(value) > 2**53 for value in values) else "float"
+    if kinds == {bool} or all(str(value).lower() in ("on", "off", "true", "false") for value in values):
+        return "bool"
+    return "json" if list in kinds else "timestamptz" if _are_times(values, now_ms) else "text"

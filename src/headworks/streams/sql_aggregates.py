@@ -1,0 +1,153 @@
+"""Makes aggregates correct for numbers that arrive as strings, and for placeholders.
+
+SQLite ranks "9.5" above "1200", and counts "nan" as 0. So each operand of an aggregate passes through a function:
+
+    avg(probe ->> 'celsius' * 1.8)   →   avg(headworks_reading(0, probe ->> 'celsius') * 1.8)
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from itertools import groupby
+from typing import Any, TypeVar
+
+from headworks.model.device_values import NUMERIC, example, is_placeholder, number_or_text
+from headworks.model.field_types import TEXT, FieldTypes
+
+_TOKEN = re.compile(
+    r"""'(?:[^']|'')*'|`(?:[^`]|``)*`|\[[^\]]*\]|[\d.]+e[-+]\d+|[\w$.]+|->>?(?:\s*-)?|\S""", re.IGNORECASE
+)
+_INSERTED = re.compile(r"headworks_reading\(\d+, |/\*\*/\)")
+_ARITHMETIC = {"+", "-", "*", "/", "%"}
+_LOOSER = {"case", "and", "or", "not", "is", "in", "like", "glob", "between", "<", ">", "=", "&", "|", "~"}
+_NUMBER_TYPES = {"real", "double", "float", "int", "integer", "bigint", "numeric", "decimal"}
+NESTING_MAX = 100
+_T = TypeVar("_T")
+
+
+@dataclass
+class _Node:
+    """A token, or a pair of parentheses with its `children`."""
+
+    word: str
+    start: int
+    end: int
+    children: list[_Node]
+
+
+@dataclass
+class _Operand:
+    """`role`: `extreme` for the whole argument of min or max, `cast` in a cast to a number, and otherwise `number`."""
+
+    text: str
+    role: str
+    is_text: bool = False  # in this run, it has had a string that is neither a number nor a placeholder
+    has_numbers: bool = False
+    was_converted: bool = False
+    warning: str = ""
+
+
+class Aggregates:
+    """`sql` is the rewritten form of a normalized query."""
+
+    def __init__(self, sql: str) -> None:
+        self.operands, insertions = list[_Operand](), list[tuple[int, int, str]]()
+        for nodes, role in _aggregated(_parse(sql)):
+            start, end = nodes[0].start, nodes[-1].end
+            insertions += [(start, 1, f"headworks_reading({len(self.operands)}, "), (end, 0, "/**/)")]
+            self.operands.append(_Operand(sql[start:end].replace("`", ""), role))
+        for position, _, text in sorted(insertions, reverse=True):
+            sql = sql[:position] + text + sql[position:]
+        self.sql = sql
+
+    def register(self, create_function: Callable[..., None]) -> None:
+        """Define the function that `sql` calls, with the method of an SQLite connection."""
+        create_function("headworks_reading", 2, self._reading, deterministic=True)
+
+    def run(self, query: Callable[[], _T], warn: Callable[[str], None], types: FieldTypes) -> _T:
+        """Run the query, and again if an operand turns out to be text. `types`: of the input columns."""
+        texts = {name.casefold() for name, declared in types.items() if declared == TEXT}
+        for operand in self.operands:
+            operand.is_text = operand.role == "extreme" and operand.text.casefold() in texts
+            operand.has_numbers = operand.was_converted = False
+        result = query()
+        if any(operand.is_text and operand.was_converted for operand in self.operands):
+            result = query()
+        for operand in self.operands:
+            if operand.is_text and operand.has_numbers:
+                warn(f"min or max compares `{operand.text}` as text, although it has numbers; declare it in `fields`")
+            elif operand.warning and not operand.is_text:
+                warn(operand.warning)
+        return result
+
+    def _reading(self, index: int, value: Any) -> Any:
+        operand = self.operands[index]
+        if type(value) is not str:
+            operand.has_numbers = operand.has_numbers or value is not None
+            return value
+        number = number_or_text(value)
+        if operand.role == "extreme":
+            operand.has_numbers |= number is not value
+            operand.is_text |= number is value and not is_placeholder(value) and value != ""
+            if operand.is_text:
+                return value
+            operand.was_converted = True
+        elif NUMERIC.fullmatch(value) or (operand.role == "cast" and NUMERIC.match(value)):
+            return value
+        if number is not value:
+            return number if type(number) is int else float(number)
+        warning = f"`{operand.text}` has non-numeric strings such as {example(value)}, which aggregates skip"
+        operand.warning = operand.warning or warning
+        return None
+
+
+def original_name(column: str) -> str:
+    """SQLite names a result column without an alias after its expression."""
+    return _INSERTED.sub("", column)
+
+
+def _parse(sql: str) -> list[_Node]:
+    stack = [_Node("", 0, 0, [])]
+    for token in _TOKEN.finditer(sql):
+        if token[0] == ")" and len(stack) > 1:
+            stack.pop().end = token.end()
+            continue
+        stack[-1].children.append(node := _Node(token[0].lower(), token.start(), token.end(), []))
+        if node.word == "(":
+            stack.append(node)
+            if len(stack) > NESTING_MAX:  # beyond the limit of SQLite's parser
+                return []
+    return stack[0].children
+
+
+def _aggregated(nodes: list[_Node]) -> Iterator[tuple[list[_Node], str]]:
+    """The operands of all aggregates, each with its role."""
+    for before, node in zip(["", *(node.word for node in nodes)], nodes, strict=False):
+        argument = (
+            node.children[1:] if node.children and node.children[0].word in ("distinct", "all") else node.children
+        )
+        is_single = argument and not {",", "order"} & {child.word for child in argument}
+        if before in ("sum", "avg", "total", "min", "max") and is_single:
+            yield from _operands(argument, "extreme" if before in ("min", "max") else "number")
+        yield from _aggregated(node.children)
+
+
+def _operands(nodes: list[_Node], role: str) -> Iterator[tuple[list[_Node], str]]:
+    words = [node.word for node in nodes]
+    inner = [node.word for node in nodes[-1].children] if nodes else []
+    if not nodes or (len(nodes) == 1 and (NUMERIC.fullmatch(words[0]) or words[0] == "time")):
+        return
+    if _ARITHMETIC.intersection(words) and not _LOOSER.intersection(words):
+        for is_operator, part in groupby(nodes, lambda node: node.word in _ARITHMETIC):
+            yield from () if is_operator else _operands(list(part), "number")
+    elif words == ["("] and not {"select", "values", "with"}.intersection(inner):
+        yield from _operands(nodes[0].children, role)
+    elif words == ["cast", "("] and "as" in inner:
+        if _NUMBER_TYPES.intersection(inner[inner.index("as") :]):
+            yield from _operands(nodes[1].children[: inner.index("as")], "cast")
+    elif words in (["abs", "("], ["round", "("]):
+        yield from _operands(nodes[1].children[: [*inner, ","].index(",")], "number")
+    else:
+        yield nodes, role
