@@ -20,6 +20,14 @@ from support.processes import started
 from support.waiting import wait_for
 
 HOLDING = [0x199A, 0x4366, 0xFF85, 0x0000, 0x7FC0]  # 230.1 in CDAB, -123, NaN in CDAB
+SUNSPEC = [
+    2301,
+    0xFFFF,
+    0xFFFF,
+    0xFFFF,
+    0x8000,
+    0,
+]  # from 40079, at night: three voltages, their factor, power, its factor
 
 
 @contextmanager
@@ -41,6 +49,7 @@ def modbus_server(port: int | Path, framing: str = "socket") -> Iterator[subproc
 def _device(unit: int) -> SimDevice:
     coils, discrete = ([SimData(0, values=[on, not on] * 8, datatype=DataType.BITS)] for on in (False, True))
     holding = [SimData(0, values=HOLDING, datatype=DataType.REGISTERS)]
+    holding.append(SimData(40079, values=SUNSPEC, datatype=DataType.REGISTERS))
     return SimDevice(unit, (coils, discrete, holding, [SimData(10, values=unit, datatype=DataType.REGISTERS)]))
 
 

@@ -124,13 +124,19 @@ def shop(settings: Settings, release: str) -> Yaml:
 def field_app(settings: Settings, release: str) -> Yaml:
     """`copy` tells the duplicates that MQTT may cause from those that the exactly-once stages after it must not."""
     on_edge = {"node": EDGE, "env": {"FIELD_RELEASE": release}, "upgrade": {"healthy_for": "1s"}}
-    stamp = "select id, cast(time as text) as copy from records"
+    stamp = "select id, cast(time as text) as copy, time as time from records"  # accepts a backlog's arrival times
     return {
         "version": 1,
         "app": "field",
         "topics": {"buffer": {}},
         "stages": {
-            "sensors": {"from": f"{settings.mqtt_url}/sensors", "sql": stamp, "to": "buffer", **on_edge},
+            "sensors": {
+                "from": f"{settings.mqtt_url}/sensors",
+                "fields": {"id": "text"},
+                "sql": stamp,
+                "to": "buffer",
+                **on_edge,
+            },
             "uplink": {"from": "buffer", "to": "shared:readings", **on_edge},
         },
         "tasks": {
