@@ -29,7 +29,7 @@ from headworks.errors import Refused
 from headworks.host.stage_workers import inherited_listeners
 from headworks.http_server import HttpServer, json_response
 from headworks.stage.interface import Backlog, Position
-from headworks.stage.json_bodies import records_in
+from headworks.stage.json_bodies import FORM, records_in
 from headworks.stage.live_source import LiveSource
 from headworks.stage.route import Route
 from headworks.stage.run_context import current_run
@@ -42,7 +42,6 @@ METADATA_BYTES_MAX = 8_000_000  # the path, query and headers of a request, time
 GITHUB_HEADERS = "X-GitHub-Event,X-GitHub-Delivery"
 SIGNATURE_HEADERS = {"github": "X-Hub-Signature-256", "stripe": "Stripe-Signature"}
 SIGNATURE_AGE_S_MAX = 300  # the default of Stripe's libraries
-FORM = "application/x-www-form-urlencoded"
 REQUESTS_MAX = 64
 BODY_S = 30.0
 RETRY = {"Retry-After": "5"}

@@ -103,6 +103,12 @@ def test_the_path_the_query_and_chosen_headers_are_kept(monkeypatch: pytest.Monk
     ]
 
 
+def test_get_uploads_need_a_token_if_they_come_from_a_browser(monkeypatch: pytest.MonkeyPatch) -> None:
+    with webhook("webhook:/?methods=GET", monkeypatch) as (send, records):
+        assert [send("/?a=1", method="GET", Sec_Fetch_Site="cross-site"), send("/", b"1")] == [403, 405]
+    assert not records
+
+
 def test_gzip_is_decoded_within_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     bodies = (gzip.compress(b"1\n") + gzip.compress(b"2"), gzip.compress(b"3")[:-4], b"4", gzip.compress(bytes(9**8)))
     with webhook("webhook:/", monkeypatch) as (send, records):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import os
 import signal
@@ -128,3 +129,36 @@ stages:
         server.posts.clear()
         here.hw("stage", "replay", "forward", "--from", "earliest", "--yes").good()
         wait_for(lambda: forwarded() == {*stored})
+
+
+def test_webhooks_read_forms_get_uploads_and_line_protocol() -> None:
+    station, influx = free_port(), free_port()
+
+    def send(port: int, method: str, path: str, body: bytes = b"", **headers: str) -> int:
+        with closing(HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)) as connection:
+            connection.request(method, path, body, {name.replace("_", "-"): text for name, text in headers.items()})
+            return connection.getresponse().status
+
+    def stored(topic: str) -> list[dict[str, object]]:
+        return list(map(json.loads, here.hw("topic", "tail", topic, "--raw").good().out.splitlines()))
+
+    with site() as here:
+        here.up(f"""
+stages:
+  station:
+    from: "webhook:/up/*?methods=GET,POST&token=s3cret&parameter=PASSWORD&headers=X-Id"
+    listen: {{http: "tcp://127.0.0.1:{station}"}}
+    fields: {{tempf: tempf float, site: $path.-1, event: $query.event, sender: $header.X-Id}}
+    to: weather
+  influx: {{from: "webhook:/write", listen: {{http: "tcp://127.0.0.1:{influx}"}}, format: influx, to: metrics}}
+""")
+        path, form = "/up/roof?PASSWORD=s3cret&event=up", "application/x-www-form-urlencoded"
+        assert send(station, "GET", f"{path}&tempf=70.5", X_Id="a") == 200
+        assert send(station, "POST", path, b"tempf=9.5", Content_Type=form, X_Id="a") == 200
+        assert (
+            send(influx, "POST", "/write?db=x", gzip.compress(b"cpu,host=a load=1.5\n"), Content_Encoding="gzip") == 204
+        )
+        origin = {"site": "roof", "event": "up", "sender": "a"}
+        assert stored("weather") == [{"tempf": 70.5, **origin}, {"tempf": 9.5, **origin}]
+        assert [(row["host"], row["load"]) for row in stored("metrics")] == [("a", 1.5)]
+        assert "s3cret" not in here.hw("topic", "tail", "weather", "--json").good().out
