@@ -22,7 +22,7 @@ _RELATIONS = re.compile(r';\s*rel\s*=\s*(?:"([^"]*)"|([^\s;,]*))', re.IGNORECASE
 _MORE = re.compile(r"has_?more|next_?(page|page_?token|token|cursor|link|url)|@odata\.nextlink", re.IGNORECASE)
 
 
-class Poll:
+class PagedPoll:
     """`resource` is the next page, or empty once the poll has ended. If it ended early, `gap` has the reason."""
 
     def __init__(self, endpoint: HttpEndpoint, options: Mapping[str, str], payload_format: str) -> None:

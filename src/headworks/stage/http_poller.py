@@ -8,7 +8,7 @@ import time
 from headworks.durations import duration
 from headworks.errors import Refused, Unavailable
 from headworks.stage.http_endpoint import HttpEndpoint
-from headworks.stage.http_pages import Poll
+from headworks.stage.http_pages import PagedPoll
 from headworks.stage.live_source import LiveSource, malformed
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
@@ -28,7 +28,7 @@ class HttpPoller(LiveSource):
         self._endpoint, self._route = HttpEndpoint(route.source), route
         self._every_s = duration(route.source.options["every"])
         self._poll_at = self._request_at = time.monotonic()
-        self._poll: Poll | None = None
+        self._poll: PagedPoll | None = None
 
     def receive(self, wait_s: float) -> list[Record]:
         if (early_s := self._request_at - time.monotonic()) > 0:
@@ -61,8 +61,8 @@ class HttpPoller(LiveSource):
     def close(self) -> None:
         self._endpoint.close()
 
-    def _new_poll(self) -> Poll:
-        return Poll(self._endpoint, self._route.source.options, self._route.spec.payload_format)
+    def _new_poll(self) -> PagedPoll:
+        return PagedPoll(self._endpoint, self._route.source.options, self._route.spec.payload_format)
 
     def _set_doubt(self, doubt: str) -> None:
         if doubt != self.doubt:
@@ -70,5 +70,5 @@ class HttpPoller(LiveSource):
         self.doubt = doubt
 
 
-def _incomplete(poll: Poll, reason: object) -> str:
+def _incomplete(poll: PagedPoll, reason: object) -> str:
     return f"the poll is incomplete after page {poll.pages}: {reason}"
