@@ -48,6 +48,7 @@ nav:
       - guides/stages.md
       - guides/readings.md
       - guides/modbus.md
+      - guides/opcua.md
       - guides/mqtt.md
       - guides/http.md
       - guides/csv.md

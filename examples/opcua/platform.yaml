@@ -14,11 +14,11 @@ services:
   simulator:                # to use a real server, delete this service and change `endpoint`
     command: [python, opcua_simulator.py, "${endpoint}"]
 
-  collector:
-    command:
-      - python
-      - opcua_collector.py
-      - ${endpoint}
-      - --namespace=urn:example:plant
-      - level=s=Tank.Level  # NAME=IDENTIFIER, where the identifier is s=STRING or i=NUMBER
-      - strokes=s=Pump.Strokes
+stages:
+
+  plc:
+    from: ${endpoint}?namespace=urn:example:plant&every=250ms
+    fields:                 # without fields, `hw stage try plc` lists the server's variables
+      level: s=Tank.Level
+      strokes: s=Pump.Strokes
+    to: readings

@@ -12,6 +12,7 @@ MODULES = {
     "kafka": ("confluent_kafka",),
     "modbus": ("pymodbus",),
     "mqtt": ("paho",),
+    "opcua": ("asyncua",),
     "parquet": ("pyarrow",),
     "postgresql": ("psycopg",),
     "query": ("duckdb", "pyarrow"),

@@ -32,6 +32,7 @@ DRIVERS: dict[str, str | tuple[str, ...]] = {
         "src/headworks/stage/sqlite",
         "src/headworks/stage/window_buffer.py",
     ),
+    "asyncua": ("examples/", "src/headworks/stage/opcua_s"),
     "pymodbus": ("examples/", "src/headworks/stage/modbus_connection.py"),
     "psycopg": (
         "src/headworks/store/postgres",

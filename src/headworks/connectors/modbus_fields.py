@@ -109,7 +109,7 @@ class ModbusField(NamedTuple):
         if abs(exponent) > EXPONENT_MAX:
             raise ValueError("has no valid scale factor")
         if math.isfinite(raw):
-            number = Decimal(_float32_text(raw) if self.type == "float32" else repr(raw)).scaleb(exponent)
+            number = Decimal(float32_text(raw) if self.type == "float32" else repr(raw)).scaleb(exponent)
             if math.isfinite(value := float(number * self.scale + self.offset)):
                 return value
         raise ValueError("is not a finite number")
@@ -223,7 +223,7 @@ def plan_requests(fields: Mapping[str, ModbusField], count_max: int, gap_max: in
     return requests
 
 
-def _float32_text(value: float) -> str:
+def float32_text(value: float) -> str:
     """The shortest digits that round-trip: 230.1 instead of 230.10000610351562."""
     for digits in range(6, 9):
         with suppress(OverflowError):

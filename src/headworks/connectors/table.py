@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from headworks.addresses import without_login
-from headworks.connectors import http, modbus, mqtt, parquet, s3, table_sources, table_targets, topics
+from headworks.connectors import http, modbus, mqtt, opcua, parquet, s3, table_sources, table_targets, topics
 from headworks.connectors.declaration import (
     Connector,
     Scheme,
@@ -19,7 +19,15 @@ from headworks.model.stages import SHARED, Address, StageSpec, shared_name
 
 SOURCES = {
     source.scheme.name: source
-    for source in (*topics.SOURCES, *table_sources.SOURCES, *mqtt.SOURCES, modbus.SOURCE, http.WEBHOOK, *http.POLLERS)
+    for source in (
+        *topics.SOURCES,
+        *table_sources.SOURCES,
+        *mqtt.SOURCES,
+        modbus.SOURCE,
+        opcua.SOURCE,
+        http.WEBHOOK,
+        *http.POLLERS,
+    )
 }
 _DECLARED_TARGETS = {
     target.scheme.name: target
@@ -29,7 +37,7 @@ TARGETS = {  # all targets take `every`
     name: target._replace(options={"every": interval, **target.options}) for name, target in _DECLARED_TARGETS.items()
 }
 _SCHEMES = [connector.scheme for connector in (SOURCES | TARGETS).values() if connector.scheme != topics.TOPIC]
-_PREFIX = re.compile(r"([a-z]+|s3):(.*)", re.ASCII | re.DOTALL)
+_PREFIX = re.compile(r"([a-z]+|s3|opc\.tcp):(.*)", re.ASCII | re.DOTALL)
 
 
 def parse_address(text: str) -> Address:

@@ -71,7 +71,7 @@ EXAMPLES = {
         connector_extras=("modbus", "mqtt", "postgresql", "query", "s3"),
     ),
     "chain": Example("shell, Python and C programs connected by topics", "gcc, librdkafka, json-c"),
-    "opcua": Example("collecting readings from an OPC UA server", "asyncua", "asyncua", "opcua"),
+    "opcua": Example("collecting readings from an OPC UA server", "asyncua", connector_extras=("opcua",)),
     "shop": Example("deploying, upgrading and rolling back an app"),
     "webstack": Example("Django, Celery, PostgreSQL, Redis and a Node.js app", "python3-venv, npm"),
     "depot": Example("an app with model, scripts, lib and processes directories"),

@@ -1,0 +1,25 @@
+"""A real OPC UA server on the loopback interface, in a thread of the test."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from asyncua.sync import Server
+
+NAMESPACE = "urn:example:plant"
+
+
+@contextmanager
+def opcua_server(port: int, configure: Callable[[Any], object] = lambda _: None) -> Iterator[Any]:
+    """`NAMESPACE` has the index 2, unless `configure` registers others."""
+    server: Any = Server()
+    try:
+        server.set_endpoint(f"opc.tcp://127.0.0.1:{port}")
+        configure(server)
+        server.register_namespace(NAMESPACE)
+        server.start()
+        yield server
+    finally:
+        server.stop()
