@@ -1,7 +1,7 @@
 """The contract of `stage/interface.py`, run against every entry of the connector table with real servers.
 
 A new connector needs an entry in `ADDRESSES`, and a way for `Endpoint` to add or list its records. Sources that
-cannot be replayed and targets that store no position have weaker contracts, and their own test files.
+cannot be replayed and targets that store no position have the weaker contracts of `test_device_connectors.py`.
 """
 
 from __future__ import annotations

@@ -54,6 +54,7 @@ class Guarantee:
 
     readers: tuple[str, ...]  # the units on the route, by their original full names
     exactly_once: bool = True  # else at least once
+    is_sampled: bool = False  # the source is not queued, so an outage skips records
     may_reject: bool = False  # valid records can become dead letters, such as the late records of a window
     may_expire: bool = False  # a topic on the route has an explicit retention
 

@@ -4,9 +4,11 @@
     proxy ─ shop/web ┘          │          └─ notices (2 days) ─ notify ─ HTTP target
                                 ├─ counts (window) ─ table windows
                                 ├─ shop/mailer ─ file
+                                ├─ publish ─ MQTT target
                                 └─ billing (monthly) ─ invoices
     proxy ─ shop/journal (stateful) ─ file
     MQTT ─ field/sensors ─ buffer ─ field/uplink ─ readings ─ archive ─ table readings
+    OPC UA ─ plc ─ samples
 
 The app `field` runs on the edge node. Every scheduled run appends its scheduled time to a file outside the disks.
 """
@@ -24,6 +26,7 @@ SERVER, EDGE = "hub", "box"
 ALERT_AFTER_S, TICK_S = 3, 5
 LOG_RUN = 'echo "$HEADWORKS_APP/$HEADWORKS_UNIT $HEADWORKS_NOMINAL_AT" >> {}'
 MANUAL = "manual"  # the argument with which the operator runs a task, so that the run is not logged
+SAMPLE_NODE = "ns=2;s=Sample"
 NEVER = "36500d"  # restic does not see the fake clock, so only an operation makes off-site backups
 
 Yaml = dict[str, Any]
@@ -38,6 +41,7 @@ class Settings:
     mqtt_url: str
     webhook_port: int = field(default_factory=free_port)
     shop_port: int = field(default_factory=free_port)
+    opcua_port: int = field(default_factory=free_port)
     database_port: int = field(default_factory=free_port)
     edits: int = 0
     renames: int = 0
@@ -99,6 +103,13 @@ def platform(settings: Settings) -> Yaml:
                 "to": "service:db?table=windows",
             },
             "archive": {"from": "readings", "to": "service:db?table=readings"},
+            "publish": {"from": "orders", "to": f"{settings.mqtt_url}/orders?payload=id"},
+            "plc": {
+                "from": f"opc.tcp://127.0.0.1:{settings.opcua_port}",
+                "fields": {"sample": SAMPLE_NODE},
+                "sql": "select text->>'id' as id from records where text != ''",
+                "to": "samples",
+            },
         },
         "tasks": {
             "tick": _task(settings, {"every": f"{TICK_S}s"}),

@@ -147,7 +147,8 @@ class Driver:
                     world.hw(node, "run", f"{unit['app']}/{unit['name']}", "--", MANUAL)
 
     def _acknowledged(self, route: Route) -> set[str]:
-        return {record for source in route.sources for record in self._senders[source].acknowledged}
+        sources = () if route.guarantee.is_sampled else route.sources
+        return {record for source in sources for record in self._senders[source].acknowledged}
 
     def _undelivered(self, name: str, acknowledged: set[str], *, may_be_pending: bool) -> list[str]:
         world, route, covered = self._world, ROUTES[name], self._covered[name]

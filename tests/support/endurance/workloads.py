@@ -7,10 +7,12 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from http.client import HTTPException
 from itertools import count
 from urllib.request import ProxyHandler, build_opener
 
+from asyncua import ua
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 
@@ -33,6 +35,9 @@ SOURCES: dict[str, Callable[[World, bytes], object]] = {
     "shop": lambda world, record: request(world.settings.shop_port, "/", record),
     "journal": lambda world, record: request(world.settings.shop_port, "/journal", record),
     "sensor": lambda world, record: world.mqtt.publish("sensors", [record]),
+    "plc": lambda world, record: world.sample.write_value(
+        ua.DataValue(ua.Variant(record.decode()), SourceTimestamp=datetime.fromtimestamp(world.now(), UTC))
+    ),
 }
 
 
@@ -75,6 +80,18 @@ ROUTES = {
         ((SERVER, "notices"),),
         lambda world: list(world.receiver.notices),
         Guarantee(readers=("main/ledger", "main/notify"), exactly_once=False, may_reject=True, may_expire=True),
+    ),
+    "mqtt": Route(
+        ORDERS,
+        IN_ORDERS,
+        lambda world: [Copy(payload.decode()) for _, payload in list(world.published)],
+        Guarantee(readers=("main/publish",), exactly_once=False),
+    ),
+    "opcua": Route(
+        ("plc",),
+        (),
+        lambda world: _topic(world, SERVER, "samples"),
+        Guarantee(readers=("main/plc",), exactly_once=False, is_sampled=True),
     ),
     "consumer": Route(
         ORDERS,

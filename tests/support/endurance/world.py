@@ -25,6 +25,7 @@ from support.endurance.configuration import EDGE, PROGRAMS, SERVER, Settings
 from support.endurance.trace import Trace
 from support.fake_clock import DAY
 from support.mosquitto import Mosquitto, mosquitto
+from support.opcua import opcua_server
 from support.ports import free_port
 from support.power_cuts import Machine, machine
 from support.tunnels import with_openssh
@@ -46,6 +47,8 @@ class World:
     mqtt: Mosquitto
     settings: Settings
     started_at: float
+    published: list[tuple[str, bytes]]  # by the MQTT target
+    sample: Any  # an OPC UA variable
     wrong_clocks: set[str] = field(default_factory=set)
     shop_releases: list[str] = field(default_factory=list)  # the last one is current
     deployments: int = 0
@@ -156,7 +159,13 @@ def running_world(trace: Trace, directory: Path, started_at: float) -> Iterator[
         (programs := machines[SERVER].root / "bin").mkdir()
         shutil.copy(unpacked("nginx") / "usr/sbin/nginx", programs)
         patch.setenv("PATH", str(programs), prepend=":")
-        world = World(trace, machines, receiver, uplink, mqtt, Settings(directory, receiver.url, mqtt.url), started_at)
+        settings, published = (
+            Settings(directory, receiver.url, mqtt.url),
+            stack.enter_context(mqtt.subscribed("orders")),
+        )
+        plc = stack.enter_context(opcua_server(settings.opcua_port))
+        sample = plc.nodes.objects.add_variable(configuration.SAMPLE_NODE, "Sample", "")
+        world = World(trace, machines, receiver, uplink, mqtt, settings, started_at, published, sample)
         try:
             _install(world)
             yield world
