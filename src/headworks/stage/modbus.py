@@ -20,7 +20,7 @@ from headworks.model.field_types import INT64, TEXT
 from headworks.stage.interface import Preview
 from headworks.stage.live_source import LiveSource
 from headworks.stage.modbus_connection import ModbusConnection, NoConnection
-from headworks.stage.modbus_unit import ModbusUnit, Poll
+from headworks.stage.modbus_unit import ModbusUnit, UnitPoll
 from headworks.stage.route import Route
 from headworks.stage.run_context import current_run
 from headworks.streams.log.record_batch import Record
@@ -102,11 +102,11 @@ class ModbusSource(LiveSource):
             self._skipped, self._log_at = 0, now + SKIP_LOG_EVERY_S
         return True
 
-    def _polls(self) -> Iterator[tuple[ModbusUnit, Poll, Unavailable | None]]:
+    def _polls(self) -> Iterator[tuple[ModbusUnit, UnitPoll, Unavailable | None]]:
         """A unit that fails does not affect the others, but a connection is attempted only once."""
         cause: Unavailable | None = None
         for unit in self._units:
-            poll = Poll(dict.fromkeys(unit.fields))
+            poll = UnitPoll(dict.fromkeys(unit.fields))
             try:
                 if not isinstance(cause, NoConnection):
                     poll, cause = unit.poll(), None
@@ -119,14 +119,14 @@ class ModbusSource(LiveSource):
             )
             yield unit, poll, cause and Unavailable(f"cannot poll {self._shown}: {cause.message}", hint=hint)
 
-    def _doubt(self, unit: ModbusUnit, poll: Poll) -> str:
+    def _doubt(self, unit: ModbusUnit, poll: UnitPoll) -> str:
         device = f"unit {unit.number} of {self._shown}" if self._has_several else self._shown
         return f"bad readings from {device}: {'; '.join(poll.problems)}" if poll.problems else ""
 
     def _key_of(self, unit: ModbusUnit) -> str:
         return f"{self._key}.{unit.number}" if self._has_several else self._key
 
-    def _record(self, unit: ModbusUnit, poll: Poll) -> Record:
+    def _record(self, unit: ModbusUnit, poll: UnitPoll) -> Record:
         fields = {"unit": unit.number} if self._has_several else {}
         value = msgspec.json.encode({**fields, **poll.readings, "quality": _quality(*poll.readings.values())})
         return Record(self._key_of(unit).encode(), value, self._headers[unit.number], time.time_ns() // 1_000_000)

@@ -20,7 +20,7 @@ from headworks.stage.modbus_connection import IllegalAddress, ModbusConnection
 
 
 @dataclass
-class Poll:
+class UnitPoll:
     """`problems` explain missing or suspect readings."""
 
     readings: dict[str, Reading]
@@ -38,14 +38,14 @@ class ModbusUnit:
         self._requests = plan_requests(fields, int(options.get("batch", ADDRESSES)), int(options.get("gap", GAP)))
         self._failed: ReadRequest | None = None  # it had no response in the previous poll
 
-    def poll(self) -> Poll:
+    def poll(self) -> UnitPoll:
         """Raises Unavailable."""
-        poll = Poll(dict.fromkeys(self.fields))
+        poll = UnitPoll(dict.fromkeys(self.fields))
         with self._connection.session():
             self._requests = [part for request in self._requests for part in self._read(request, poll)]
         return poll
 
-    def _read(self, request: ReadRequest, poll: Poll) -> list[ReadRequest]:
+    def _read(self, request: ReadRequest, poll: UnitPoll) -> list[ReadRequest]:
         """Add the readings to the poll, and return the requests for the next one."""
         try:
             registers = self._registers(request)
