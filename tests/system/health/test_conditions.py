@@ -312,5 +312,5 @@ def test_mosquitto_reports_drops_that_continue_after_an_acknowledgement(scene: S
     wait_for(lambda: "2 messages were dropped" in here.hw("status").out, "the first drops")
     wait_for(lambda: here.hw("alert", "ack", "server").good(), "the alert")
     here.hw("topic", "acknowledge", "server").good()
-    here.hw("service", "exec", "server", "--", "mosquitto_pub", "-q", "1", "-t", "plant", "-m", "1").good()
+    here.hw("service", "exec", "server", "--", "mosquitto_pub", "-q", "0", "-t", "plant", "-m", "1").good()
     wait_for(lambda: "3 messages were dropped" in here.hw("status").out, "the further drop")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -118,7 +119,10 @@ def test_restricted_devices_qos_0_and_oversized_messages() -> None:
             publish(api, "cmnd/pump", "on", retain=True)
         here.hw("restart", "server").good()
         here.up(base + WORKER)  # changes the accounts while the restored session is offline
-        assert environment_of(here, "worker")["MQTT_URL"]
+        broker = (pid_file := here.home / "volumes/main/server/mosquitto.pid").read_text()
+        here.hw("reload", "server").good()
+        wait_for(lambda: pid_file.read_text() not in ("", broker), "a new broker")
+        wait_for(lambda: socket.create_connection(("127.0.0.1", urlsplit(url).port)), "its listener").close()
         with connect(pump_url) as pump:
             pump.subscribe([("cmnd/other", 0), ("cmnd/pump", 0)])
             pump.publish("tele/pump/a", "QoS 0")
