@@ -38,8 +38,6 @@ log = logging.getLogger("headworks")
 class OpcUaSource(LiveSource):
     """See `LiveSource`. An outage sets `doubt` instead of raising, so downstream windows keep closing."""
 
-    has_device_time = True
-
     def __init__(self, route: Route) -> None:
         super().__init__(route)
         self.address, self.fields = route.source, dict(route.spec.fields)

@@ -328,6 +328,18 @@ def test_several_filters_can_change(broker: Running, hub: Mosquitto, topic: str,
     assert values(broker.address, topic) == [1, 2, 3, 4]
 
 
+def test_parts_of_the_topic_become_fields(
+    broker: Running, hub: Mosquitto, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hub.publish("garden/pond/SENSOR", [b'{"ENERGY":{"Power":"12.5"}}'], retain=True)
+    fields = (("device", "$topic.1"), ("watts", "ENERGY.Power float"))
+    with stages_by_hand(broker.address, monkeypatch) as create:
+        delivery = create(StageSpec(f"{hub.url}/tele/+/SENSOR?also=garden/+/SENSOR", (topic,), fields=fields))
+        delivery._open()
+        deliver(delivery, 1)
+    assert values(broker.address, topic) == [{"device": "pond", "watts": 12.5}]
+
+
 @pytest.mark.parametrize("version", ["5", "3.1.1"])
 def test_a_broker_limited_to_qos_0_is_read_with_a_warning(tmp_path: Path, start: Start, version: str) -> None:
     with mosquitto(tmp_path, "max_qos 0") as hub:

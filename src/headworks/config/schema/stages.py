@@ -25,7 +25,7 @@ class Stage(Service):
         "`postgresql://HOST/DATABASE?table=NAME&by=COLUMN` or `sqlite:FILE?table=NAME&by=COLUMN` for a "
         "table, or `shared:TOPIC` for a cluster-wide topic on a node that has its own topics. "
         "`mqtt://HOST/FILTER` subscribes to MQTT, `modbus://HOST/UNIT` polls a device, "
-        "`webhook:/PATH` receives HTTP requests, and "
+        "`opc.tcp://HOST` subscribes to OPC UA, `webhook:/PATH` receives HTTP requests, and "
         "`https://HOST/PATH#every=1m` polls a URL. Required, here "
         "or in the class.",
     )
