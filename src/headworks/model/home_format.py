@@ -51,6 +51,12 @@ def newer_proxy_unit(units: Iterable[UnitSpec]) -> str:
     return ""
 
 
+def interpreting_stage(units: Iterable[UnitSpec]) -> str:
+    """Return the name of a stage that version 0.2.0 would run without its `fields`, or an empty string."""
+    stages = (unit for unit in units if unit.stage and unit.stage.fields and not unit.stage.source.startswith("modbus"))
+    return next((unit.full_name for unit in stages), "")
+
+
 def _is_extended(unit: UnitSpec) -> bool:
     if unit.stage is not None and unit.stage.fields:
         return True

@@ -39,11 +39,10 @@ class Converter:
         native, nulls, convert = self._native, self._null_numbers, self.convert
         if native is None:
             return list(map(convert, values, times_ms))
-        if native is int:
-            return [v if type(v) is int and -(2**63) <= v < 2**63 and v not in nulls else convert(v) for v in values]
-        if nulls:
-            return [value if type(value) is native and value not in nulls else convert(value) for value in values]
-        return [value if type(value) is native else convert(value) for value in values]
+        is_native = set(map(type, values)) == {native} and (not nulls or nulls.isdisjoint(values))
+        if is_native and (native is not int or -(2**63) <= min(values) <= max(values) < 2**63):
+            return values
+        return [v if type(v) is native is not int and v not in nulls else convert(v) for v in values]
 
     def convert(self, value: Any, near_ms: int = 0, name: str = "") -> Any:
         """`near_ms`: see `parse_time`. `name` replaces that of the rule in a report."""

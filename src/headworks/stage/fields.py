@@ -14,7 +14,6 @@ from datetime import timedelta, tzinfo
 from decimal import Decimal
 from functools import lru_cache, partial
 from itertools import repeat
-from operator import attrgetter
 from typing import Any
 from urllib.parse import parse_qsl
 
@@ -125,8 +124,8 @@ class Interpreter:
             if max(map(len, values)) <= 2 * DEPTH_MAX or all(
                 v.count(b"{") + v.count(b"[") <= DEPTH_MAX for v in values
             ):
-                rows = list(map(self._decode, values))
-                return {name: list(map(attrgetter(f"field_{at}"), rows)) for at, name in enumerate(self._roots)}
+                columns = zip(*map(msgspec.structs.astuple, map(self._decode, values)), strict=True)
+                return dict(zip(self._roots, map(list, columns), strict=True))
         return None
 
     def _parse(self, records: Sequence[Record], failed: dict[int, str]) -> tuple[list[int], list[Document]]:

@@ -30,7 +30,14 @@ from headworks.home import Layout
 from headworks.host.platform_versions import versions_of
 from headworks.model import bindings
 from headworks.model.events import ConfigApplied, Event, Requested, UpgradeRequested
-from headworks.model.home_format import EXTENDED_FORMAT, IN_PIECES, extended_unit, needs_newer, newer_proxy_unit
+from headworks.model.home_format import (
+    EXTENDED_FORMAT,
+    IN_PIECES,
+    extended_unit,
+    interpreting_stage,
+    needs_newer,
+    newer_proxy_unit,
+)
 from headworks.model.keys import OWN
 from headworks.model.limits import (
     ARGUMENTS_BYTES_MAX,
@@ -171,6 +178,8 @@ def check_extended(units: Iterable[UnitSpec], home: str) -> None:
     units = list(units)
     if (unit := newer_proxy_unit(units)) and _is_on_trial(home):
         raise _on_trial(f"the `proxy` settings of {unit}")
+    if (unit := interpreting_stage(units)) and _is_on_trial(home):
+        raise _on_trial(f"the `fields` or `format` of {unit}")
     if (
         (unit := extended_unit(units))
         and _is_on_trial(home)
