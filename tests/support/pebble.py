@@ -19,6 +19,8 @@ from support.certificates import self_signed
 from support.ports import free_port
 from support.waiting import wait_for
 
+ORDERED, ISSUED = "Added order", "Issued certificate"
+
 
 class Pebble(NamedTuple):
     """`acme` is the value of that key in YAML; `browser` trusts the issued certificates."""
@@ -28,8 +30,8 @@ class Pebble(NamedTuple):
     browser: ssl.SSLContext
     log: Path
 
-    def orders(self) -> int:
-        return self.log.read_text().count("Added order")
+    def count(self, event: str) -> int:
+        return self.log.read_text().count(event)
 
 
 @contextmanager

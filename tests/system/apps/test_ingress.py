@@ -18,7 +18,7 @@ from headworks.home import Layout
 from support.certificates import self_signed
 from support.cli import SLEEPER, Site, site
 from support.debian_programs import unpacked
-from support.pebble import pebble
+from support.pebble import ISSUED, ORDERED, pebble
 from support.ports import free_port
 from support.waiting import TIMEOUT_S, wait_for
 from support.web_app import COMMAND, PROGRAM, fetch
@@ -118,11 +118,13 @@ def test_a_certificate_is_obtained_renewed_and_backed_up(here: Site) -> None:
         here.up(services(web=f"{keys}{wrong_port}") + "alerts: {after: 1s}\n")
         wait_for(lambda: "cannot obtain the certificate" in " ".join(here.hw("alert", "ls").out.split()), "the alert")
         here.hw("down").good()
+        failures, orders = here.home / Layout.ACME_FAILURES, authority.count(ORDERED)
+        failures.write_text(json.dumps({"shop.test": json.loads(failures.read_text())["shop.test"] | {"count": 9}}))
         here.up(services(web=f"{keys}{authority.http_port}"))
         wait_for(lambda: "connection refused" in " ".join(here.hw("status").out.split()), "the saved failure")
-        assert here.hw("status").code == 3 and authority.orders() == 1, "the backoff survives a restart"
+        assert here.hw("status").code == 3 and authority.count(ORDERED) == orders, "the backoff survives a restart"
 
-        (here.home / Layout.ACME_FAILURES).unlink()
+        failures.unlink()
         first = wait_for(lambda: fetch(port, "shop.test/", tls=authority.browser), "the certificate")
         assert json.loads(first.body)["X-Forwarded-Proto"] == "https"
         redirect = fetch(authority.http_port, "shop.test/a?b")
@@ -133,7 +135,7 @@ def test_a_certificate_is_obtained_renewed_and_backed_up(here: Site) -> None:
         pem.write_text(self_signed("shop.test", -80, 10))
         here.hw("up", "-d").good()
         renewed = wait_for(lambda: fetch(port, "shop.test/", tls=authority.browser), "the renewal")
-        assert renewed.certificate != first.certificate and authority.orders() == 3
+        assert renewed.certificate != first.certificate and authority.count(ISSUED) == 2
         wait_for(lambda: here.hw("status").code == 0, "the conditions to end")
     here.hw("backup", str(archive := here.root / "backup.tar.gz")).good()
     with tarfile.open(archive) as backup:

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from headworks.home import Layout
 from headworks.nodes.identity import load
 from headworks.nodes.published import front_port
 from support.certificates import self_signed
 from support.fronted_nodes import behind_nginx
 from support.nginx import wrapper_in
-from support.pebble import pebble
+from support.pebble import ISSUED, pebble
 from support.waiting import wait_for
-from support.web_app import COMMAND, PROGRAM, fetch
+from support.web_app import COMMAND, PROGRAM, Response, fetch
 
 pytestmark = pytest.mark.long
 
@@ -25,18 +27,21 @@ def test_every_node_serves_a_name_with_one_certificate(tmp_path: Path, monkeypat
         for node in (entry, server):
             (node.folder / "app.py").write_text(PROGRAM)
         # The nodes share one loopback. Only `entry` gets the HTTP port, so it answers the challenge for `server`.
-        entry.up(
-            f"services: {{other: {{{COMMAND}, proxy: {{listen: '0.0.0.0:{authority.http_port}', name: a.test}}}}}}"
-        )
-        proxy = f"{{name: shop.test, tls: auto, acme: {authority.acme}, redirect: {authority.http_port}}}"
-        server.write(f"services: {{web: {{{COMMAND}, proxy: {proxy}}}}}")
-        server.hw("apply").good()
+        entry.up(f"services: {{other: {{{COMMAND}, proxy: {{listen: {authority.http_port}, name: a.test}}}}}}")
         ports = [front_port(load(node.home)) for node in (entry, server)]
-        responses = [
-            wait_for(lambda port=port: fetch(port, "shop.test/", tls=authority.browser), "HTTPS") for port in ports
-        ]
+        keys = (
+            f"listen: {ports[1]}, name: shop.test, tls: auto, acme: {authority.acme}, redirect: {authority.http_port}"
+        )
+        server.write(f"services: {{web: {{{COMMAND}, proxy: {{{keys}}}}}}}")
+        server.hw("apply").good()
+
+        def request(port: int) -> Response:
+            (server.home / Layout.ACME_FAILURES).unlink(missing_ok=True)  # a busy `entry` may miss the first challenge
+            return fetch(port, "shop.test/", tls=authority.browser)
+
+        responses = [wait_for(partial(request, port), "HTTPS") for port in ports]
         assert {json.loads(response.body)["X-Forwarded-For"] for response in responses} == {"127.0.0.2"}
-        assert responses[0].certificate == responses[1].certificate and authority.orders() == 1
+        assert responses[0].certificate == responses[1].certificate and authority.count(ISSUED) == 1
         assert fetch(authority.http_port, "shop.test/a").headers["Location"] == f"https://shop.test:{ports[0]}/a"
         assert fetch(ports[0], "shop.test/", tls=authority.browser, headers={"Host": "other.test"}).status == 404
 

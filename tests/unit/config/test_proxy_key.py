@@ -10,8 +10,12 @@ from headworks.config import load
 from headworks.config.building.host_checks import Checks
 from headworks.config.reading.diagnostics import ConfigError
 from headworks.config.run_environment import RunFacts, expand_unit
+from headworks.core.apply_config import with_derived
+from headworks.core.supervision.renamed_units import running_predecessor
 from headworks.model.routes import public_urls
-from headworks.model.specs import UnitSpec
+from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.model.state import Instance, Run, State
+from headworks.nodes.published import is_fronted
 
 
 def service(directory: Path, settings: str) -> UnitSpec:
@@ -77,3 +81,20 @@ def test_names_accept_variables_and_default_to_the_standard_ports(tmp_path: Path
 )
 def test_only_stateless_services_get_a_standby(tmp_path: Path, settings: str, overlaps: bool) -> None:
     assert bool(service(tmp_path, settings).standby_name) == overlaps
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_shared"),
+    [("tls: true", True), ("tls: true, listen: '0.0.0.0:443'", True), ("tls: true, listen: 8443", False), ("", False)],
+)
+def test_a_cluster_serves_https_on_its_own_port(tmp_path: Path, keys: str, is_shared: bool) -> None:
+    proxy = service(tmp_path, f"proxy: {{name: shop.test, {keys}}}").proxy
+    assert proxy is not None and (is_fronted(proxy, 443), is_fronted(proxy, 0)) == (is_shared, False)
+
+
+def test_a_stateful_service_waits_for_the_standby_of_its_stateless_past(tmp_path: Path) -> None:
+    unit = service(tmp_path, "proxy: {listen: 80, overlap: false}")
+    waiting = Instance("main/web", "main/web")
+    standby = Instance("main/web.2", "main/web", run=Run("main/web.2#1", 1, "standby", "old", 1, 0.0))
+    state = State(spec=PlatformSpec("test", {"main/web": unit}), instances={"main/web": waiting, "main/web.2": standby})
+    assert running_predecessor(with_derived(state), waiting) == "main/web.2"

@@ -69,8 +69,10 @@ class EdgeSites:
                 continue
             selection.accepted.append((unit, proxy))
         orderers = {name: announcement.thumbprint for name, announcement in acme_orderers(cluster).items()}
-        for unit, proxy in dict.fromkeys([*selection.accepted, *((item.unit, item.proxy) for item in cluster)]):
-            self._add_redirects(selection, unit, proxy, orderers if is_fronted(proxy, front_port) else None, front_port)
+        announced = dict.fromkeys((item.unit, item.proxy) for item in cluster)
+        for unit, proxy in dict.fromkeys([*selection.accepted, *announced]):
+            is_shared = (unit, proxy) in announced or is_fronted(proxy, front_port)
+            self._add_redirects(selection, unit, proxy, orderers if is_shared else None, front_port)
         dual = {route.port: route._replace(host="::") for route in selection.routes if route.ipv6}
         ipv6 = {port for port, route in dual.items() if not self._port_problem(route)}
         self._usable = {route.port for route in selection.routes}

@@ -43,9 +43,10 @@ def inventory(home: Path, state: State, requested: frozenset[str] = frozenset())
             users[name].add(short(unit.full_name))
             affected[name].update(dict.fromkeys(active, phase))
         if instances and unit.proxy is not None and unit.proxy.tls:  # nginx reloads it, so nothing restarts
-            for name in (*map(certificate_secret, unit.proxy.names), *([ACCOUNT_SECRET] if unit.proxy.acme else ())):
-                if name == certificate_secret(unit.proxy.name) or (home / Layout.SECRETS / name).exists():
-                    users[name].add(short(unit.full_name))
+            pems = [*map(certificate_secret, unit.proxy.names)]
+            pems = [name for name in pems if (home / Layout.SECRETS / name).exists()] or pems[:1]  # one may cover all
+            for name in (*pems, ACCOUNT_SECRET) if unit.proxy.acme else pems:
+                users[name].add(short(unit.full_name))
     for user, names in _other_users(home, state):
         for name in names:
             users[name].add(user)
