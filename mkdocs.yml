@@ -38,6 +38,7 @@ nav:
       - guides/services.md
       - guides/provisioned-services.md
       - guides/databases.md
+      - guides/third-party-apps.md
       - guides/tasks.md
       - guides/dependencies.md
       - guides/resources.md

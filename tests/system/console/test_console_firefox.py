@@ -10,7 +10,7 @@ from support.platform import running, service
 
 PLACES = {
     "overview": "1 unit is healthy", "units": "Units", "unit/main%2Fpump": "pump", "logs": "Logs",
-    "schedule": "Schedule", "topics": "Topics", "graph": "Graph", "versions": "Releases", "events": "Events",
+    "schedule": "Schedule", "topics": "Topics", "graph": "Graph", "apps": "Apps", "events": "Events",
     "health": "", "services": "Services",
 }  # fmt: skip
 PUMP = ["sh", "-c", "while ! [ -e open ]; do sleep 0.05; done; printf x; exec sleep 1000"]

@@ -84,13 +84,18 @@ def test_a_service_shows_its_bindings_and_last_backup(here: Site, tab: Tab) -> N
 
 
 def test_an_app_shows_its_address_commit_and_build_logs(here: Site, tab: Tab) -> None:
-    tab.open("versions")
+    tab.open("apps")
     url = tab.page.get_by_role("link", name="http://127.0.0.1").get_attribute("href")
     assert url and "build.sh" in tab.page.request.get(url).text()
     tab.page.get_by_role("link", name="shop", exact=True).click()
     summary = tab.page.get_by_role("region", name="Current release")
     expect(summary).to_contain_text(url)
     expect(summary).to_contain_text(f"commit {git(here, 'rev-parse', '--short=10', 'HEAD')}")
+
+    expect(summary).to_contain_text("healthy")
+    expect(tab.page.get_by_role("table", name="Units")).to_contain_text(re.compile(r"shop/web.*ready.*\d requests?, 95"))
+    expect(tab.page.locator("main")).to_contain_text(re.compile(rf"bindingsdb.*DATABASE_URL={re.escape(MARK)}"))
+    expect(tab.page.get_by_role("log", name="Output of shop/web")).to_contain_text('"GET / HTTP/1.1" 200')
 
     log = tab.page.get_by_role("region", name="Build log")
     expect(log).to_contain_text("compiler not found")
@@ -102,6 +107,23 @@ def test_an_app_shows_its_address_commit_and_build_logs(here: Site, tab: Tab) ->
 
     tab.open("versions/shop?build=../logs/v1")
     expect(tab.page.get_by_text("No build log on this node.")).to_be_visible()
+
+
+def test_a_stopped_app_has_no_live_link_and_can_be_started(here: Site, browser: Browser) -> None:
+    here.hw("app", "stop", "shop").good()
+    tab = new_tab(browser, here.hw("console").good().out.strip())
+    tab.open("apps")
+    row = tab.page.get_by_role("row", name="shop")
+    expect(row).to_contain_text(re.compile("stopped.*http://127.0.0.1"))
+    expect(row.get_by_role("link")).to_have_count(1)
+    check_layout(tab, "apps")
+    tab.open("apps/shop")
+    tab.page.get_by_role("button", name="Unhold").click()
+    tab.page.get_by_role("dialog").get_by_role("button", name="Unhold").click()
+    here.until("web", "ready")
+    expect(tab.page.get_by_role("region", name="Current release")).to_contain_text("healthhealthy")
+    tab.page.context.close()
+    assert not tab.errors()
 
 
 def test_a_truncated_build_log_exposes_no_part_of_a_secret(here: Site) -> None:

@@ -10,7 +10,7 @@ import { page as topics } from "./pages/topics.js";
 import { page as groups } from "./pages/groups.js";
 import { page as values } from "./pages/values.js";
 import { page as graph } from "./pages/graph.js";
-import { page as versions } from "./pages/versions.js";
+import { page as apps } from "./pages/apps.js";
 import { page as events } from "./pages/events.js";
 import { page as machines } from "./pages/machines.js";
 import { page as health } from "./pages/health.js";
@@ -20,6 +20,8 @@ export const PAGES = [
   { name: "overview", title: "Overview", page: overview },
   { name: "units", title: "Units", page: units },
   { name: "unit", within: "units", page: unit },
+  { name: "apps", title: "Apps", page: apps },
+  { name: "versions", within: "apps", page: apps }, // for older links
   { name: "services", title: "Services", page: services },
   { name: "logs", title: "Logs", page: logs },
   { name: "schedule", title: "Schedule", page: schedule },
@@ -27,7 +29,6 @@ export const PAGES = [
   { name: "groups", within: "topics", page: groups },
   { name: "values", within: "topics", page: values },
   { name: "graph", title: "Graph", page: graph },
-  { name: "versions", title: "Releases", page: versions },
   { name: "events", title: "Events", page: events },
   { name: "machines", title: "Machines", page: machines },
   { name: "health", title: "Health", page: health },

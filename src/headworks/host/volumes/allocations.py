@@ -138,6 +138,8 @@ class Allocation:
     def _detach(self) -> None:
         if self._mount.is_mount():
             run_tool("umount", self._mount)
+            self._mount.rmdir()  # also unmounts the copies in namespaces that were created meanwhile, as by a drill
+            self._mount.mkdir(mode=0o755)
         for device in self.storage.devices():
             try:
                 os.close(os.open(device, os.O_RDONLY | os.O_EXCL | os.O_CLOEXEC))

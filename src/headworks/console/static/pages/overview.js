@@ -90,7 +90,7 @@ function title({ problems, platform, unmet }, counts) {
 
 /** What an app has, gets, or waits for. */
 function appState({ release, upgrade, rolled_back: failed }) {
-  if (!upgrade) return failed ? h("span", { class: "bad" }, `${release}; rolled back ${short(failed)}`) : release;
+  if (!upgrade) return failed ? h("span", { class: !/: (asked|cancelled) by /.test(failed) && "bad" }, `${release}; rolled back ${short(failed)}`) : release;
   if (upgrade.paused) return h("span", { class: "bad" }, `deployment of ${upgrade.to} paused: ${short(upgrade.paused)}`);
   return `${upgrade.goes_back ? `rolling back${upgrade.from ? ` to ${upgrade.from}` : ""}` : `deploying ${upgrade.to}`}, step ${upgrade.wave} of ${upgrade.waves}`;
 }
@@ -102,7 +102,7 @@ function appsPanel({ apps, candidates }) {
   const names = new Set(apps.map((one) => one.name));
   const file = (one) => one.path.split("/").pop();
   return panel("Apps", command("hw app ls"), h("ul", { class: "list apps" },
-    deployed.map((one) => h("li", { "data-key": one.name }, h("a", { href: `#/versions/${encodeURIComponent(one.name)}` }, one.name), h("span", {}, appState(one)))),
+    deployed.map((one) => h("li", { "data-key": one.name }, h("a", { href: `#/apps/${encodeURIComponent(one.name)}` }, one.name), h("span", {}, appState(one)))),
     candidates.map((one) => h("li", { "data-key": one.path }, h("b", {}, one.app || file(one)),
       h("span", {}, one.trouble || [`${file(one)} can be started: `, command(`hw app start ${names.has(one.app) ? file(one) : one.app}`)])))));
 }
@@ -151,7 +151,7 @@ export async function page(view) {
       late.map((one) => h("article", { class: "problem", "data-key": `${one.topic} ${one.group}` }, h("p", { class: "cause warn" }, `${one.group} is ${many(one.lag, "record")} behind in `, h("a", { href: `#/topics/${encodeURIComponent(one.topic)}` }, one.topic),
         one.rate > 0 && ` (${span(one.lag / one.rate)} at the current write rate)`), command(`hw topic lag --topic ${one.topic}`)))),
     slow.length > 0 && h("p", { class: "warn" }, `The request to ${slow.join(", ")} timed out, so this list may be incomplete.`),
-    found.upgrades?.length > 0 && h("section", { class: "panel", "aria-label": "Deployments" }, found.upgrades.map((one) => h("p", { class: "in" }, `${short(one)}. `, h("a", { href: "#/versions" }, "Releases")))),
+    found.upgrades?.length > 0 && h("section", { class: "panel", "aria-label": "Deployments" }, found.upgrades.map((one) => h("p", { class: "in" }, `${short(one)}. `, h("a", { href: "#/apps" }, "Releases")))),
     h("dl", { class: "panel facts" },
       fact("Healthy", count(counts.ok), `of ${many(counts.all, "unit")}`, "#/units?show=ok"),
       fact("With problems", count(counts.problems), counts.problems === 1 ? "unit" : "units", "#/units?show=problems"),

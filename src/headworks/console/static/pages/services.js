@@ -1,5 +1,6 @@
 // The servers that recipes provide, with their bound units and last backup.
 
+import { action } from "../actions.js";
 import { badge, bytes, command, count, h, head, linkTo, nothing, short, since, state, time } from "../parts.js";
 
 const BINDINGS_MAX = 30;
@@ -15,13 +16,15 @@ function servicePanel(service) {
   const rows = {
     recipe: `${service.recipe} ${service.version}`.trim(),
     ports: isUsed && Object.entries(service.ports).map(([key, port]) => (key === "port" ? port : `${port} (${key})`)).join(", "),
+    connect: isUsed && service.recipe === "postgresql" && command(`hw service exec ${service.name} psql -l`),
     bindings: isUsed && bindings(service.bindings),
     "last backup": isUsed && (service.last_backup_at ? time(service.last_backup_at, `${since(service.last_backup_at)} ago`) : "none recorded"),
     data: [`${bytes(service.size_bytes)} in `, h("code", {}, service.directory)],
     warning: service.warnings.length > 0 && h("span", { class: "bad" }, service.warnings.map(short).join(" ")),
   };
   return h("section", { class: "panel", "data-key": name, "aria-label": `Service ${name}` },
-    h("header", {}, h("div", { class: "tools" }, h("h2", {}, isUsed ? h("a", { href: linkTo(`main/${name}`) }, name) : name), isUsed ? state(service.state) : badge("idle", "unused"))),
+    h("header", {}, h("div", { class: "tools" }, h("h2", {}, isUsed ? h("a", { href: linkTo(`main/${name}`) }, name) : name), isUsed ? state(service.state) : badge("idle", "unused")),
+      isUsed && h("div", { class: "tools" }, action("restart", [`main/${name}`], { class: "small" }))),
     h("dl", { class: "in pairs" }, Object.entries(rows).filter(([, value]) => value).map(([label, value]) => [h("dt", {}, label), h("dd", {}, h("p", {}, value))])));
 }
 

@@ -86,7 +86,7 @@ function settings({ name, spec, needs, next }, { version }) {
   if (!spec) return null;
   const pause = pauseOf(name);
   const rows = {
-    release: spec.app !== "main" && h("a", { href: `#/versions/${encodeURIComponent(spec.app)}` }, version || spec.version || spec.app),
+    release: spec.app !== "main" && h("a", { href: `#/apps/${encodeURIComponent(spec.app)}` }, version || spec.version || spec.app),
     command: shellLine(spec.command), directory: spec.directory, "depends on": Object.entries(needs).map(([name, condition]) => `${short(name)} ${condition}`).join("\n"),
     "next run": pause ? ["paused", about(pause)] : next.length ? time(next[0].at) : "", user: spec.user, labels: Object.entries(spec.labels).map((pair) => pair.join("=")).join(" "), "defined in": spec.origin,
   };

@@ -1,5 +1,6 @@
-// Which release each app has, and the upgrades that are on their way; `#/versions/APP` has all releases of one.
+// All apps, and their deployments in progress. `#/apps/APP` has the units, settings and releases of one.
 
+import { actions, health, instancesOf, isStopped, output, settingsPanel, traffic, unitsPanel } from "../app_units.js";
 import { buildLog } from "../build_log.js";
 import { Fault, known } from "../connection.js";
 import { badge, command, count, h, head, many, nothing, panel, short, time } from "../parts.js";
@@ -10,19 +11,22 @@ const LOOKS = { current: "fine", upgrading: "held", "going back": "held", "rolle
 const LABELS = { upgrading: "deploying", "going back": "rolling back" };
 const UNITS_MAX = 12;
 const WAVES_MAX = 40;
+const CHECKED_MAX = 50; // apps whose health the list shows
+const ASKED = /^[^:]*: (asked|cancelled) by /; // an operator's rollback is no failure
 
-const linkToApp = (name) => h("a", { href: `#/versions/${encodeURIComponent(name)}` }, name);
-const addressLinks = ({ addresses = [] }) => addresses.map((url) => h("div", {}, h("a", { href: url, target: "_blank", rel: "noreferrer" }, url)));
+const linkToApp = (name) => h("a", { href: `#/apps/${encodeURIComponent(name)}` }, name);
+const addressLinks = ({ addresses = [] }, instances = []) => addresses.map((url) =>
+  h("div", {}, url.includes("*") || (instances.length > 0 && isStopped(instances)) ? url : h("a", { href: url, target: "_blank", rel: "noreferrer" }, url)));
 
-function summary(app, current) {
-  const rows = { address: addressLinks(app), release: current?.name, source: current?.source };
+function summary(app, current, instances) {
+  const rows = { health: instances.length > 0 && [health(instances)], address: addressLinks(app, instances), release: current?.name, source: current?.source };
   const pairs = Object.entries(rows).filter(([, value]) => value?.length).map(([label, value]) => [h("dt", {}, label), h("dd", {}, value)]);
   return pairs.length > 0 && h("section", { class: "panel", "data-key": "summary", "aria-label": "Current release" }, h("dl", { class: "in pairs" }, pairs));
 }
 
 function stateOf({ upgrade, rolled_back: failed }) {
   if (upgrade) return upgrade.paused ? badge("trouble", "paused") : badge("held", upgrade.goes_back ? "rolling back" : "deploying");
-  return failed ? badge("trouble", "rolled back") : badge("fine", "current");
+  return failed && !ASKED.test(failed) && badge("trouble", "last deployment failed");
 }
 
 /** An upgrade on its way: how far it is, what it waits for, and the buttons that steer it. */
@@ -43,11 +47,11 @@ function rollout(app) {
         Object.entries(rows).filter(([, value]) => value).map(([name, value]) => [h("dt", {}, name), h("dd", {}, h("p", {}, value))]))));
 }
 
-function appRow(app) {
+function appRow(app, instances) {
   const notes = [app.rolled_back && `rolled back ${short(app.rolled_back)}`, app.stale, app.several_nodes && "cluster app"].filter(Boolean).join("; ");
   return h("tr", { "data-key": app.name }, h("td", { class: "names" }, linkToApp(app.name)),
-    app.source === "file" ? h("td", { class: "soft" }, "platform.yaml") : h("td", { class: "names" }, app.release ?? "none"), h("td", {}, stateOf(app)),
-    h("td", { class: "names off" }, addressLinks(app)), h("td", { class: "n off" }, count(app.units)), h("td", { class: "soft off" }, notes));
+    app.source === "file" ? h("td", { class: "soft" }, "platform.yaml") : h("td", { class: "names" }, app.release ?? "none"), h("td", {}, instances && h("div", {}, health(instances)), stateOf(app)),
+    h("td", { class: "names off" }, addressLinks(app, instances)), h("td", { class: "off" }, traffic(Object.values(app.traffic ?? {}))), h("td", { class: "soft off" }, notes));
 }
 
 function candidate({ path, app, trouble }, apps) {
@@ -56,15 +60,17 @@ function candidate({ path, app, trouble }, apps) {
     !trouble && command(`hw app start ${apps.some((one) => one.name === app) ? file : app}`));
 }
 
-function list({ apps, candidates }) {
+async function list(view, { apps, candidates }) {
+  const checked = apps.filter((app) => app.source === "deployment").slice(0, CHECKED_MAX);
+  const instances = new Map(await Promise.all(checked.map(async ({ name }) => [name, await instancesOf(view, name)])));
   const moving = apps.filter((one) => one.upgrade);
   return [
-    head("Releases", moving.length ? `${many(moving.length, "deployment")} in progress.` : "No deployment in progress.", command("hw versions")),
+    head("Apps", moving.length ? `${many(moving.length, "deployment")} in progress.` : "No deployment in progress.", command("hw app ls")),
     moving.map(rollout),
     h("section", { class: "panel wide", "data-key": "apps" }, h("table", { "aria-label": "Apps" },
-      h("thead", {}, h("tr", {}, h("th", {}, "App"), h("th", {}, "Release"), h("th", {}, "State"), h("th", { class: "off" }, "Address"), h("th", { class: "n off" }, "Units"), h("th", { class: "off" }, "Details"))),
-      h("tbody", {}, apps.map(appRow),
-        h("tr", { "data-key": "-own" }, h("td", {}, linkToApp(OWN)), h("td", {}, known.me?.version.split(" ")[0]), h("td", {}, badge("fine", "current")), h("td", { class: "off" }), h("td", { class: "off" }), h("td", { class: "soft off" }, "the platform itself"))))),
+      h("thead", {}, h("tr", {}, h("th", {}, "App"), h("th", {}, "Release"), h("th", {}, "State"), h("th", { class: "off" }, "Address"), h("th", { class: "off" }, "Last 5 minutes"), h("th", { class: "off" }, "Details"))),
+      h("tbody", {}, apps.map((app) => appRow(app, instances.get(app.name))),
+        h("tr", { "data-key": "-own" }, h("td", {}, linkToApp(OWN)), h("td", {}, known.me?.version.split(" ")[0]), h("td", {}), h("td", { class: "off" }), h("td", { class: "off" }), h("td", { class: "soft off" }, "the platform itself"))))),
     candidates.length > 0 && panel("Archives ready to deploy", command("hw app ls"), h("ul", { class: "in readers" }, candidates.map((one) => candidate(one, apps)))),
     !apps.some((one) => one.source === "deployment") && h("section", { class: "panel" },
       nothing("No app is deployed.", "Deploy an app to get releases, rolling updates and automatic rollback.", "hw deploy --help")),
@@ -86,20 +92,24 @@ async function history(view, name, { apps }) {
     if (name === OWN && fault instanceof Fault && fault.status === 404) return { releases: [] }; // it was never upgraded
     throw fault;
   });
+  const instances = app?.source === "deployment" ? await instancesOf(view, name) : [];
   const row = (one) => h("tr", { "data-key": one.number }, h("td", { class: "n off" }, one.number),
     h("td", { class: "names" }, h("b", {}, one.name || "removed"), one.kept && h("span", { class: "soft" }, " kept"), one.removed && h("span", { class: "soft" }, " deleted"), h("span", { class: "under" }, time(one.at), one.reason && `: ${short(one.reason)}`)),
     h("td", {}, badge(LOOKS[one.state] ?? "idle", LABELS[one.state] ?? one.state)), h("td", { class: "num off" }, time(one.at)), h("td", { class: "off" }, one.by),
     h("td", { class: "soft off names" }, [short(one.reason ?? ""), one.source && `source: ${one.source}`].filter(Boolean).join("; ")), h("td", { class: "n" }, wayTo(one, releases, app)));
   return [
-    h("div", { class: "head" }, h("div", {}, h("p", { class: "small" }, h("a", { href: "#/versions" }, "Releases"), " / App"), h("h1", {}, name),
+    h("div", { class: "head" }, h("div", {}, h("p", { class: "small" }, h("a", { href: "#/apps" }, "Apps")), h("h1", {}, name),
       app && h("p", {}, h("a", { href: name === FILES ? "#/units" : `#/units?filter=${encodeURIComponent(`${name}/`)}` }, many(app.units, "unit")), app.source === "file" && " from platform.yaml")),
-    h("div", { class: "tools" }, command(`hw releases ${name}`))),
-    app && summary(app, app.source === "file" ? null : releases.find((release) => release.state === "current")),
+    h("div", { class: "tools" }, actions(instances), command(`hw releases ${name}`))),
+    app && summary(app, app.source === "file" ? null : releases.find((release) => release.state === "current"), instances),
     app?.upgrade && rollout(app),
+    app && unitsPanel(app, instances),
+    await settingsPanel(view, name, instances),
     h("section", { class: "panel wide", "data-key": "releases" }, releases.length ? h("table", { "aria-label": "Releases" },
       h("thead", {}, h("tr", {}, h("th", { class: "n off" }, "No."), h("th", {}, "Release"), h("th", {}, "State"), h("th", { class: "off" }, "Time"), h("th", { class: "off" }, "By"), h("th", { class: "off" }, "Details"), h("th", {}, h("span", { class: "hidden" }, "Action")))),
       h("tbody", {}, [...releases].reverse().map(row))) : nothing("No earlier versions.", "", name === OWN && "hw self-update --help"),
     name === OWN && releases.length > 1 && h("footer", { class: "head" }, h("span", { class: "soft small" }, "Use the command line to roll back Headworks."), command(`hw rollback ${OWN}`))),
+    output(view, instances),
     name !== OWN && app?.source !== "file" && await buildLog(view, name),
   ];
 }
@@ -107,5 +117,5 @@ async function history(view, name, { apps }) {
 export async function page(view) {
   view.refresh({ events: true, every_s: 3 });
   const apps = await view.get("v1/apps");
-  return view.args[0] ? history(view, view.args[0], apps) : list(apps);
+  return view.args[0] ? history(view, view.args[0], apps) : list(view, apps);
 }
