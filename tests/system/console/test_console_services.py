@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, expect
 from headworks.client import Client
 from headworks.redact import MARK
 from headworks.system.api.build_logs import LINE_CHARS_MAX, LINES_MAX, TAIL_BYTES_MAX
-from support.browser import Tab, new_tab
+from support.browser import Tab, agree, new_tab
 from support.cli import Site
 from support.debian_programs import unpacked
 from support.ports import free_port
@@ -119,7 +119,7 @@ def test_a_stopped_app_has_no_live_link_and_can_be_started(here: Site, browser: 
     check_layout(tab, "apps")
     tab.open("apps/shop")
     tab.page.get_by_role("button", name="Unhold").click()
-    tab.page.get_by_role("dialog").get_by_role("button", name="Unhold").click()
+    assert agree(tab) == "hw unhold shop/web"
     here.until("web", "ready")
     expect(tab.page.get_by_role("region", name="Current release")).to_contain_text("healthhealthy")
     tab.page.context.close()
