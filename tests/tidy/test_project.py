@@ -19,7 +19,8 @@ PERMISSIVE = re.compile(
 )
 COPYLEFT = re.compile(r"GPL|GNU|Mozilla|MPL|EUPL|CDDL|proprietary", re.IGNORECASE)
 
-CHOSEN_BY_USERS = {"postgresql", "machine", "opcua"}  # opt-in, with unmodified LGPL code: psycopg, paramiko, asyncua
+# Opt-in extras with unmodified LGPL code (psycopg, paramiko, asyncua) or MPL data (certifi).
+CHOSEN_BY_USERS = {"postgresql", "machine", "opcua", "acme"}
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 

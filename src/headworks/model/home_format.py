@@ -12,6 +12,7 @@ To add something: increment `FORMAT`; write it only if `store.limits.format` is 
 
 Version 0.1.0 would silently ignore the `EXTENDED_FIELDS` of a unit, and run it without its limits, for example. A home
 has `EXTENDED_FORMAT` only while it stores such a unit, so other homes can still return to that version.
+`LATEST_FORMAT` does the same for the settings that version 0.2.0 would ignore.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 
 FORMAT = 3
 EXTENDED_FORMAT = 4
+LATEST_FORMAT = 5
 EXTENDED_FIELDS = (
     "resources", "container", "volumes", "proxy", "bindings", "provides", "program_dirs", "data", "on_apply",
     "more_ports", "peer_ports", "replica_of", "access",
@@ -38,23 +40,24 @@ NEW_WORDS = {  # field values that versions with a lower format reject
 }
 
 
-def extended_unit(units: Iterable[UnitSpec]) -> str:
-    """Return the name of a unit that requires `EXTENDED_FORMAT`, or an empty string."""
-    return next((unit.full_name for unit in units if _is_extended(unit)), "")
+def required_format(units: Iterable[UnitSpec]) -> tuple[int, str]:
+    """Return the highest format that the units require, and the name of one that requires it."""
+    formats = ((_format_for(unit), unit.full_name) for unit in units)
+    return max(formats, key=lambda pair: pair[0], default=(FORMAT, ""))
 
 
-def newer_proxy_unit(units: Iterable[UnitSpec]) -> str:
-    """Return the name of a unit that version 0.2.0 would run twice or route wrongly, or an empty string."""
-    for unit in units:
-        if unit.proxy is not None and (unit.data or unit.exclusive or unit.proxy.has_newer_routes):
-            return unit.full_name
-    return ""
+def _format_for(unit: UnitSpec) -> int:
+    return LATEST_FORMAT if _is_latest(unit) else EXTENDED_FORMAT if _is_extended(unit) else FORMAT
 
 
-def interpreting_stage(units: Iterable[UnitSpec]) -> str:
-    """Return the name of a stage that version 0.2.0 would run without its `fields`, or an empty string."""
-    stages = (unit for unit in units if unit.stage and unit.stage.fields and not unit.stage.source.startswith("modbus"))
-    return next((unit.full_name for unit in stages), "")
+def _is_latest(unit: UnitSpec) -> bool:
+    """Whether version 0.2.0 would accept the unit, but run it wrongly."""
+    if unit.proxy is not None and (unit.data or unit.exclusive or unit.proxy.has_newer_routes):
+        return True
+    if unit.stage is not None and unit.stage.fields and not unit.stage.source.startswith("modbus"):
+        return True
+    remote_clients = unit.provides.remote_clients if unit.provides is not None else ()
+    return any(client.read_only for client in (*remote_clients, *(binding.client for binding in unit.bindings)))
 
 
 def _is_extended(unit: UnitSpec) -> bool:

@@ -93,7 +93,9 @@ def test_an_app_shows_its_address_commit_and_build_logs(here: Site, tab: Tab) ->
     expect(summary).to_contain_text(f"commit {git(here, 'rev-parse', '--short=10', 'HEAD')}")
 
     expect(summary).to_contain_text("healthy")
-    expect(tab.page.get_by_role("table", name="Units")).to_contain_text(re.compile(r"shop/web.*ready.*\d requests?, 95"))
+    expect(tab.page.get_by_role("table", name="Units")).to_contain_text(
+        re.compile(r"shop/web.*ready.*\d requests?, 95")
+    )
     expect(tab.page.locator("main")).to_contain_text(re.compile(rf"bindingsdb.*DATABASE_URL={re.escape(MARK)}"))
     expect(tab.page.get_by_role("log", name="Output of shop/web")).to_contain_text('"GET / HTTP/1.1" 200')
 

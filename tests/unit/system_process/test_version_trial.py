@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, closing
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from headworks.core.turn import step
 from headworks.errors import Conflict
@@ -15,7 +16,8 @@ from headworks.host import launcher
 from headworks.host.boot_process import install_boot
 from headworks.host.platform_versions import Version, Versions, changed, create, needed, prove, switch
 from headworks.model.events import ConfigApplied, Requested
-from headworks.model.home_format import EXTENDED_FORMAT, FORMAT
+from headworks.model.home_format import EXTENDED_FORMAT, FORMAT, LATEST_FORMAT
+from headworks.model.provisions import Binding, Client
 from headworks.model.releases import Upgrade
 from headworks.model.resource_limits import ResourceLimits
 from headworks.model.specs import PlatformSpec, Probe, UnitSpec
@@ -77,7 +79,8 @@ async def test_a_version_that_has_proved_itself_brings_its_format(tmp_path: Path
 
 @asynchronous
 async def test_the_format_is_extended_only_while_a_unit_needs_it(tmp_path: Path) -> None:
-    for unit, expected in ((SMOKE, FORMAT), (LIMITED, EXTENDED_FORMAT), (SMOKE, FORMAT)):
+    reader = replace(SMOKE, bindings=(Binding(Client("main/db", "main/a", "main", read_only=True)),))
+    for unit, expected in ((SMOKE, FORMAT), (reader, LATEST_FORMAT), (LIMITED, EXTENDED_FORMAT), (SMOKE, FORMAT)):
         async with AsyncExitStack() as parts:
             context = await assemble(tmp_path, parts)
             event = ConfigApplied(PlatformSpec("p", {"main/a": unit}))

@@ -156,9 +156,9 @@ class Sqlite:
     async def compact(self, rev: int) -> None:
         await self._run(Job(lambda tables: tables.compact(rev)), self.limits.timeout_s)
 
-    async def set_extended(self, extended: bool) -> None:
-        """Durably set or clear `EXTENDED_FORMAT`; see `model/home_format.py`."""
-        await self._run(Job(lambda tables: tables.set_extended(extended)), self.limits.timeout_s)
+    async def set_format(self, number: int) -> None:
+        """Durably switch between the current formats; see `model/home_format.py`."""
+        await self._run(Job(lambda tables: tables.set_format(number)), self.limits.timeout_s)
 
     async def status(self) -> Status:
         self._check_open()

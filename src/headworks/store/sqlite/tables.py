@@ -31,7 +31,7 @@ import google_crc32c
 import msgspec
 
 from headworks.errors import Corrupt, Error, Unavailable
-from headworks.model.home_format import EXTENDED_FORMAT, FORMAT
+from headworks.model.home_format import FORMAT, LATEST_FORMAT
 from headworks.store.changes import deletion, plan_changes
 from headworks.store.errors import LeaseNotFound, QuotaExceeded, TooLarge
 from headworks.store.sqlite.lease_timers import LeaseTimers
@@ -132,9 +132,9 @@ def prepare(db: sqlite3.Connection, *, keep_format: bool = False) -> None:
         db.execute("COMMIT")
     row = db.execute("SELECT format FROM meta").fetchone()
     format = row[0] if row is not None else 0
-    if format not in range(1, EXTENDED_FORMAT + 1):
+    if format not in range(1, LATEST_FORMAT + 1):
         raise Corrupt(
-            f"cannot read the store: it has format {format}, but this version supports format {EXTENDED_FORMAT}"
+            f"cannot read the store: it has format {format}, but this version supports format {LATEST_FORMAT}"
         )
     if format < FORMAT and not keep_format:
         db.execute("BEGIN IMMEDIATE")
@@ -233,11 +233,9 @@ class Tables:
         if events := [deletion(entry, rev) for entry in self._leased(lease)]:
             self._write(events)
 
-    def set_extended(self, extended: bool) -> None:
-        """Switch between the two current formats, which have the same tables."""
-        self.db.execute(
-            "UPDATE meta SET format = ? WHERE format >= ?", (EXTENDED_FORMAT if extended else FORMAT, FORMAT)
-        )
+    def set_format(self, number: int) -> None:
+        """Switch between the current formats, which have the same tables."""
+        self.db.execute("UPDATE meta SET format = ? WHERE format >= ?", (number, FORMAT))
 
     def compact(self, rev: int) -> None:
         """Compact the history up to `rev`, leaving `tidy` to delete the rows in batches. Deleting all rows at once is

@@ -27,7 +27,7 @@ from headworks.errors import Unavailable
 from headworks.host.process_log import log
 from headworks.model import codec
 from headworks.model.events import HistoryEvent
-from headworks.model.home_format import EXTENDED_FORMAT, extended_unit, stored_units
+from headworks.model.home_format import FORMAT, required_format, stored_units
 from headworks.model.keys import OUTBOX, OWN, names_in, outbox_key, request_in, turn_in
 from headworks.model.state import Request, State
 from headworks.sizes import batches
@@ -61,7 +61,7 @@ class StateStore:
         self._statuses: dict[str, str] = {}  # of requests, as last published
         self._turn = history.newest_turn
         self._outbox: deque[Batch] = deque()  # batches for `publish` to pass to the journals
-        self._extended = store.limits.format == EXTENDED_FORMAT
+        self._format = max(store.limits.format, FORMAT)
         self.trouble = ""  # why commits are currently failing
         self.on_trouble: Callable[[str], None] = lambda trouble: None
         self.commits = 0
@@ -96,20 +96,20 @@ class StateStore:
             changes += [self._chunks.write(key, msgspec.json.encode(part)) for key, part in parts.items()]
             self._outbox.append(_batch(self._turn, parts))
         changes += [self._chunks.write(key, codec.encode_entry(turn.state, key)) for key in sorted(turn.writes)]
-        extended = self._extended
+        needed = self._format
         if not self.commits or names_in(turn.writes, "specs", "previous", "releases"):
-            extended = bool(extended_unit(stored_units(turn.state)))
-        await self._set_extended(extended or self._extended)  # raise the format before the write, lower it afterwards
+            needed, _ = required_format(stored_units(turn.state))
+        await self._set_format(max(needed, self._format))  # raise the format before the write, lower it afterwards
         for ops in self._transactions(changes):
             await self._commit(partial(self._store.txn, (), ops, timeout_s=COMMIT_TIMEOUT_S))
-        await self._set_extended(extended)
+        await self._set_format(needed)
 
-    async def _set_extended(self, extended: bool) -> None:
+    async def _set_format(self, number: int) -> None:
         from headworks.store.sqlite.engine import Sqlite
 
-        if extended != self._extended and isinstance(engine := self._store.engine, Sqlite):
-            await self._commit(partial(engine.set_extended, extended))
-            self._extended = extended
+        if number != self._format and isinstance(engine := self._store.engine, Sqlite):
+            await self._commit(partial(engine.set_format, number))
+            self._format = number
 
     def publish(self) -> None:
         """Pass all committed events on to the journals."""

@@ -31,12 +31,10 @@ from headworks.host.platform_versions import versions_of
 from headworks.model import bindings
 from headworks.model.events import ConfigApplied, Event, Requested, UpgradeRequested
 from headworks.model.home_format import (
-    EXTENDED_FORMAT,
+    FORMAT,
     IN_PIECES,
-    extended_unit,
-    interpreting_stage,
     needs_newer,
-    newer_proxy_unit,
+    required_format,
 )
 from headworks.model.keys import OWN
 from headworks.model.limits import (
@@ -175,16 +173,8 @@ def check_format(event: Event, limits: Limits, home: str) -> None:
 
 def check_extended(units: Iterable[UnitSpec], home: str) -> None:
     """Raise Conflict if storing these units would prevent the rollback of a version on trial."""
-    units = list(units)
-    if (unit := newer_proxy_unit(units)) and _is_on_trial(home):
-        raise _on_trial(f"the `proxy` settings of {unit}")
-    if (unit := interpreting_stage(units)) and _is_on_trial(home):
-        raise _on_trial(f"the `fields` or `format` of {unit}")
-    if (
-        (unit := extended_unit(units))
-        and _is_on_trial(home)
-        and format_of(Path(home, Layout.STORE_FILE)) < EXTENDED_FORMAT
-    ):
+    needed, unit = required_format(units)
+    if needed > FORMAT and _is_on_trial(home) and format_of(Path(home, Layout.STORE_FILE)) < needed:
         raise _on_trial(f"the settings of {unit}")
 
 
