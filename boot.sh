@@ -345,7 +345,7 @@ main() {
         --address) address=${2:?HOST is missing} && shift 2 ;;
         --extras) more_extras=${2:?LIST is missing} && shift 2 ;;
         --ssh) packages="$packages openssh-server git" ssh=--ssh && shift ;;
-        --containers) packages="$packages podman skopeo crun uidmap catatonit ca-certificates" && shift ;;
+        --containers) packages="$packages podman skopeo crun uidmap catatonit slirp4netns iproute2 ca-certificates" && shift ;;
         -h | --help) sed -n '2,/^set/s/^# \{0,1\}//p' "$0" && exit ;;
         -*) break ;;
         *) folder=$(readlink -f -- "$1") && shift ;;

@@ -253,6 +253,9 @@ services:                       # long-running units
     # image: example.com/web:3  # run in a container; requires podman and cgroup v2
     # entrypoint: [/bin/web]    # replaces the image's ENTRYPOINT
     # mounts: { /site: { source: site, read_only: true } }
+    # port: 80                  # the container's port, in a private network
+    # devices: [/dev/ttyUSB0]
+    # shm_size: 256MB
     umask: 027                  # octal
     limits:
       # memory: 500MB           # these three apply to the whole run and require cgroup v2

@@ -23,7 +23,7 @@ class Layout:
     APPS = "modules"  # one directory for each app that `hw deploy` has released: its releases, their data and logs
     PLUGINS = "modules/plugins.d"  # one directory for each package that `hw plugin add` has installed
     PLATFORM_VERSIONS = "modules/headworks"  # the versions that `hw self-update` has installed, and the launcher
-    VOLUMES = "volumes"  # `APP/NAME.volume`: a volume; `APP/UNIT`: a `${data_dir}`; `APP/UNIT.dump`: a dump to load
+    VOLUMES = "volumes"  # in `APP`: `NAME.volume`, the `${data_dir}` `UNIT`, a restored `UNIT.dump`, `UNIT.image`
     RUNTIME = "runtime"  # what Headworks itself writes, apart from topics
 
     PLATFORM_NAME = "runtime/platform"  # the name of the platform, as its configuration says

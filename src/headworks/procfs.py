@@ -100,12 +100,12 @@ class TcpSocket(NamedTuple):
     inode: int
 
 
-def tcp_sockets() -> list[TcpSocket]:
-    """All TCP sockets in this network namespace."""
+def tcp_sockets(pid: int = 0) -> list[TcpSocket]:
+    """All TCP sockets in the network namespace of a process, by default this one."""
     text = ""
     for table in ("tcp", "tcp6"):
         with suppress(OSError):
-            text += Path("/proc/net", table).read_text()
+            text += Path(f"/proc/{pid or 'self'}/net", table).read_text()
     return [
         TcpSocket(host, int(port, 16), peer_host, int(peer_port, 16), state, int(uid), int(inode))
         for host, port, peer_host, peer_port, state, uid, inode in _SOCKET.findall(text)

@@ -11,7 +11,7 @@ import tarfile
 from pathlib import Path
 from typing import Any
 
-APPLETS = ("sh", "cat", "httpd", "id", "sleep", "tail", "test", "touch")
+APPLETS = ("sh", "cat", "httpd", "id", "sleep", "tail", "test", "touch", "chown", "chmod", "stat", "su", "wget")
 ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
 
 
@@ -39,7 +39,11 @@ def build_image(layout: Path, version: str, busybox: bytes = b"", **config: Any)
         return {"mediaType": media_type, "digest": f"sha256:{digest}", "size": len(content)}
 
     layer = _layer(
-        {"bin/busybox": busybox, "www/index.html": version.encode(), "etc/passwd": b"app:x:472:473::/www:\n"}
+        {
+            "bin/busybox": busybox,
+            "www/index.html": version.encode(),
+            "etc/passwd": b"root:x:0:0::/:\napp:x:472:473::/www:\n",
+        }
     )
     system = {"architecture": ARCHITECTURE, "os": "linux"}
     rootfs = {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]}

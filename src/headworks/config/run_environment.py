@@ -216,8 +216,8 @@ def environment(spec: UnitSpec, facts: RunFacts, own: Mapping[str, str]) -> dict
     if facts.shared_topics is not None:
         platform["HEADWORKS_SHARED_BOOTSTRAP"], platform["HEADWORKS_TOPICS_NODE"] = facts.shared_topics
         platform |= facts.shared_cluster.environment(SHARED_PREFIX) if facts.shared_cluster else {}
-    if facts.port:
-        platform["PORT"] = str(facts.port)
+    if port := _own_port(spec, facts):
+        platform["PORT"] = str(port)
     if spec.resources is not None and spec.resources.memory_bytes is not None:
         platform["HEADWORKS_MEMORY_LIMIT"] = str(spec.resources.memory_bytes)
     if spec.exclusive:
@@ -229,6 +229,11 @@ def environment(spec: UnitSpec, facts: RunFacts, own: Mapping[str, str]) -> dict
     env = {**_defaults(spec, facts), **own, **platform}
     env["PATH"] = search_path(":".join(spec.program_dirs).replace("${home}", facts.home), env["PATH"])
     return env
+
+
+def _own_port(spec: UnitSpec, facts: RunFacts) -> int:
+    """The value of `$PORT` for the program. In a private network, the proxy's port is forwarded to it."""
+    return (spec.container.port if spec.container else 0) or facts.port
 
 
 def _defaults(spec: UnitSpec, facts: RunFacts) -> dict[str, str]:
@@ -304,6 +309,7 @@ class _Expander:
     def __init__(self, spec: UnitSpec, facts: RunFacts) -> None:
         self.facts = facts
         self._publish, self._proxy = spec.publish, spec.proxy
+        self._port = _own_port(spec, facts)
         self.secrets: list[str] = []
         self.has_read_secret = False
         self._file_contents: list[str] = []
@@ -329,8 +335,8 @@ class _Expander:
         }
 
     def text(self, text: str, *, is_address: bool = False) -> str:
-        if self.facts.port:
-            text = re.sub(r"\$PORT\b", str(self.facts.port), text)
+        if self._port:
+            text = re.sub(r"\$PORT\b", str(self._port), text)
         try:
             return expand(text, self._quoted if is_address else self._answer)
         except VariableError as error:
@@ -377,6 +383,8 @@ class _Expander:
         if probe is None or probe.kind == "log":  # a pattern
             return probe
         target = probe.target
+        if isinstance(target, str) and self.facts.port:  # the check connects from the host
+            target = re.sub(r"\$PORT\b", str(self.facts.port), target)
         expanded = self.text(target) if isinstance(target, str) else tuple(self.text(part) for part in target)
         texts = (
             {"address": self.confidential(probe.address), "expect": self.text(probe.expect)} if probe.address else {}

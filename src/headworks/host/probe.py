@@ -20,7 +20,7 @@ import signal
 import socket
 import ssl
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from string import punctuation
 from typing import NamedTuple
@@ -67,11 +67,15 @@ class ProbeContext(NamedTuple):
     reads_text: bool = False  # include the body of a failed HTTP response in the details
     secrets: tuple[str, ...] = ()  # of the run
     exec_prefix: tuple[str, ...] = ()  # runs an `exec` check in the run's container
+    listener_problem: Callable[[int], str] | None = None  # replaces a local `tcp` check in a private network
 
 
 async def run_probe(probe: Probe, around: ProbeContext) -> ProbeResult:
     """Run the probe once. Never raises, and takes little longer than `probe.timeout_s`."""
     checked, port = around.checked, local_port(probe)
+    if probe.kind == "tcp" and port and around.listener_problem is not None:
+        problem = await asyncio.to_thread(around.listener_problem, port)
+        return ProbeResult(not problem, problem or "the container is listening")
     try:
         if checked is not None and port and port in checked.shared and probe.kind != "jmx":
             return await _ask_run(probe, checked, around)

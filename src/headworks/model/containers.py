@@ -9,6 +9,7 @@ from msgspec import Struct
 
 # The first word of such a unit's `command`. Version 0.1.0 ignores `container`, and must not run the rest on the host.
 ENTRYPOINT = "<entrypoint>"
+VOLUMES_SUFFIX = ".image"  # `volumes/APP/UNIT.image/INSTANCE` holds the unmounted `VOLUME`s of an image
 REFERENCE_CHARS_MAX = 400
 _COMPONENT = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
 _REFERENCE = (
@@ -32,6 +33,15 @@ class Container(Struct, frozen=True):
     entrypoint: tuple[str, ...] = ()
     user: str = ""
     directory: str = ""
+    port: int = 0  # in a private network; 0: it shares the host's network
+    host_port: int = 0  # forwarded to `port`, unless the proxy assigns one to each run
+    devices: tuple[str, ...] = ()  # `HOST` or `HOST:CONTAINER`
+    shm_bytes: int = 0
+
+    @property
+    def has_newer_settings(self) -> bool:
+        """Whether it has settings that version 0.2.0 ignores."""
+        return bool(self.port or self.devices or self.shm_bytes)
 
 
 class ImageReference(NamedTuple):

@@ -314,6 +314,9 @@ def run_digest(spec: UnitSpec) -> str:
         del fields["streams"]
     if spec.container is None:
         del fields["container"]
+    elif not spec.container.has_newer_settings:  # omit the fields from `port` on
+        encoded = msgspec.json.encode(spec.container, order="deterministic")
+        fields["container"] = msgspec.Raw(encoded.rpartition(b',"port":')[0] + b"}")
     if spec.proxy is None:
         del fields["proxy"]
     elif spec.proxy.hold_s:  # applies in place

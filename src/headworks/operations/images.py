@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from pathlib import PurePath
 
 from headworks.errors import Refused
+from headworks.home import Layout
+from headworks.host.containers import network
 from headworks.host.containers.images import ImageStore
 from headworks.host.containers.pins import images_of
+from headworks.host.containers.podman import require_tools
 from headworks.host.containers.support import require_machine
+from headworks.model.containers import VOLUMES_SUFFIX
 from headworks.model.specs import UnitSpec
 
 
@@ -26,6 +29,7 @@ def _can_run(unit: UnitSpec) -> bool:
     """Raises Refused unless the unit can be placed on another node instead."""
     try:
         require_machine()
+        require_tools(*network.TOOLS if unit.container and unit.container.port else ())
     except Refused as error:
         if unit.node is None:
             raise _refused(unit, error) from None
@@ -41,9 +45,15 @@ def _check_unit(store: ImageStore, unit: UnitSpec, warn: Callable[[str], None]) 
         image.user_options(unit.container.user)
     except Refused as error:
         raise _refused(unit, error) from None
-    for path in image.volumes:
-        if not any(map(PurePath(path).is_relative_to, unit.container.mounts)):
-            warn(f"warning: the image of {unit.name} stores data in {path!r}; add it to `mounts:` to keep that data")
+    for path in image.unmounted_volumes(unit.container.mounts):
+        if not unit.standby_name:
+            warn(f"the volume {path!r} of {unit.name} is kept in {Layout.VOLUMES}/{unit.full_name}{VOLUMES_SUFFIX}")
+            continue
+        problem = f"its image stores data in {path!r}, which the temporary instance of an update would not share"
+        hint = "add `data: true` to stop the old run first, or add the path to `mounts:`"
+        if unit.container.port:
+            raise _refused(unit, Refused(problem, hint=hint))
+        warn(f"warning: {unit.name}: {problem}; {hint}")
 
 
 def _refused(unit: UnitSpec, error: Refused) -> Refused:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
+import os
 import pwd
+import socket
 from pathlib import Path
 
 import pytest
@@ -10,10 +14,13 @@ import pytest
 from headworks.config import Checks, ConfigError, RunFacts, errors_of, expand_unit
 from headworks.config.planning import plan
 from headworks.errors import Refused
+from headworks.host.containers.file_agent import OWNERS, restore
 from headworks.host.containers.images import StoredImage
+from headworks.host.containers.network import listener_problem
 from headworks.host.containers.support import missing_range
 from headworks.model.containers import ENTRYPOINT, BindMount, Container, ImageReference
-from headworks.model.specs import PlatformSpec, run_digest
+from headworks.model.specs import PlatformSpec, UnitSpec, run_digest
+from headworks.system.api.output_hints import hint
 from headworks.system.runs.hooks.cgroup import check_enforceable
 from support.config import loaded_from
 
@@ -50,6 +57,13 @@ def test_the_program_user_and_directory_belong_to_the_container(tmp_path: Path) 
         ("image: web, ready: {fd: 3}", "no file descriptors"),
         ("image: web, limits: {as: 1GB}", "address space"),
         ("image: web, directory: app", "path in the container"),
+        ("command: [sh], port: 80", "requires `image`"),
+        ("image: web, port: 65536", "invalid port"),
+        ("image: web, port: '8080:80', proxy: 8000", "sets the host's port"),
+        ("image: web, port: '8080:80', instances: 2", "cannot share port 8080"),
+        ("image: web, port: 80, ready: {http: /}", "cannot reach"),
+        ("image: web, devices: [/etc/passwd]", "invalid device"),
+        ("image: web, shm_size: 1B", "too small"),
     ],
 )
 def test_invalid_settings_are_rejected(tmp_path: Path, unit: str, message: str) -> None:
@@ -98,3 +112,41 @@ def test_subordinate_ids_are_assigned_once_and_never_overlap() -> None:
     user = pwd.struct_passwd(("hw", "x", 990, 990, "", "/", ""))
     assert missing_range(["# comment", "other:1900000000:65536"], user) == "1900065536-1900131071"
     assert missing_range(["hw:100000:65536"], user) == missing_range(["990:100000:65536"], user) == ""
+
+
+def test_the_program_sees_its_own_port_and_checks_use_the_forwarded_one(tmp_path: Path) -> None:
+    spec = load(tmp_path, "image: web, command: [serve, $PORT], port: 80, proxy: 8000, health: {http: /up}")
+    launch = expand_unit(spec.units["main/web"], RunFacts("/h", "main/web#1", 0, port=20001))
+    assert (launch.argv[-1], launch.env["PORT"]) == ("80", "80")
+    assert launch.health is not None and launch.health.target == "http://127.0.0.1:20001/up"
+
+
+def test_a_container_without_the_newer_settings_keeps_its_digest() -> None:
+    unit = UnitSpec("main", "web", "service", (ENTRYPOINT,), "/", container=Container("web", {"/a": BindMount("/b")}))
+    assert run_digest(unit) == "f04b0726db5b0c3e"
+
+
+def test_a_published_port_must_not_be_bound_to_loopback() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+        assert not listener_problem(os.getpid(), port, is_published=False)
+        assert "must listen on 0.0.0.0" in listener_problem(os.getpid(), port, is_published=True)
+        assert "nothing listens" in listener_problem(0, port, is_published=False)
+
+
+@pytest.mark.parametrize(
+    "line", ["nginx: [emerg] bind() to 0.0.0.0:80 failed (13: Permission denied)", "listen EACCES: 0.0.0.0:80"]
+)
+def test_a_failed_bind_points_to_the_port_setting(tmp_path: Path, line: str) -> None:
+    assert "set `port:`" in asyncio.run(hint([line], load(tmp_path, "image: web").units["main/web"]))
+
+
+def test_a_list_of_owners_stays_inside_its_directory(tmp_path: Path) -> None:
+    (data := tmp_path / "data").mkdir()
+    (outside := tmp_path / "outside").touch()
+    (data / "link").symlink_to(tmp_path)
+    (data / OWNERS).write_text(
+        json.dumps({name: [5, 5] for name in ("../outside", "link/outside", str(outside), "..")})
+    )
+    restore(data)
+    assert outside.stat().st_uid == tmp_path.stat().st_uid == os.geteuid() and os.listdir(data) == ["link"]

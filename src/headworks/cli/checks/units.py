@@ -130,6 +130,8 @@ def addresses(place: CheckedPlatform) -> Iterator[Problem]:
     for name, launch in _launches(place):
         if isinstance(launch, Error) or name not in ready:
             continue
+        if launch.container is not None and launch.container.port:  # its addresses are in a private network
+            continue
         for probe in filter(None, (launch.health, launch.ready.probe)):
             address = address_of(probe)
             if address and (reason := _unreachable(*address)):

@@ -13,6 +13,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from headworks.config.building.addresses import address_problem
+from headworks.config.building.containers import forwarded_target
 from headworks.config.building.declared import Declared
 from headworks.config.building.proxy import DEFAULT_CHECK, private_target
 from headworks.config.reading.layers import MAIN
@@ -174,6 +175,7 @@ def _probe(declared: Declared, settings: Any, path: tuple[str | int, ...], kind:
         target = declared.words(written, *path, kind)
     else:
         target = private_target(declared, kind, declared.text(written, *path, kind))
+        target = forwarded_target(declared, (*path, kind), target) if kind == "http" else target
         sample = target.replace(PORT_VARIABLE, "1") if declared.proxy else target
         if "${" not in target and (hint := address_problem(kind, sample)):
             declared.refuse((*path, kind), f"invalid `{kind}` address `{target}`", hint)

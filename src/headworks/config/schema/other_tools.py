@@ -255,8 +255,8 @@ _UNIT = _table(
         "healthcheck health_check liveness_probe": _Key("health", _inner("Health")),
         "readiness_probe startup_probe": _Key("ready", _inner("Ready")),
         "replicas numprocs scale processes workers": _Key("instances"),
-        "ports expose port": "programs bind their own ports; pass the port in `command` or `env`, and wait for it "
-        "with `ready: {tcp: 8080}`",
+        "ports expose": "with `image`, write `port: 80`; other programs bind their own ports, so pass the port in "
+        "`command` or `env`, and wait for it with `ready: {tcp: 8080}`",
         "volumes": "declare `volumes:` at the top level, and pass `${volume:NAME}` in `command` or `env`",
         "tmpfs bind": "programs see the host's file system; use the host paths directly",
         "build dockerfile container_name networks network_mode privileged cap_add pull_policy": _NO_CONTAINERS,

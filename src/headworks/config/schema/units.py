@@ -259,6 +259,15 @@ class Unit(Section):
     mounts: Mounts = Field(
         default={}, description='With `image`: up to 64 host paths by mount point, such as `{/data: "${data_dir}"}`.'
     )
+    port: Constant | None = Field(
+        default=None,
+        description="With `image`: the port that the container listens on, in a private network. `proxy` and `publish` "
+        'forward to it; without them, `"8080:80"` forwards 127.0.0.1:8080 to port 80.',
+    )
+    devices: list[Constant] = Field(
+        default=[], description="With `image`: up to 64 host devices, as `/dev/ttyUSB0` or `HOST_PATH:CONTAINER_PATH`."
+    )
+    shm_size: Size | None = Field(default=None, description="With `image`: the size of /dev/shm. Default: 64 MB.")
     use: Constant | None = Field(
         default=None,
         description="A [recipe](recipes.md) that defines this unit: a name such as `postgresql`, or a directory such "

@@ -149,7 +149,7 @@ def deadline_s(state: State, rollout: Rollout) -> float:
 
 
 def _start_s(unit: UnitSpec) -> float:
-    return unit.ready.alive_s if unit.ready.kind == "alive" else unit.ready.within_s
+    return unit.ready.alive_s if unit.ready.kind == "alive" and unit.container is None else unit.ready.within_s
 
 
 def _restart_s(unit: UnitSpec) -> float:

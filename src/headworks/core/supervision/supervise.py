@@ -208,11 +208,12 @@ def _check_readiness(case: Situation) -> Verdict:
         return failed if run.smoke_ok is False else None
     if ready.kind == "spawned" or (case.spec.kind == "task" and ready.kind == "alive"):
         return SetStatus(case.instance.name, Status.READY, "process started")
-    wait_s = ready.alive_s if ready.kind == "alive" else ready.within_s
-    until = run.started_at + wait_s if ready.kind == "alive" else max(run.started_at + wait_s, run.more_until)
+    is_timed = ready.kind == "alive" and case.spec.container is None  # a container's timer is a check
+    wait_s = ready.alive_s if is_timed else ready.within_s + (ready.alive_s if ready.kind == "alive" else 0)
+    until = run.started_at + wait_s if is_timed else max(run.started_at + wait_s, run.more_until)
     if case.now.steady < until:
         return CheckAgain(_sooner(until, _deadline(case)))
-    if ready.kind == "alive":
+    if is_timed:
         return SetStatus(case.instance.name, Status.READY, f"stayed up for {wait_s:g} s")
     detail = f": {run.status.removeprefix(NOT_READY)}" if run.status.startswith(NOT_READY) else ""
     return StopRun(

@@ -43,6 +43,11 @@ class StoredImage(msgspec.Struct, frozen=True):
     users: dict[str, tuple[int, int]]  # UID and GID, by name and by UID
     groups: dict[str, int]
 
+    def unmounted_volumes(self, mounts: Collection[str]) -> list[str]:
+        """The image's `VOLUME`s that no mount covers."""
+        paths = sorted({os.path.normpath(f"/{path.lstrip('/')}") for path in self.volumes})
+        return [path for path in paths if not any(map(Path(path).is_relative_to, mounts))]
+
     def user_options(self, user: str = "") -> list[str]:
         """Map the container's user to the platform's user, so that both own the mounted files. Raises Refused."""
         user = user or self.user or "0"

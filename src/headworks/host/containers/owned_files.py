@@ -2,8 +2,17 @@
 
 from __future__ import annotations
 
+import errno
 import os
+import pwd
+import re
+import socket
+import subprocess
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
+from typing import Any
 
 from headworks import files
 from headworks.errors import Error, Refused
@@ -45,3 +54,97 @@ def reclaim(home: Path, directory: Path) -> None:
         return
     if owners - {0, os.geteuid()}:  # `lost+found` belongs to root
         unshared(home, "chown", "--recursive", "--no-dereference", "0:0", directory.resolve())
+
+
+class OwnedFiles:
+    """Opens files through `file_agent.py` if the platform's user cannot. The agent starts on first use."""
+
+    def __init__(self, home: Path) -> None:
+        self._home = home
+        self._agent: tuple[subprocess.Popen[bytes], socket.socket, Any] | None = None
+
+    def open(self, path: str | Path, flags: int) -> int:
+        """Like `os.open`."""
+        try:
+            return os.open(path, flags)
+        except PermissionError:
+            return int(self.call(os.open, os.path.abspath(path), flags))
+
+    def stat(self, path: Path, *, follow: bool = True) -> os.stat_result:
+        """Like `os.stat`, with the IDs of the host."""
+        try:
+            return os.stat(path, follow_symlinks=follow)
+        except PermissionError:
+            descriptor = self.open(path, os.O_PATH | (0 if follow else os.O_NOFOLLOW))
+        try:
+            return os.fstat(descriptor)
+        finally:
+            os.close(descriptor)
+
+    def attempt(self, function: Callable[[Path], Any], path: Path) -> Any:
+        """Call a function here, or in the agent if permission is denied."""
+        try:
+            return function(path)
+        except PermissionError:
+            return self.call(function, path.absolute())
+
+    def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Call a function with access to subordinate IDs. Raises PermissionError if the agent is unavailable."""
+        if os.geteuid() == 0 or not (self._home / Layout.CONTAINERS).is_dir():
+            return function(*arguments)
+        try:
+            _, channel, connection = self._agent = self._agent or self._start()
+            connection.send((function, arguments))
+            result = connection.recv()
+            if function is os.open and isinstance(result, int):
+                result = socket.recv_fds(channel, 1, 1)[1][0]
+                os.set_inheritable(result, False)
+        except (Error, OSError, EOFError):
+            raise PermissionError(errno.EACCES, "Permission denied, and `podman unshare` failed") from None
+        if isinstance(result, OSError):
+            raise result
+        return result
+
+    def container_owner(self, status: os.stat_result) -> tuple[int, int] | None:
+        """The UID and GID of a file as containers see them, or None unless one of them is a subordinate ID."""
+        uid, gid = map(_container_id, (status.st_uid, status.st_gid), self._ranges)
+        return (uid, gid) if uid or gid else None
+
+    def close(self) -> None:
+        """Stop the agent."""
+        if self._agent is not None:
+            process, channel, connection = self._agent
+            channel.close()
+            connection.close()
+            process.wait()
+
+    @cached_property
+    def _ranges(self) -> list[list[range]]:
+        names = [str(uid := self._home.stat().st_uid)]
+        with suppress(KeyError):
+            names.append(pwd.getpwuid(uid).pw_name)
+        pattern = re.compile(rf"(?:{'|'.join(map(re.escape, names))}):([0-9]+):([0-9]+)")
+        tables = (map(pattern.fullmatch, files.lines_of(Path("/etc", name))) for name in ("subuid", "subgid"))
+        return [[range(int(row[1]), int(row[1]) + int(row[2])) for row in table if row] for table in tables]
+
+    def _start(self) -> tuple[subprocess.Popen[bytes], socket.socket, Any]:
+        from multiprocessing.connection import Connection
+
+        from headworks.host.containers.podman import Podman
+
+        podman = Podman(str(self._home))
+        podman.set_up()
+        channel, other_end = socket.socketpair()
+        with other_end:
+            process = subprocess.Popen(podman.agent_command("serve"), stdin=other_end.fileno(), cwd="/")
+        return process, channel, Connection(os.dup(channel.fileno()))
+
+
+def _container_id(host_id: int, ranges: list[range]) -> int:
+    """Podman maps the sorted ranges to consecutive IDs from 1."""
+    first = 1
+    for ids in sorted(ranges, key=lambda ids: ids.start):
+        if host_id in ids:
+            return first + host_id - ids.start
+        first += len(ids)
+    return 0

@@ -8,6 +8,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -21,7 +22,7 @@ from headworks.host.cgroups.delegation import runtime_name
 from headworks.host.cgroups.run_group import group_name
 
 TOOL_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-PACKAGES = "podman skopeo crun uidmap catatonit"
+PACKAGES = "podman skopeo crun uidmap catatonit slirp4netns iproute2"
 COMMAND_TIMEOUT_S = 300.0
 ERROR_CHARS_MAX = 600
 
@@ -107,6 +108,22 @@ class Podman:
     def exec_command(self, run: str, argv: Sequence[str], *options: str) -> tuple[str, ...]:
         """Return the host command that runs `argv` in a run's container."""
         return self.isolated("exec", "--detach-keys=", *options, group_name(run), *argv)
+
+    def agent_command(self, *arguments: str) -> tuple[str, ...]:
+        """Return the command that runs `file_agent.py` in the containers' user namespace."""
+        python = ("env", f"PYTHONPATH={Path(files.__file__).parents[1]}", sys.executable, "-P")
+        return self.isolated("unshare", *python, "-m", "headworks.host.containers.file_agent", *arguments)
+
+    def pid_file(self, run: str) -> Path:
+        """The file with the PID of a run's container."""
+        return self.runtime / f"{group_name(run)}.pid"
+
+    def container_pid(self, run: str) -> int:
+        """Return the PID of a run's container, or 0 before its program has started and after it has exited."""
+        with suppress(OSError, ValueError):
+            pid = int(self.pid_file(run).read_text())
+            return pid if processes.arguments(pid).partition(b"\0")[0].endswith(b"init") else 0
+        return 0
 
     def call(
         self, *arguments: str, env: Mapping[str, str] | None = None, timeout_s: float = COMMAND_TIMEOUT_S

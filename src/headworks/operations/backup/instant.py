@@ -18,7 +18,7 @@ import resource
 import signal
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -171,9 +171,11 @@ def check_deadline(home: Path, deadline: float) -> None:
         )
 
 
-def open_file(name: str, path: str, at_once_max: int = SMALL_BYTES) -> SavedFile:
+def open_file(
+    name: str, path: str, at_once_max: int = SMALL_BYTES, opener: Callable[[str, int], int] = os.open
+) -> SavedFile:
     """Capture a file's current state. Files of up to `at_once_max` bytes are read immediately."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
+    descriptor = opener(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
     try:
         stat = os.fstat(descriptor)
         if stat.st_size > at_once_max:

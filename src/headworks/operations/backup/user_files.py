@@ -3,10 +3,14 @@
 Each data directory or release is listed first and copied afterwards. If every file still matches the listing after it
 was read, the copy holds these files as they were when the listing ended. Every other file is reported as changed.
 SQLite databases are copied under a read transaction instead.
+
+Files that a container has given to subordinate IDs are saved as the platform's own, with a list of their owners. The
+next container that mounts them applies that list, so they can be restored on a machine with other subordinate IDs.
 """
 
 from __future__ import annotations
 
+import json
 import math
 import os
 import stat
@@ -16,6 +20,8 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from headworks.home import Layout
+from headworks.host.containers.file_agent import OWNERS
+from headworks.host.containers.owned_files import OwnedFiles
 from headworks.operations.backup.archive import CHUNK_BYTES, Archive, Entry
 from headworks.operations.backup.exclusions import Exclusions
 from headworks.operations.backup.instant import open_file
@@ -36,9 +42,17 @@ class UserFiles:
         self._links: list[str] = []
         self._changed_at = 0.0  # the latest change in the current tree
         self._saved_roots = [os.path.realpath(home)]
+        self._files, self._owner = OwnedFiles(home), home.stat()
+        self._owners: dict[str, dict[str, tuple[int, int]]] = {}  # by data directory, then by relative path
 
     def save(self, instant_at: float = math.inf) -> None:
         """Add all apps and volumes to the archive, and report the data that has changed since the instant."""
+        with closing(self._files):
+            self._save_roots(instant_at)
+            for name in self._links:
+                self._check_link(name)
+
+    def _save_roots(self, instant_at: float) -> None:
         roots = [top for top in USER_TOPS if os.path.lexists(self._home / top)]
         while roots:
             root = roots.pop()
@@ -53,8 +67,10 @@ class UserFiles:
                     self._unreadable(name, error)
             if _is_data(root) and _is_root(root) and self._changed_at >= instant_at:
                 self._report.saved_at[root] = listed_at
-        for name in self._links:
-            self._check_link(name)
+            while self._owners:
+                directory, owners = self._owners.popitem()
+                if all(name != f"{directory}/{OWNERS}" for name, _ in entries):  # still pending after a restore
+                    self._archive.add_bytes(f"{directory}/{OWNERS}", json.dumps(owners).encode(), self._owner)
 
     def _list(self, root: str, roots: list[str]) -> Iterator[Entry]:
         """Walk a tree in sorted order, so that a database precedes its journal. Nested roots are added to `roots`."""
@@ -65,7 +81,7 @@ class UserFiles:
                 continue
             try:
                 status = self._status(name)
-                children = os.listdir(self._home / name) if stat.S_ISDIR(status.st_mode) else []
+                children = self._files.attempt(os.listdir, self._home / name) if stat.S_ISDIR(status.st_mode) else []
             except (FileNotFoundError, NotADirectoryError):
                 if os.path.islink(self._home / name):
                     self._report.omit(name, f"broken symlink to {os.readlink(self._home / name)}")
@@ -82,41 +98,57 @@ class UserFiles:
     def _status(self, name: str) -> os.stat_result:
         """A data directory, or one of its parents, may be a symlink to another disk; such links are followed."""
         path, depth = self._home / name, name.count("/")
-        status = path.lstat()
+        status = self._files.stat(path, follow=False)
         if stat.S_ISLNK(status.st_mode) and (depth < 2 or (depth == 2 and _is_data(name)) or name in self._data_dirs):
             self._saved_roots.append(os.path.realpath(path))
-            return path.stat()
+            return self._files.stat(path)
         return status
 
     def _save(self, name: str, status: os.stat_result) -> None:
+        path, owner = self._home / name, self._files.container_owner(status)
+        if owner is not None and _is_data(name) and name.count("/") >= 2:
+            root = "/".join(name.split("/")[:3])
+            directory = max((root, *(item for item in self._data_dirs if Path(name).is_relative_to(item))), key=len)
+            self._owners.setdefault(directory, {})[os.path.relpath(name, directory)] = owner
         if stat.S_ISDIR(status.st_mode):
-            self._archive.add_directory(name, status)
+            self._archive.add_directory(name, self._as_saved(status))
         elif stat.S_ISLNK(status.st_mode):
-            self._archive.add_link(name, status, os.readlink(self._home / name))
+            self._archive.add_link(name, self._as_saved(status), self._files.attempt(os.readlink, path))
             self._links.append(name)
-        elif stat.S_ISREG(status.st_mode) and name not in self._sidecars and not self._archive.refer(name, status):
-            self._save_file(name, status)
+        elif stat.S_ISREG(status.st_mode) and name not in self._sidecars:
+            is_own = owner is None and os.access(path, os.R_OK)
+            if not is_own or not self._archive.refer(name, status):
+                self._save_file(name, status)
+
+    def _as_saved(self, status: os.stat_result) -> os.stat_result:
+        if self._files.container_owner(status) is None:
+            return status
+        times = {"st_mtime": status.st_mtime, "st_mtime_ns": status.st_mtime_ns}
+        return os.stat_result((*status[:4], self._owner.st_uid, self._owner.st_gid, *status[6:]), times)
 
     def _save_file(self, name: str, listed: os.stat_result) -> None:
         path = self._home / name
-        with closing(open_file(name, str(path), CHUNK_BYTES)) as file:
+        with closing(open_file(name, str(path), CHUNK_BYTES, self._files.open)) as file:
             head = file.data if file.data is not None else os.pread(file.descriptor, len(HEADER), 0)
             if head.startswith(HEADER) and self._save_database(name, file.stat):
                 return
+            file.stat = self._as_saved(file.stat)
             self._archive.add_file(file, may_shrink=True)
-        if signature(path.stat()) != signature(listed):
+        if signature(self._files.stat(path)) != signature(listed):
             self._changed(name)
 
     def _save_database(self, name: str, status: os.stat_result) -> bool:
         copy = self._archive.scratch / "database"
-        if not copy_database(self._home / name, copy):
+        paths = (self._home / name).absolute(), copy.absolute()
+        is_own = self._files.container_owner(status) is None and os.access(paths[0], os.R_OK)
+        if not (copy_database(*paths) if is_own else self._files.call(copy_database, *paths)):
             copy.unlink(missing_ok=True)
             return False
-        self._archive.add_copy(name, copy, status)
+        self._archive.add_copy(name, copy, self._as_saved(status))
         self._sidecars.update(name + suffix for suffix in SIDECARS)
         for path in (self._home / name, self._home / f"{name}-wal"):
             with suppress(FileNotFoundError):
-                self._changed_at = max(self._changed_at, path.stat().st_ctime)
+                self._changed_at = max(self._changed_at, self._files.stat(path).st_ctime)
         return True
 
     def _changed(self, name: str) -> None:

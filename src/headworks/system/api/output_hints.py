@@ -14,6 +14,10 @@ from headworks.model.specs import Probe, UnitSpec
 
 _NO_MODULE = re.compile(r"ModuleNotFoundError: No module named '([\w.]+)'")
 _PORT_TAKEN = re.compile(r"address already in use|eaddrinuse", re.IGNORECASE)
+_BIND_FAILED = re.compile(
+    rf"\b(?:bind|listen)\b.*(?:permission denied|eacces)|permission denied.*\bbind\b|{_PORT_TAKEN.pattern}",
+    re.IGNORECASE,
+)
 _PORT = re.compile(r":(80|\d{3,5})\b|\bport\D{0,3}(\d{2,5})\b", re.IGNORECASE)  # `16:20` is a time
 
 
@@ -61,6 +65,8 @@ async def hint(output: Sequence[str], spec: UnitSpec | None) -> str:
             return f"the Python package `{match[1]}` was not found; {which}"
         if spec is None:
             continue
+        if spec.container is not None and not spec.container.port and _BIND_FAILED.search(line):
+            return "the container cannot open its port in the host's network; set `port:` to give it a private one"
         if _PORT_TAKEN.search(line):
             port = port_of(output, spec)
             holder = await asyncio.to_thread(holder_of, port) if port else ""

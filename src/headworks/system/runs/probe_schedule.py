@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from headworks.config.run_environment import Launch
 from headworks.errors import Error
+from headworks.host.containers.network import listener_problem
 from headworks.host.containers.podman import Podman
 from headworks.host.output.files import folder_of
 from headworks.host.output.lines import finds
@@ -52,9 +53,10 @@ class RunCheck(NamedTuple):
     """A check that a run needs."""
 
     run: str
-    why: str  # ready | health | log
+    why: str  # ready | health | log | alive
     probe: Probe | None = None
     pattern: str = ""
+    alive_s: float = 0.0
 
 
 def check_for(state: State, name: str) -> RunCheck | None:
@@ -67,6 +69,8 @@ def check_for(state: State, name: str) -> RunCheck | None:
         return RunCheck(run.id, "log", None, spec.ready.pattern)  # before the spawn: its first line may match
     if run.pid is None:
         return None
+    if instance.status is Status.STARTING and spec.container and (spec.kind, spec.ready.kind) == ("service", "alive"):
+        return RunCheck(run.id, "alive", alive_s=spec.ready.alive_s)
     if instance.status is Status.STARTING:
         return RunCheck(run.id, "ready", spec.ready.probe) if spec.ready.probe is not None else None
     if instance.status in {Status.READY, Status.DEGRADED, Status.RELOADING} and spec.health is not None:
@@ -111,7 +115,7 @@ class Probes:
                 old[1].cancel()
                 del self._watching[name]
             if check is not None:
-                work = self._log(name, check) if check.why == "log" else self._ask(name, check)
+                work = {"log": self._log, "alive": self._alive}.get(check.why, self._ask)(name, check)
                 self._watching[name] = (check, start_task(work))
 
     async def _ask(self, name: str, check: RunCheck) -> None:
@@ -128,6 +132,15 @@ class Probes:
                 self._tell(RunReady(check.run, f"{probe[0].kind} check passed ({result.detail})"))
         else:
             await self._monitor_health(check.run, *probe)
+
+    async def _alive(self, name: str, check: RunCheck) -> None:
+        """Time a container's own process, because podman can take longer than `alive_s` to start it or to exit."""
+        pid = partial(Podman(self._installation.home).container_pid, check.run)
+        while not pid():
+            await asyncio.sleep(FAST_S)
+        await asyncio.sleep(check.alive_s)
+        if pid():
+            self._tell(RunReady(check.run, f"stayed up for {check.alive_s:g} s"))
 
     def _expand(self, name: str, check: RunCheck) -> tuple[Probe, ProbeContext] | Error:
         """Expand the variables in a check's probe. Blocks."""
@@ -147,9 +160,18 @@ class Probes:
         launch = spawn_request.expand(self._installation, platform, spec, run, instance.run if spec.proxy else None)
         checked = self._checked(instance, launch.listen.values())
         prefix = Podman(self._installation.home).exec_command(run, ()) if spec.container else ()
-        return launch, ProbeContext(
+        context = ProbeContext(
             launch.env, launch.directory, spec.user, checked, secrets=launch.secrets, exec_prefix=prefix
         )
+        if (container := spec.container) is not None and container.port:
+            outer = instance.run.route.port if instance.run and instance.run.route else container.host_port
+            context = context._replace(listener_problem=partial(self._listener_problem, run, container.port, outer))
+        return launch, context
+
+    def _listener_problem(self, run: str, inner: int, outer: int, port: int) -> str:
+        port = inner if port == outer else port
+        pid = Podman(self._installation.home).container_pid(run)
+        return listener_problem(pid, port, is_published=bool(outer) and port == inner)
 
     def _checked(self, instance: Instance, listens: Iterable[str]) -> CheckedRun | None:
         """Describe the run that must respond, with the data that identifies its processes."""
