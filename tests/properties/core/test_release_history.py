@@ -87,3 +87,8 @@ def test_an_older_home_falls_back_to_its_release_records() -> None:
 def test_a_cluster_app_rolls_back_to_its_single_node_release() -> None:
     releases = {4: ClusterRelease("a", "a", "n1", {}, alone=True), 5: ClusterRelease("b", "b", "n1", {})}
     assert rollback_target(cluster_history(ClusterApp(5, ended=(Ended("r", 5, 5, 0.0, nodes=2),)), releases)) == 4
+
+
+def test_a_full_disk_keeps_a_release_that_is_being_deployed() -> None:
+    names = {number: f"v{number}" for number in range(1, 5)}
+    assert essential(History(3, (1, 2, 3), names, pending=frozenset({4}))) == {2, 3, 4}

@@ -111,3 +111,13 @@ def test_a_window_that_shrinks_is_noticed() -> None:
         is_detected, now = window.full_at < inf, now + 1
         window.acknowledged(now)
     assert is_detected
+
+
+def test_the_sender_is_acknowledged_only_when_the_last_record_is_committed() -> None:
+    sender = Sender([0.0], "?every=0s", None, 0)
+    sender.receive = lambda wait_s: [Record(None, b"1"), Record(None, b"2")]
+    (batch,) = sender.read({0: Position(0)}, 1.0)
+    sender.acknowledge({0: Position(batch.following.offset - 1)})
+    assert not sender.commits
+    sender.acknowledge({0: batch.following})
+    assert len(sender.commits) == 1
