@@ -95,12 +95,12 @@ def test_a_clone_is_separate_and_a_read_only_binding_cannot_write(here: Site) ->
     writer, report = environment_of(here, "writer")["DATABASE_URL"], WEB.replace("web", "reader")
 
     assert "did you mean `copy`" in deploy(here, "report", report % "{db: {app: coppy}}").good().err
-    moved = deploy(here, "report", report % "{db: {app: copy}}").good()
-    assert "empty database" not in moved.err
+    assert "empty database" not in deploy(here, "report", report % "{db: {app: copy, read_only: true}}").good().err
+    deploy(here, "report", report % "{db: {app: copy}}").good()
     with psycopg.connect(environment_of(here, "reader")["DATABASE_URL"], autocommit=True) as session:
         deploy(here, "report", report % "{db: {app: copy, read_only: true}}").good()
         with pytest.raises(psycopg.OperationalError):
-            session.execute("select pg_sleep(60)")
+            session.execute("select pg_sleep(20)")
     reader = environment_of(here, "reader")["DATABASE_URL"]
     query(writer, "delete from extra.notes where id > 1; create table later as select 1")
     assert query(reader, "select count(*) from extra.notes, later") == [(1,)]
