@@ -264,7 +264,6 @@ services:                       # long-running units
       nofile: 1024              # rlimits take a value or [soft, hard]; the others are: as cpu data fsize memlock
       core: 0                   # msgqueue nice nproc rss rtprio rttime sigpending stack
     cpu_affinity: 0             # the CPUs to run on, such as 0-3,6
-    # cpus: 0                   # its older name
     stdin: "null"               # fifo: a named pipe that other programs can write to
     tty: false                  # true: run in a pseudo-terminal
     uses_topics: true           # false: no broker address, and no restart when engines.streams changes

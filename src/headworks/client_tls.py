@@ -8,12 +8,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
+from headworks.deprecations import TLS_OPTIONS
 from headworks.errors import Refused
 
 if TYPE_CHECKING:
     import ssl
 
-FILE_OPTIONS = ("ca", "certificate", "key", "cert", "cert_key")  # the last two are older spellings
+FILE_OPTIONS = ("ca", "certificate", "key", *TLS_OPTIONS)
 
 
 class ClientTls(NamedTuple):
@@ -27,8 +28,9 @@ class ClientTls(NamedTuple):
     @classmethod
     def from_options(cls, options: Mapping[str, str]) -> ClientTls:
         """Read the options of an address."""
-        ca, certificate, key, cert, cert_key = (options.get(name, "") for name in FILE_OPTIONS)
-        return cls(ca, certificate or cert, key or cert_key, options.get("check_host") != "false")
+        renamed = {replaced.by: options.get(old, "") for old, replaced in TLS_OPTIONS.items()}
+        ca, certificate, key = (options.get(name) or renamed.get(name, "") for name in ("ca", "certificate", "key"))
+        return cls(ca, certificate, key, options.get("check_host") != "false")
 
     def context(self, server: str, *, with_system_cas: bool = False) -> ssl.SSLContext:
         """Load the files. `ca` replaces the system CAs unless `with_system_cas` is set. Raises Refused.

@@ -21,6 +21,7 @@ from typing import Any, NoReturn
 
 import click
 
+from headworks import deprecations
 from headworks.cli.context import CliContext, format_answer, is_terminal, print_lines, terminal_width, wants_colour
 from headworks.cli.options import of_node, of_platform
 from headworks.cli.text import wrapped
@@ -127,10 +128,10 @@ EVERYDAY = (
     "init", "up", "down", "status", "ps", "logs", "why", "start", "stop", "restart", "run", "deploy", "releases",
     "rollback", "console",
 )  # fmt: skip
-ALIASES = {"history": "releases", "push": "send"}  # names from version 0.1.0
 SHOW_ALL = "headworks.show_all"  # key in `click.Context.meta`, set by `hw help --all`
 _MODULES = {name: module for group in COMMANDS.values() for name, (module, _) in group.items()}
 _SUMMARIES = {name: summary for group in COMMANDS.values() for name, (_, summary) in group.items()}
+_ALIASES = {old.split()[1]: new.by.split()[1] for old, new in deprecations.COMMANDS.items() if old.count(" ") == 1}
 
 
 class Commands(click.Group):
@@ -144,21 +145,19 @@ class Commands(click.Group):
             raise OutputClosed from None
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return all commands in table order, followed by the aliases."""
-        return [*_MODULES, *ALIASES]
+        """Return all commands in table order, followed by their deprecated names."""
+        return [*_MODULES, *_ALIASES]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import a command. It is looked up by the module's name if its own is a Python keyword (`import`)."""
-        if cmd_name in ALIASES:
-            alias = copy.copy(self.get_command(ctx, ALIASES[cmd_name]))
-            assert alias is not None
-            alias.name, alias.hidden = cmd_name, True  # hidden commands are not completed
-            return alias
+        if cmd_name in _ALIASES:
+            return _hidden_alias(self.get_command(ctx, _ALIASES[cmd_name]), cmd_name)
         if cmd_name not in _MODULES:
             return None
         module = importlib.import_module(f"headworks.cli.commands.{_MODULES[cmd_name]}")
         command = getattr(module, cmd_name.replace("-", "_"), None) or getattr(module, _MODULES[cmd_name])
         assert isinstance(command, click.Command)
+        _apply_deprecations(cmd_name, command)
         return command
 
     def resolve_command(
@@ -190,8 +189,28 @@ class Commands(click.Group):
         for heading, group in COMMANDS.items():
             with formatter.section(heading):
                 formatter.write_dl([(name.ljust(width), _SUMMARIES[name]) for name in group])
-        with formatter.section("Aliases"):
-            formatter.write_dl([(alias.ljust(width), f"Same as `hw {name}`.") for alias, name in ALIASES.items()])
+
+
+def _hidden_alias(command: click.Command | None, name: str) -> click.Command:
+    assert command is not None
+    alias = copy.copy(command)
+    alias.name, alias.hidden = name, True
+    return alias
+
+
+def _apply_deprecations(name: str, command: click.Command) -> None:
+    """Add the deprecated names of a command's subcommands, and hide its deprecated options. Idempotent."""
+    for old, replaced in deprecations.COMMANDS.items():
+        if not old.startswith(f"hw {name} "):
+            continue
+        *path, last = old.split()[2:]
+        owner: Any = command
+        for word in path:
+            owner = owner.commands[word]
+        if last.startswith("-"):
+            next(option for option in owner.params if last in option.opts).hidden = True
+        else:
+            owner.add_command(_hidden_alias(owner.commands[replaced.by.split()[-1]], last))
 
 
 @click.command(cls=Commands, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})

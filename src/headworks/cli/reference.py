@@ -12,7 +12,8 @@ from pathlib import Path
 
 import click
 
-from headworks.cli.main import ALIASES, COMMANDS, hw
+from headworks import deprecations
+from headworks.cli.main import COMMANDS, hw
 from headworks.exit_codes import Exit
 
 COMMANDS_FILE, EXITS_FILE = "docs/reference/command-line.md", "docs/reference/exit-codes.md"
@@ -50,7 +51,9 @@ def command_page() -> str:
                 command = hw.get_command(context, name)
                 assert command is not None
                 parts += _sections(command, click.Context(command, parent=context, info_name=name))
-    parts += ["## Aliases", "\n".join(f"* `hw {alias}` is the same as `hw {name}`." for alias, name in ALIASES.items())]
+    rows = [f"| `{old}` | `{new.by}` | {new.version} |" for old, new in deprecations.COMMANDS.items()]
+    parts += ["## Deprecated spellings", "These keep working, with the same output and exit status."]
+    parts.append("\n".join(["| deprecated | replacement | since |", "|---|---|---|", *rows]))
     return "\n\n".join(parts) + "\n"
 
 
@@ -59,7 +62,9 @@ def _sections(command: click.Command, context: click.Context) -> Iterator[str]:
     yield f"### `{' '.join([context.command_path, *words])}`"
     yield _text(command)
     options = [
-        param for param in command.params if isinstance(param, click.Option) and not EVERYWHERE & set(param.opts)
+        param
+        for param in command.params
+        if isinstance(param, click.Option) and not param.hidden and not EVERYWHERE & set(param.opts)
     ]
     if options:
         yield "\n".join(["| option | description |", "|---|---|", *map(_row, options)])
@@ -67,7 +72,8 @@ def _sections(command: click.Command, context: click.Context) -> Iterator[str]:
         for name in command.list_commands(context):
             subcommand = command.get_command(context, name)
             assert subcommand is not None
-            yield from _sections(subcommand, click.Context(subcommand, parent=context, info_name=name))
+            if not subcommand.hidden:
+                yield from _sections(subcommand, click.Context(subcommand, parent=context, info_name=name))
 
 
 def _argument(argument: click.Argument) -> str:

@@ -68,7 +68,8 @@ def commands_of(command: str) -> list[str]:
 
     context = click.Context(hw)
     group = hw.get_command(context, command)
-    return group.list_commands(context) if isinstance(group, click.Group) else []
+    subcommands = group.commands if isinstance(group, click.Group) else {}
+    return sorted(name for name, subcommand in subcommands.items() if not subcommand.hidden)
 
 
 def _keys() -> KeyBindings:

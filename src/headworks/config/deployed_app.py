@@ -86,6 +86,7 @@ class LoadedApp:
     warnings: tuple[Diagnostic, ...] = ()
     tests: Mapping[str, Sequence[Sequence[str]]] = field(default_factory=dict)
     secrets: frozenset[str] = frozenset()  # to generate if they are missing
+    deprecations: tuple[Diagnostic, ...] = ()
 
     @property
     def build_secrets(self) -> set[str]:
@@ -153,7 +154,13 @@ def load_app(folder: Path, around: PlatformContext, checks: Checks) -> LoadedApp
     files = tuple(os.path.relpath(path, folder) for path in sources.files)
     app_spec = PlatformSpec(around.platform.name, units, topics=topics)
     return LoadedApp(
-        app_spec, loaded.settings, files, tuple(sorted(report.warnings)), loaded.tests, frozenset(loaded.secrets)
+        app_spec,
+        loaded.settings,
+        files,
+        tuple(sorted(report.warnings)),
+        loaded.tests,
+        frozenset(loaded.secrets),
+        deprecations=tuple(sorted(report.deprecations)),
     )
 
 

@@ -97,6 +97,7 @@ class Loaded:
     layers: tuple[str, ...] = ()  # the `files` that the user named; the rest are included
     folders: tuple[str, ...] = ()  # directories searched by `include:` patterns
     provisioning: Provisioning = field(default_factory=Provisioning, repr=False)
+    deprecations: tuple[Diagnostic, ...] = ()  # only `hw validate` shows them
 
     @cached_property
     def origins(self) -> dict[str, str]:
@@ -270,6 +271,7 @@ class Loading:
                 self.replicated,
                 {client.secret for client in bindings.replica_clients(units.values())},
             ),
+            tuple(sorted(self.report.deprecations)),
         )
 
     def _variables(self) -> dict[str, str]:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 from urllib.parse import unquote
 
+from headworks import deprecations
 from headworks.durations import duration
 from headworks.model.stages import Address
 
@@ -117,6 +118,6 @@ def split_path(text: str, declared: Collection[str], subject: str) -> tuple[str,
     """Like `split_options`, but reject undeclared options."""
     location, options = split_options(text, declared)
     if unknown := location.partition("?")[2]:
-        allowed = ", ".join(sorted(declared))
+        allowed = ", ".join(sorted(set(declared).difference(deprecations.TLS_OPTIONS)))
         raise ValueError(f"`{unknown.partition('=')[0]}` is not an option of {subject}; allowed: {allowed}")
     return location, options

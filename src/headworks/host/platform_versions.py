@@ -227,7 +227,7 @@ def environment(home: str | Path, version: Version) -> Path:
 
 
 def history(found: Versions) -> list[dict[str, Any]]:
-    """The versions as releases of the app `headworks`, as `hw history` shows them."""
+    """The versions as releases of the app `headworks`, as `hw releases` shows them."""
     labels = {"trial": "upgrading", "good": "released", "rejected": "rolled back", "removed": "released"}
     return [
         {

@@ -123,7 +123,7 @@ def test_a_refused_deployment_leaves_an_unrelated_app_of_the_same_name_running()
             machine.hw("deploy", "shop").good()
         pids = web_pid(main), web_pid(edge)
         refused = write_app(main, "1").hw("deploy", "shop")
-        assert refused.code == 6 and "hw app remove shop" in refused.out + refused.err, refused
+        assert refused.code == 6 and "hw app rm shop" in refused.out + refused.err, refused
         assert (web_pid(main), web_pid(edge)) == pids
 
 

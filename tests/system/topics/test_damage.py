@@ -53,7 +53,7 @@ def segment(place: Site, topic: str) -> Path:
 
 def test_doctor_names_file_and_byte_and_what_to_do(here: Site) -> None:
     done = here.hw("doctor", "records")
-    assert done.code == 1 and "of topic data" in done.out and "hw topic mend" in done.out
+    assert done.code == 1 and "of topic data" in done.out and "hw topic repair" in done.out
     told = troubles(here, "records")
     assert len(told) == 5
     for topic in ("a", "old", "__consumer_offsets"):

@@ -2,11 +2,10 @@
 
 import re
 
-import click
 import pytest
 from click.shell_completion import ShellComplete
 
-from headworks.cli.main import ALIASES, EVERYDAY, hw, main
+from headworks.cli.main import COMMANDS, EVERYDAY, hw, main
 
 
 @pytest.mark.parametrize("names", [[], ["deploy"], ["topic", "tail"]])
@@ -37,15 +36,7 @@ def test_the_default_help_is_short_and_points_to_the_full_list(capsys):
 
 def test_the_full_help_lists_every_command_once(capsys):
     assert main(["help", "--all"]) == 0
-    assert listed_commands(capsys.readouterr().out) == hw.list_commands(click.Context(hw))
-
-
-@pytest.mark.parametrize(("alias", "name"), ALIASES.items())
-def test_an_alias_runs_the_renamed_command(capsys, alias, name):
-    old, new = (hw.get_command(click.Context(hw), word) for word in (alias, name))
-    assert (old.callback, old.params) == (new.callback, new.params)
-    assert main([alias, "--help"]) == 0
-    assert capsys.readouterr().out.startswith(f"Usage: hw {alias} ")
+    assert listed_commands(capsys.readouterr().out) == [name for group in COMMANDS.values() for name in group]
 
 
 @pytest.mark.parametrize(

@@ -124,7 +124,7 @@ def test_a_log_that_was_moved_away_is_read_from_its_first_record(log: Log, tmp_p
     assert event is not None and event.cut == {"0": 0}
     assert [one.kind for one in trigger.watch.news] == ["TopicReplaced"]
     assert trigger.look() is None and not trigger.watch.news
-    with Log.open(_copy_of_metadata(tmp_path)) as again:  # `hw topic mend` has the broker start again
+    with Log.open(_copy_of_metadata(tmp_path)) as again:  # `hw topic repair` has the broker start again
         write(again, *[b"new"] * 5)
         (tmp_path / "again/data/raw-0").rename(tmp_path / "data/raw-0")
         assert trigger.offsets() == [("0", number) for number in range(5)]

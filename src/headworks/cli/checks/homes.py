@@ -233,7 +233,7 @@ def records(place: CheckedPlatform) -> Iterator[Problem | Remark]:
     for error in result.damaged:
         topic = Path(error.detail["file"]).parent.name.rpartition("-")[0]
         fix = (
-            f"hw down; restore the file from a backup; hw up. Without a backup: hw topic mend {topic} (discards "
+            f"hw down; restore the file from a backup; hw up. Without a backup: hw topic repair {topic} (discards "
             "the affected records)"
         )
         yield Problem(error.message, error.hint if error.code == "damaged_topic" else fix)

@@ -220,7 +220,7 @@ def stop_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
     _hold_or_unhold(cli, app, "hold", timeout_s)
 
 
-@app.command("remove")
+@app.command("rm")
 @app_name()
 @timeout
 @answer_options

@@ -139,7 +139,8 @@ def _read_app(cli: CliContext, directory: str) -> Loaded:
     checks = Checks(environment=dict(os.environ), home=context.home)
     app = load_shown(Path(directory).resolve(), directory, context, checks)
     spec = msgspec.structs.replace(app.spec, digest=digest(app.spec))
-    return Loaded(spec, tuple(os.path.join(directory, file) for file in app.files), app.warnings)
+    paths = tuple(os.path.join(directory, file) for file in app.files)
+    return Loaded(spec, paths, app.warnings, deprecations=app.deprecations)
 
 
 def choose_home(cli: CliContext, named: list[str], *, move: bool) -> None:
@@ -174,6 +175,8 @@ def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
 
     Reports all errors with their locations and exits with status 2 if there are any. PATH may also be a directory with
     an app.yaml, which is checked against the running units as `hw deploy` would check it.
+
+    Also reports deprecated spellings, which do not affect the exit status.
     """
     from headworks.config import ConfigError
 
@@ -188,9 +191,11 @@ def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
     answer: Answer = {
         "schema": "hw.validate/1", "valid": True, "platform": loaded.spec.name, "digest": loaded.spec.digest, "files":
         list(loaded.files), "units": sorted(loaded.spec.units), "warnings": [warning.render() for warning in
-        loaded.warnings],
+        loaded.warnings], "deprecations": [notice.render() for notice in loaded.deprecations],
     }  # fmt: skip
     print_warnings(cli, loaded)
+    for notice in loaded.deprecations:
+        cli.message(notice.render(terminal_width(sys.stderr)), "yellow")
     cli.show(
         answer,
         lambda shown, _: [f"{', '.join(shown['files'])}: valid, {many(len(shown['units']), 'unit')}"],

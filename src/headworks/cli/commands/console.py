@@ -76,7 +76,7 @@ def _table(answer: Answer, display: Display) -> list[str]:
 @click.argument("name")
 @of_platform
 @click.pass_obj
-def remove(cli: CliContext, name: str) -> None:
+def rm(cli: CliContext, name: str) -> None:
     """Revoke a token and end its sessions."""
     from urllib.parse import quote
 

@@ -98,7 +98,7 @@ def _restart_waiting(cli: CliContext, names: set[str]) -> None:
         cli.message(f"starting {', '.join(map(short, waiting))}")
 
 
-@plugin.command("remove")
+@plugin.command("rm")
 @click.argument("name", metavar="PLUGIN|PACKAGE")
 @answer_options
 @click.pass_obj
@@ -178,7 +178,7 @@ def _checked(home: Path, directory: Path, requirement: str) -> str:
     for other in plugins.installed(home):
         if any(entry.name == other.name and entry.package != other.package for entry in provided):
             message = f"cannot install {requirement}: {other.package} already provides the plugin `{other.name}`"
-            raise Conflict(message, hint=f"run `hw plugin remove {other.package}` first")
+            raise Conflict(message, hint=f"run `hw plugin rm {other.package}` first")
     return provided[0].package
 
 

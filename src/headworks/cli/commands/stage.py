@@ -18,7 +18,7 @@ def stage() -> None:
 @click.argument("name")
 @answer_options
 @click.pass_obj
-def acknowledge(cli: CliContext, name: str) -> None:
+def ack(cli: CliContext, name: str) -> None:
     """Clear the incidents of a stage.
 
     Incidents, such as lost records, appear in `hw status` until they are acknowledged. Run this on the stage's node.

@@ -330,7 +330,7 @@ def limits(cli: CliContext) -> None:
 @click.argument("name")
 @answer_options
 @click.pass_obj
-def acknowledge(cli: CliContext, name: str) -> None:
+def ack(cli: CliContext, name: str) -> None:
     """Clear the incidents about missed or dropped records.
 
     NAME is the unit or topic that `hw status` shows with the incident. Run this on the node that reports it.
@@ -453,7 +453,7 @@ def empty(cli: CliContext, name: str, yes: bool) -> None:
 @click.option("--yes", is_flag=True, help="Apply the change instead of previewing it.")
 @of_platform
 @click.pass_obj
-def mend(cli: CliContext, name: str, yes: bool) -> None:
+def repair(cli: CliContext, name: str, yes: bool) -> None:
     """Discard corrupt or missing records to unblock consumers.
 
     Check for a backup first: discarded records cannot be restored.

@@ -204,7 +204,7 @@ class _ClusterUpdate:
                 request_id = self._client.call("DELETE", f"/v1/apps/{APP}")["request"]
                 wait_for_rollout(QUIET, self._client, APP, request_id, timeout_s=CLEANUP_S)
         except Error as error:
-            self._cli.message(f"{error.message}; run `hw app remove {APP}` to clean up", "yellow")
+            self._cli.message(f"{error.message}; run `hw app rm {APP}` to clean up", "yellow")
 
     def _get(self, path: str) -> Answer:
         return retry_unavailable(self._client, partial(self._client.call, "GET", path))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from urllib.parse import parse_qs
 
 from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
@@ -23,6 +24,7 @@ def build_store(declared: Declared, written: str, checks: Checks) -> str:
     for message, hint in address_problems(address):
         declared.refuse(KEY_PATH, message, hint)
         return address
+    declared.deprecate_tls_options(KEY_PATH, parse_qs(address.partition("?")[2]))
     if checks.machine and (missing := missing_client(address)):
         declared.refuse(KEY_PATH, *missing)
     if checks.home is not None:

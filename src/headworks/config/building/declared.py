@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 
 from msgspec import Struct, field
@@ -20,6 +20,7 @@ from headworks.config.reading.yaml_nodes import MappingNode
 from headworks.config.schema.proxy import HttpProxy
 from headworks.config.schema.units import Service, Task
 from headworks.config.schema.validate import ValidationContext, find_node, report_variable, warn_of_passwords
+from headworks.deprecations import COMMANDS, TLS_OPTIONS, Replaced, deprecated_command
 from headworks.model.proxy import PORT_VARIABLE
 from headworks.model.specs import Kind
 from headworks.regexes import regex
@@ -94,6 +95,17 @@ class Declared(Struct, frozen=True):
         location, width = self.at(path)
         self.context.report.warn(location, message, hint, width=width)
 
+    def deprecate(self, path: Sequence[str | int], old: str, replaced: Replaced) -> None:
+        """Report a deprecated spelling in the value under `path`."""
+        location, width = self.at(path)
+        self.context.report.deprecate(location, *replaced.notice(old), width=width)
+
+    def deprecate_tls_options(self, path: Sequence[str | int], options: Container[str]) -> None:
+        """Report the deprecated names among the options of an address."""
+        for old, replaced in TLS_OPTIONS.items():
+            if old in options:
+                self.deprecate(path, old, replaced)
+
     def at(self, path: Sequence[str | int], *, key: bool = False) -> tuple[Location, int]:
         """The location and width of a value, or of its key."""
         node, location, width = find_node(self.node, path)
@@ -116,6 +128,8 @@ class Declared(Struct, frozen=True):
         for index in range(len(words)):
             if not (self.proxy and words[index] == PORT_VARIABLE) and (warning := _argument_warning(words, index)):
                 self.warn((*path, index), *warning)
+        if old := deprecated_command(words):
+            self.deprecate((*path, 1), old, COMMANDS[old])
         resolved = tuple(self.text(word, *path, index) for index, word in enumerate(words))
         if words[0] and not resolved[0]:
             self.refuse(

@@ -32,14 +32,12 @@ def build_rlimits(declared: Declared) -> dict[str, tuple[int, int]]:
 def build_affinity(declared: Declared) -> tuple[int, ...]:
     """Return the CPUs that the unit may run on; empty for all."""
     settings = declared.settings
-    if settings.cpus and settings.cpu_affinity:
-        declared.refuse(("cpus",), "`cpus` is the older name of `cpu_affinity`", "remove it", key=True)
-    elif len(settings.cpus) == 1:
+    if len(settings.cpus) == 1:
         number = settings.cpus[0]
         quota = f", or `limits: {{cpus: {number}}}` for a quota" if number else ""
         message = f"`cpus: {number}` runs the unit only on CPU number {number}"
         declared.warn(("cpus",), message, f"write `cpu_affinity: {number}` to keep this meaning{quota}")
-    return tuple(settings.cpu_affinity or settings.cpus)
+    return tuple(settings.cpu_affinity)
 
 
 def build_resource_limits(declared: Declared) -> ResourceLimits | None:

@@ -195,6 +195,7 @@ def _address(declared: Declared, written: str, *path: str | int) -> str:
         return text
     for name in sorted(address.options.keys() - connector.options.keys()):
         declared.warn(path, f"the option `{name}` has no effect on a {role}", "remove it")
+    declared.deprecate_tls_options(path, address.options)
     unresolved = [name for name in address.options if re.search(rf"[?&#]{re.escape(name)}=[^&]*\$\{{", text)]
     if problem := connector.problem(address, unresolved):
         hint = did_you_mean(*problem.misspelled) if problem.misspelled else problem.hint

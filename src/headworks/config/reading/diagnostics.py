@@ -118,6 +118,7 @@ class Report(Struct):
     lines: dict[str, list[str]] = field(default_factory=dict)
     errors: dict[Diagnostic, None] = field(default_factory=dict)
     warnings: dict[Diagnostic, None] = field(default_factory=dict)
+    deprecations: dict[Diagnostic, None] = field(default_factory=dict)
     unreadable: set[Location] = field(default_factory=set)  # other errors there are not reported
     folders: dict[str, str] = field(default_factory=dict)
 
@@ -133,6 +134,10 @@ class Report(Struct):
     def warn(self, location: Location, message: str, hint: str = "", *, width: int = 1) -> None:
         """Record a warning about something that is valid but probably unintended."""
         self.warnings[self._made(location, message, hint, width)] = None
+
+    def deprecate(self, location: Location, message: str, hint: str, *, width: int = 1) -> None:
+        """Record the use of a deprecated spelling, which only `hw validate` reports."""
+        self.deprecations[self._made(location, message, hint, width)] = None
 
     def raise_errors(self) -> None:
         """Raise ConfigError with all errors in source order, if there are any."""

@@ -8,17 +8,18 @@ from pydantic import Field
 
 from headworks.config.schema.field_types import Duration, Text
 from headworks.config.schema.section import Section, one_or_many
+from headworks.deprecations import Added
 
 
 class Alerts(Section):
     """Controls when a condition raises an alert, and who is notified. Alerts are also recorded as events."""
 
-    to: Annotated[list[Text], one_or_many] = Field(
+    to: Annotated[list[Text], one_or_many, Added("0.3.0")] = Field(
         default=[],
         description="A URL or a list of URLs that receive every alert, reminder and recovery: `https://HOST/PATH` for "
         "a webhook, or `smtp://USER:${secret:NAME}@HOST?to=ADDRESS` for mail. `${secret:NAME}` can hold a whole URL.",
     )
-    heartbeat: Text | None = Field(
+    heartbeat: Annotated[Text | None, Added("0.3.0")] = Field(
         default=None,
         description="A URL that is requested periodically while the platform can do its work, so that an external "
         "monitor notices when the requests stop.",

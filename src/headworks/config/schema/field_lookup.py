@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import types
 from collections.abc import Iterator
+from functools import cache
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 from pydantic.fields import FieldInfo
@@ -14,6 +15,7 @@ from pydantic.fields import FieldInfo
 from headworks.config.schema.platform import LATER, MISPLACED_KEYS
 from headworks.config.schema.section import Section
 from headworks.config.schema.units import Class, Service, Task
+from headworks.deprecations import Replaced
 
 
 def union_members(annotation: Any) -> Iterator[Any]:
@@ -38,8 +40,24 @@ def choices(annotation: Any) -> tuple[str, ...]:
 
 
 def fields_of(section: type[Section]) -> dict[str, FieldInfo]:
-    """A section's fields by configuration key."""
+    """A section's fields by configuration key, without the deprecated ones."""
+    return {key: field for key, field in accepted_fields(section).items() if not replacement(field)}
+
+
+def accepted_fields(section: type[Section]) -> dict[str, FieldInfo]:
+    """A section's fields by configuration key, including the deprecated ones."""
     return {field.alias or name: field for name, field in section.model_fields.items()}
+
+
+def replacement(field: FieldInfo) -> Replaced | None:
+    """The key that replaces a deprecated one in the same section."""
+    return next((note for note in field.metadata if isinstance(note, Replaced)), None)
+
+
+@cache
+def deprecated_keys(section: type[Section]) -> dict[str, Replaced]:
+    """A section's deprecated keys with their replacements."""
+    return {key: replaced for key, field in accepted_fields(section).items() if (replaced := replacement(field))}
 
 
 def type_below(annotation: Any, key: str | int) -> Any:
@@ -47,7 +65,7 @@ def type_below(annotation: Any, key: str | int) -> Any:
     for arm in union_members(annotation):
         origin, inner = get_origin(arm), get_args(arm)
         if isinstance(arm, type) and issubclass(arm, Section):
-            field = fields_of(arm).get(str(key))
+            field = accepted_fields(arm).get(str(key))
             if field is not None:
                 return field.annotation
         elif origin is dict:

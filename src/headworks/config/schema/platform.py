@@ -42,6 +42,7 @@ from headworks.config.schema.triggers import Blackouts, Calendars
 from headworks.config.schema.units import Class, EnvFiles, Service, Task
 from headworks.config.schema.upgrade import ReleaseSettings
 from headworks.config.schema.volumes import Volume
+from headworks.deprecations import Added
 from headworks.model.limits import POOL_SLOTS_MAX
 
 MISPLACED_KEYS = {  # hints for valid keys in the wrong file
@@ -192,7 +193,9 @@ class Platform(ConfigFile):
         "most two concurrent runs in total on this node.",
     )
     alerts: Alerts = Field(default=Alerts.defaults(), description="Alert delays and reminders.")
-    backup: Backup | None = Field(default=None, description="Off-site backups. Default: none.")
+    backup: Annotated[Backup | None, Added("0.3.0")] = Field(
+        default=None, description="Off-site backups. Default: none."
+    )
     apps_directory: Constant | None = Field(
         default=None,
         description="Directory for the releases and data of deployed apps, such as `/srv/apps`. Default: `modules` in "

@@ -74,7 +74,7 @@ def _faults(app: str, result: _Result, *, cluster_wide: bool = False) -> Iterato
         f"rollback:{app}:{result.release}",
         f"deployment of {app} {result.release} failed and {outcome}: {result.reason}",
         "deploy a corrected release",
-        f"hw history {app}",
+        f"hw releases {app}",
         (app,),
         final=True,
         kind=Kind.DEPLOYMENT,

@@ -20,7 +20,7 @@ from headworks.model.state import State
 
 KEEP_MIN = 2  # the current release and its rollback target
 DEPTH_MAX = 1000  # the largest `keep:`
-RECORDS_MAX = 20  # the newest releases stay in `hw history` after their directories are deleted
+RECORDS_MAX = 20  # the newest releases stay in `hw releases` after their directories are deleted
 RESULTS_MAX = 20  # of a cluster app: recent request results, and as many older activations
 
 

@@ -76,7 +76,7 @@ def check(state: State, deployment: Deployment, now: Now) -> Gate:
 
 
 def _stopping_for_removal(state: State, app: str, rollout: Rollout) -> str:
-    """Return an instance that `hw app remove` waits for. In a cluster, the leader waits instead, so that the node can
+    """Return an instance that `hw app rm` waits for. In a cluster, the leader waits instead, so that the node can
     accept its next assignment.
     """
     request = state.requests.get(rollout.request)

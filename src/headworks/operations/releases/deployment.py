@@ -47,7 +47,7 @@ ERRORS_SHOWN_MAX = 3
 SIGNATURE_BYTES_MAX = 64 * 1024
 FROM_ARCHIVE = "archive "  # the prefix of `Release.source`
 # Scripts match these strings in `.result` files.
-RESULTS = {Exit.OK: "it runs", Exit.ROLLED_BACK: "it was rolled back: see `hw history {app}`"}
+RESULTS = {Exit.OK: "it runs", Exit.ROLLED_BACK: "it was rolled back: see `hw releases {app}`"}
 
 
 def make(listener: Listener, client: Client, source: Source) -> CompleteRelease:
@@ -248,7 +248,7 @@ def _signature_of(archive: Path) -> bytes:
 def result_text(answer: Answer) -> str:
     """Describe the outcome of a deployment in one sentence."""
     app = answer["app"]
-    result = RESULTS.get(answer["exit_code"], "it does not run yet: see `hw history {app}`").format(app=app)
+    result = RESULTS.get(answer["exit_code"], "it does not run yet: see `hw releases {app}`").format(app=app)
     return f"released as {app} {answer['release']}: {result}"
 
 

@@ -337,9 +337,11 @@ def load_shown(path: Path, shown: str, around: PlatformContext, checks: Checks) 
         loaded = load_app(path, around, checks)
     except ConfigError as error:
         raise ConfigError([_with_source_paths(diagnostic, f"{path}", shown) for diagnostic in error.errors]) from None
-    return replace(
-        loaded, warnings=tuple(_with_source_paths(diagnostic, f"{path}", shown) for diagnostic in loaded.warnings)
+    warnings, deprecations = (
+        tuple(_with_source_paths(diagnostic, f"{path}", shown) for diagnostic in diagnostics)
+        for diagnostics in (loaded.warnings, loaded.deprecations)
     )
+    return replace(loaded, warnings=warnings, deprecations=deprecations)
 
 
 def build_in_place(source: Source, folder: ReleaseFolder, around: PlatformContext, listener: Listener) -> LoadedApp:

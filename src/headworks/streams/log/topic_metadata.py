@@ -131,7 +131,8 @@ def folder_removed(folder: Path) -> Corrupt:
     """Build the error for a partition whose directory is missing."""
     return Corrupt(
         f"cannot use {folder.name}: the directory {folder}, which held all its records, is missing",
-        hint=f"restore the directory, or start with an empty partition: hw topic mend {folder.name.rpartition('-')[0]}",
+        hint="restore the directory, or start with an empty partition: "
+        f"hw topic repair {folder.name.rpartition('-')[0]}",
         code="damaged_topic",
         file=str(path_of(folder, 0)),
         position=0,

@@ -1,4 +1,4 @@
-"""Apps and their releases, for `hw deploy`, `hw app`, `hw upgrade`, `hw rollback`, `hw history` and `hw versions`.
+"""Apps and their releases, for `hw deploy`, `hw app`, `hw upgrade`, `hw rollback`, `hw releases` and `hw versions`.
 
 Like any other change, an upgrade is tracked by its request. Its steps are in `core/releases/upgrades.py`.
 """

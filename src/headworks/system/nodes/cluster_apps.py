@@ -235,8 +235,7 @@ class ClusterApps:
         is_orphan = app in self.share.orphans.assignments
         if has_choice and self.registry.is_shared(app) and self.has_own(app) and not is_orphan:
             hint = (
-                f"remove the local app with `hw app remove {app}`; run `hw app ls` on another node to see the "
-                "cluster app"
+                f"remove the local app with `hw app rm {app}`; run `hw app ls` on another node to see the cluster app"
             )
             text = f"cannot deploy {app} to the cluster: this node has a local app with the same name"
             raise Conflict(text, hint=hint, code="two_apps")

@@ -145,7 +145,7 @@ class ReleaseFetch:
                 wait_s = min(wait_s, left_s)
             elif missing and app in self._controller.state.deployments and not self.has_from_others(app):
                 self.failed(
-                    app, missing[0], f"the node has a local app named {app}; run `hw app remove {app}` on that node"
+                    app, missing[0], f"the node has a local app named {app}; run `hw app rm {app}` on that node"
                 )
             elif missing and app not in self._jobs.running:
                 await self._start(app, missing[0], known[missing[0]])

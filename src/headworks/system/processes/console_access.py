@@ -95,7 +95,7 @@ class ConsoleAccess:
         if any(grant.name == name for grant in tokens):
             raise Conflict(
                 f"cannot add the token {name}: it already exists",
-                hint=f"remove it first with `hw console remove {name}`",
+                hint=f"remove it first with `hw console rm {name}`",
             )
         if len(tokens) >= TOKENS_MAX:
             raise Refused(

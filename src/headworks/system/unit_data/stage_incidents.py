@@ -85,7 +85,7 @@ class StageIncidents:
 def _fault(stage: str, incident: StageIncident) -> Condition:
     name, when = short(stage), time.strftime("%Y-%m-%d %H:%M", time.localtime(incident.at))
     is_stage = incident.about == "stage"
-    acknowledge = f"`hw {'stage' if is_stage else 'topic'} acknowledge {name}`"
+    acknowledge = f"`hw {'stage' if is_stage else 'topic'} ack {name}`"
     return Condition(
         f"stage:{stage}:{zlib.crc32(incident.key.encode()):08x}",
         f"{incident.about} {name} at {when}: {incident.text}",

@@ -1,4 +1,4 @@
-"""`hw topic mend`: discards the corrupt or missing ranges of a partition, so that readers can continue past them.
+"""`hw topic repair`: discards the corrupt or missing ranges of a partition, so that readers can continue past them.
 
 Only an operator may decide that, since a backup may still have the records. The request is an empty file in the
 partition's directory, which the broker notices within seconds or at startup.

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from headworks.core.config_history import applied_before
 from headworks.host import platform_versions
 from headworks.model.conditions import Condition, Kind
+from headworks.model.releases import OF_FILES
 from headworks.model.state import State
 
 
@@ -19,4 +20,4 @@ def rollback_conditions(home: str, state: State) -> Iterator[Condition]:
     if len(history) > 1 and history[-2].outcome == "rolled back":
         text = f"platform.yaml was rolled back {history[-2].reason}"
         fix = "apply a corrected file, or reapply this one with `hw up DIRECTORY --again`"
-        yield Condition("rollback:platform.yaml", text, fix, "hw history", kind=Kind.DEPLOYMENT)
+        yield Condition("rollback:platform.yaml", text, fix, f"hw releases {OF_FILES}", kind=Kind.DEPLOYMENT)
