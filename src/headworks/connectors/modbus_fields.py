@@ -115,12 +115,12 @@ class ModbusField(NamedTuple):
         raise ValueError("is not a finite number")
 
     def undeclared_null(self, registers: Sequence[int]) -> str:
-        """The value in hexadecimal if it is the usual "no value" code of its type, and the field has no `null`."""
-        if self.nulls is not None or "int" not in self.type:
+        """The value in hexadecimal if it is the usual "no value" code of its type, and `null` does not cover it."""
+        if self.nulls == frozenset() or "int" not in self.type:
             return ""
         data = self._bytes(registers, self.address, self.width)
         usual = b"\xff" * len(data) if self.type.startswith("u") else b"\x80".ljust(len(data), b"\0")
-        return f"0x{data.hex().upper()}" if data == usual else ""
+        return f"0x{data.hex().upper()}" if data == usual and data not in (self.nulls or ()) else ""
 
     def _bytes(self, registers: Sequence[int], address: int, count: int) -> bytes:
         words = registers[address - self.span[0] :][:count]

@@ -105,7 +105,7 @@ class RecordQuery:
 
         Returns None unless the records are uniform and none fails; the caller then falls back to `apply`.
         """
-        if len(records) < BATCH_RECORDS_MIN or self._aggregates.operands:
+        if len(records) < BATCH_RECORDS_MIN or any(item.role != "nested" for item in self._aggregates.operands):
             return None
         if self._batches_to_skip:
             self._batches_to_skip -= 1
@@ -123,7 +123,8 @@ class RecordQuery:
         prepared = self._prepared.get(batch.layout) or self._prepare(batch.layout)
         rows = zip(*batch.bound, *(repeat(None) for _ in prepared.absent), strict=False)
         self._deadline = 0.0
-        results = list(map(sqlite3.Cursor.fetchall, map(self._cursor.execute, repeat(prepared.statement), rows)))
+        executions = map(sqlite3.Cursor.fetchall, map(self._cursor.execute, repeat(prepared.statement), rows))
+        results = self._aggregates.run(lambda: list(executions), self._reader.warn, batch.layout.types)
         if self._reader.is_filter or not any(results):
             return list(chain.from_iterable(map(repeat, records, map(len, results))))
         return (prepared.plan or self._plan(prepared, batch.layout)).records(results, batch)

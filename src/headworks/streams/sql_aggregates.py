@@ -3,6 +3,8 @@
 SQLite ranks "9.5" above "1200", and counts "nan" as 0. So each operand of an aggregate passes through a function:
 
     avg(probe ->> 'celsius' * 1.8)   →   avg(headworks_reading(0, probe ->> 'celsius') * 1.8)
+
+So does a nested field in other arithmetic, or in a comparison with a number. `sql_rows.py` converts top-level fields.
 """
 
 from __future__ import annotations
@@ -23,6 +25,8 @@ _INSERTED = re.compile(r"headworks_reading\(\d+, |/\*\*/\)")
 _ARITHMETIC = {"+", "-", "*", "/", "%"}
 _LOOSER = {"case", "and", "or", "not", "is", "in", "like", "glob", "between", "<", ">", "=", "&", "|", "~"}
 _NUMBER_TYPES = {"real", "double", "float", "int", "integer", "bigint", "numeric", "decimal"}
+_NUMBER_BEFORE = re.compile(r"(?:^| )(?:[-+*/%]|[\d.]\S* [<>=!](?: [>=])?)$")
+_NUMBER_AFTER = re.compile(r"[-+*/%](?: |$)|(?:[<>=!](?: [>=])?|between) (?:- )?[\d.]")
 NESTING_MAX = 100
 _T = TypeVar("_T")
 
@@ -39,7 +43,9 @@ class _Node:
 
 @dataclass
 class _Operand:
-    """`role`: `extreme` for the whole argument of min or max, `cast` in a cast to a number, and otherwise `number`."""
+    """`role`: `extreme` for the whole argument of min or max, `cast` in a cast to a number, `nested` outside
+    aggregates, and otherwise `number`.
+    """
 
     text: str
     role: str
@@ -54,7 +60,12 @@ class Aggregates:
 
     def __init__(self, sql: str) -> None:
         self.operands, insertions = list[_Operand](), list[tuple[int, int, str]]()
-        for nodes, role in _aggregated(_parse(sql)):
+        tree = _parse(sql)
+        operands = list(_aggregated(tree))
+        covered = [range(nodes[0].start, nodes[-1].end) for nodes, _ in operands]
+        if not re.search(r"\b(typeof|json_type)\b", sql, re.IGNORECASE):
+            operands += [(path, "nested") for path in _nested(tree) if not any(path[0].start in at for at in covered)]
+        for nodes, role in operands:
             start, end = nodes[0].start, nodes[-1].end
             insertions += [(start, 1, f"headworks_reading({len(self.operands)}, "), (end, 0, "/**/)")]
             self.operands.append(_Operand(sql[start:end].replace("`", ""), role))
@@ -88,13 +99,19 @@ class Aggregates:
             operand.has_numbers = operand.has_numbers or value is not None
             return value
         number = number_or_text(value)
+        if operand.role == "nested" and number is value:
+            outcome = "count as null" if is_placeholder(value) else "are not compared or computed as numbers"
+            operand.warning = (
+                operand.warning or f"`{operand.text}` has strings such as {example(value)}, which {outcome}"
+            )
+            return None if is_placeholder(value) else value
         if operand.role == "extreme":
             operand.has_numbers |= number is not value
             operand.is_text |= number is value and not is_placeholder(value) and value != ""
             if operand.is_text:
                 return value
             operand.was_converted = True
-        elif NUMERIC.fullmatch(value) or (operand.role == "cast" and NUMERIC.match(value)):
+        elif operand.role != "nested" and (NUMERIC.match if operand.role == "cast" else NUMERIC.fullmatch)(value):
             return value
         if number is not value:
             return number if type(number) is int else float(number)
@@ -132,6 +149,25 @@ def _aggregated(nodes: list[_Node]) -> Iterator[tuple[list[_Node], str]]:
         if before in ("sum", "avg", "total", "min", "max") and is_single:
             yield from _operands(argument, "extreme" if before in ("min", "max") else "number")
         yield from _aggregated(node.children)
+
+
+def _nested(nodes: list[_Node]) -> Iterator[list[_Node]]:
+    """The `->>` paths and `json_extract` calls next to an arithmetic operator, or to a comparison with a number."""
+    words, index = ["", "", *(node.word for node in nodes), "", "", ""], 0
+    while index < len(nodes):
+        at, length = index + 2, 1
+        while words[at + length].startswith("->") and words[at + length + 1]:
+            length += 2
+        is_call = words[at : at + 2] == ["json_extract", "("]
+        is_path = length > 1 and words[at + length - 2].startswith("->>") and words[at] != "("
+        length = 2 if is_call else length
+        before, after = " ".join(words[max(0, at - 3) : at]), " ".join(words[at + length : at + length + 4])
+        is_whole = not words[at + length].startswith(("->", "|")) and words[at - 1] not in ("|", ".")
+        if (is_call or is_path) and is_whole and (_NUMBER_BEFORE.search(before) or _NUMBER_AFTER.match(after)):
+            yield nodes[index : index + length]
+        else:
+            yield from (path for node in nodes[index : index + length] for path in _nested(node.children))
+        index += length
 
 
 def _operands(nodes: list[_Node], role: str) -> Iterator[tuple[list[_Node], str]]:

@@ -18,7 +18,7 @@ from math import inf
 from typing import Any, NamedTuple
 
 from headworks.errors import Refused
-from headworks.model.device_values import NUMERIC, number_or_text
+from headworks.model.device_values import NUMERIC, is_placeholder, number_or_text
 from headworks.model.escaping import encode_json
 from headworks.model.field_types import BOOLEAN, FLOAT64, FRACTIONAL, FieldType, FieldTypes, fits
 from headworks.model.wire_format import without_schema_id
@@ -217,16 +217,21 @@ class RowReader:
         """The function that prepares values of one Python type for SQLite, if they need one."""
         name, usage = column.casefold(), self._usage
         is_fractional = declared is not None and declared.kind in FRACTIONAL
+        is_compared = name in usage.compared_with_number and self.names.isdisjoint(("typeof", "json_type"))
         if kind is str:
             if is_fractional:
                 return lambda text: _NON_FINITE.get(text, text)
-            if name in usage.compared_with_number and "typeof" not in self.names:
+            if is_compared and (name == "key" or declared is not None or name in usage.compared_with_string):
                 self.warn(f"`{column}` is a string but is compared with a number; use cast({column} as real)")
+            elif is_compared:
+                return partial(self._compared_string, column)
             if operands := usage.compared_with_times.get(name):
                 return partial(self._checked_time, column, operands)
             return partial(self._checked_string, column) if name in self._unguarded else None
         if kind in (dict, list):
-            return field_text
+            if is_compared:
+                self.warn(f"`{column}` has arrays or objects but is compared with a number, so they count as null")
+            return (lambda _: None) if is_compared else field_text
         if kind not in (bool, int, float, Decimal):
             return None
         if name in usage.compared_with_string and not ("typeof" in self.names or name in usage.in_arithmetic):
@@ -258,10 +263,22 @@ class RowReader:
                 self.warn(f"`{column}` is compared as a string with a different time format or offset; {advice}")
         return text
 
-    def _checked_string(self, column: str, text: str) -> str:
-        if not NUMERIC.fullmatch(text) and "typeof" not in self.names:
-            self.warn(f"`{column}` has non-numeric strings, which arithmetic treats as 0 or truncates")
+    def _checked_string(self, column: str, text: str) -> str | None:
+        if NUMERIC.fullmatch(text) or "typeof" in self.names:
+            return text
+        if is_placeholder(text):
+            self.warn(f"`{column}` has placeholders, which count as null")
+            return None
+        self.warn(f"`{column}` has non-numeric strings, which arithmetic treats as 0 or truncates")
         return text
+
+    def _compared_string(self, column: str, text: str) -> float | str | None:
+        """SQLite ranks every string above every number."""
+        if is_placeholder(text):
+            return self._checked_string(column, text)
+        if isinstance(number := number_or_text(text), str):
+            self.warn(f"`{column}` is a string but is compared with a number; use cast({column} as real)")
+        return float(number) if isinstance(number, Decimal) else number
 
     def warn(self, warning: str) -> None:
         """Add to `warnings`."""

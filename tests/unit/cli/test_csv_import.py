@@ -129,3 +129,8 @@ def test_fields_set_types_and_times():
 def test_a_value_that_a_field_cannot_interpret_rejects_the_file(field, message):
     with pytest.raises(Refused, match=message):
         parse("a,b\n2026-01-01 00:00:00,1\n1970-01-01 00:00:05,E17\n", fields=(field, "s=b text"))
+
+
+def test_a_numeric_marker_matches_every_spelling_of_the_number():
+    assert [row["a"] for row in parse(b"a,b\n-9999.0,D\n2.5,D\n", nulls=("-9999",))] == [None, 2.5]
+    assert [row["c"] for row in parse(b"a;b\n-999,90;E\n2,5;E\n", fields=("c=a float null=-999,9",))] == [None, 2.5]

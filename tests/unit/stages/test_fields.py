@@ -295,3 +295,26 @@ def test_a_time_field_in_sql_is_in_the_stage_zone(monkeypatch: pytest.MonkeyPatc
         transform = Sql(f"select {column} as time, v from records")
         transform.apply("", 0, [message(f'{{"Time":"{sent}","v":1}}')])
         assert warning in transform.doubt
+
+
+@pytest.mark.parametrize("copies", [1, 20])
+@pytest.mark.parametrize(
+    "condition",
+    ["w > 2000", "2000 <= w", "w * 1 > 2000", "p ->> 'w' > 2000", "2000 < p -> 'q' ->> 'w'", "0 - p ->> 'w' < -2000",
+     "json_extract(p, '$.w') between 2000 and 9999", "(select p ->> 'w' >= 2000)"],
+)  # fmt: skip
+def test_a_placeholder_is_neither_above_nor_below_a_threshold(condition: str, copies: int) -> None:
+    transform = Sql(f"select case when {condition} then 'on' when not ({condition}) then 'off' end as s from records")
+    payloads = [json.dumps({"w": w, "p": {"w": w, "q": {"w": w}}}) for w in (2500, "15", "2500.5", "unavailable")]
+    assert [row["s"] for row in read(transform, *payloads * copies)] == ["on", "off", "on", None] * copies
+    assert "count as null" in transform.doubt
+
+
+def test_an_array_is_not_above_a_threshold() -> None:
+    transform = Sql("select * from records where w > 2000")
+    assert read(transform, '{"w":[12,0]}', '{"w":"2500.50"}') == [{"w": "2500.50"}] and "arrays" in transform.doubt
+
+
+def test_a_proposal_points_out_a_local_time_and_keeps_versions_as_text() -> None:
+    lines = proposal([message('{"Time":"2026-10-26T02:33:20","fw":"1.10"}')], "")
+    assert lines[1].endswith("(it is at UTC-5)") and lines[2] == "  fw: text"

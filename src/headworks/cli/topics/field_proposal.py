@@ -7,7 +7,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from datetime import UTC
+from datetime import UTC, timedelta, timezone
 from decimal import Decimal
 from typing import Any
 
@@ -19,8 +19,9 @@ from headworks.streams.log.record_batch import Record
 
 PROPOSED_MAX = 40
 YEAR_S = 365 * 86400
+OFFSET_HOURS_MAX = 14
 _TIME_NAME = re.compile(r"time|timestamp|ts|date_?time|dateutc|at|last_seen|received_at|measured_at", re.IGNORECASE)
-_IDENTIFIER = re.compile(r"(.*_)?(id|eui|serial|zip|version|firmware)", re.IGNORECASE)
+_IDENTIFIER = re.compile(r"(.*_)?(id|eui|serial|sn|mac|imei|zip|code|version|ver|firmware|fw)", re.IGNORECASE)
 Path = tuple[str, ...]
 
 
@@ -33,16 +34,18 @@ def proposal(records: Sequence[Record], payload_format: str) -> list[str]:
                 for path, value in _leaves(document, ()):
                     samples[path] += [] if value is None or value == "" or is_placeholder(value) else [value]
     now_ms, entries = records[-1].timestamp_ms, dict[str, str]()
+    note = ""
     for path, values in list(samples.items())[:PROPOSED_MAX]:
         steps = [step if re.fullmatch(r"\w[\w:-]*", step) else f"'{step}'" for step in path]
         text = "." * (field_type(".".join(steps)) is not None) + ".".join(steps)
         if "time" not in entries and _TIME_NAME.fullmatch(path[-1]) and _are_times(values, now_ms):
-            entries["time"] = text
+            entries["time"], note = text, _zone_note(values, now_ms)
         else:
             name = _name(path, entries)
             entries[name] = f"{text * (text != name)} {_type(name, values, now_ms)}".strip()
     lines = [
         f"  {name}: {text if re.fullmatch(r'[A-Za-z][A-Za-z0-9_. ]*', text) else json.dumps(text)}"
+        + note * (name == "time")
         for name, text in entries.items()
     ]
     return [*[f"format: {chosen}"] * (chosen != "json"), "fields:", *lines] if lines else []
@@ -80,6 +83,15 @@ def _are_times(values: list[Any], now_ms: int) -> bool:
         is_recent = any(abs(time - now_ms / 1000) < YEAR_S for time in times)
         return is_recent or (bool(values) and all(type(value) is str and ":" in value for value in values))
     return False
+
+
+def _zone_note(values: list[Any], now_ms: int) -> str:
+    """A comment for times without an offset. Only the user knows the device's zone, with its daylight saving time."""
+    if parse_time(values[-1], UTC, now_ms) == parse_time(values[-1], timezone(timedelta(hours=1)), now_ms):
+        return ""
+    hours = round((parse_time(values[-1], UTC, now_ms).timestamp() - now_ms / 1000) / 900) / 4
+    observed = f" (it is at UTC{hours:+g})" if abs(hours) <= OFFSET_HOURS_MAX else ""
+    return f"  # no offset: add zone=NAME unless the device uses the stage's zone{observed}"
 
 
 def _type(name: str, values: list[Any], now_ms: int) -> str:

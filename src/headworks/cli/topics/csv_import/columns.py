@@ -9,6 +9,7 @@ import re
 import shlex
 from collections.abc import Collection, Sequence
 from decimal import Decimal
+from functools import cached_property
 
 from headworks.errors import Refused
 
@@ -36,6 +37,7 @@ class Column:
         self.marks = set(decimal or ".,")  # the decimal separators that fit all numbers so far
         self.is_empty, self.is_declared = True, False  # `--field` interprets the cells that are not numbers
         self.warning = ""
+        self.field_nulls: list[str] = []  # the markers of `--field` that are written with a decimal comma
         self.separated = ""  # the first number that contains a point or a comma
         self._numbers = self._booleans = self._others = 0
         self._first_other, self._repeats = (0, ""), 0
@@ -85,11 +87,19 @@ class Column:
             return None
         if self.is_declared and not _NUMBERS[max(self.marks)].fullmatch(text):
             return text
-        return (
-            _BOOLEANS[text.lower()]
-            if self._booleans and not self.is_declared
-            else Decimal(text.translate(_NORMALIZE[max(self.marks)]))
-        )
+        if self._booleans and not self.is_declared:
+            return _BOOLEANS[text.lower()]
+        number = self._number(text)
+        return None if number in self._null_numbers else number
+
+    def _number(self, text: str) -> Decimal:
+        return Decimal(text.translate(_NORMALIZE[max(self.marks)]))
+
+    @cached_property
+    def _null_numbers(self) -> set[Decimal]:
+        """The numeric markers, once the decimal separator is known: -9999 also matches -9999.0."""
+        markers = (*self._nulls, *self.field_nulls)
+        return {self._number(text) for text in markers if _NUMBERS[max(self.marks)].fullmatch(text)}
 
 
 def resolve_types(columns: Sequence[Column], delimiter: str) -> None:

@@ -62,6 +62,7 @@ class CsvTable:
         for rule in rules:
             column = columns[names.index(rule.path[0])]
             column.is_declared |= bool(rule.type or rule.nulls)
+            column.field_nulls += [text for text in rule.nulls if "," in text]
             column.is_string |= rule.type in (TEXT, TIMESTAMPTZ)
         if self._interpreter and self._interpreter.is_fixed:  # the contents of unused columns do not matter
             for column in columns:
