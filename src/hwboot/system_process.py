@@ -133,7 +133,7 @@ class System:
     def hangs(self, run: Run) -> None:
         """Replace it after two missed heartbeats. SIGABRT makes it dump its stack."""
         if run.misses >= 2:
-            log("system process is unresponsive; replacing it")
+            log(f"system process missed {run.misses} heartbeats; replacing it")
             self._runs.stop(run, signal.SIGABRT, ABORT_S)
 
     def command(self, action: str) -> None:

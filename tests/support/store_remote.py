@@ -116,10 +116,13 @@ class HeldLine(Line):
         super().__init__(connection)
         self.open = asyncio.Event()
         self.open.set()
+        self.is_holding = False
 
     async def recv(self) -> bytes | str:
         message = await super().recv()
+        self.is_holding = True
         await self.open.wait()
+        self.is_holding = False
         return message
 
 

@@ -24,7 +24,7 @@ from headworks.errors import Error
 from headworks.model.specs import BrokerSpec, BrokerUserSpec
 from headworks.model.stages import StageSpec, quoted
 from headworks.streams.access import BrokerUser
-from headworks.streams.broker.login import LOGIN_FRAME_BYTES_MAX, LOGIN_S
+from headworks.streams.broker.login import LOGIN_FRAME_BYTES_MAX
 from headworks.streams.broker.problem_reports import listener_problems
 from headworks.streams.broker.server.external_listener import DESCRIPTORS
 from headworks.streams.broker.usage import Quota, read_usage
@@ -304,10 +304,10 @@ def test_large_requests_are_taken_after_the_login(secured: Secured) -> None:
 
 
 def test_a_wrong_password_ends_the_connection(secured: Secured) -> None:
-    with tls(secured) as client:
+    with tls(secured) as earlier, tls(secured) as client:
         assert log_in(client, "mistyped") == KafkaError.SASL_AUTHENTICATION_FAILED
-        refused_at = time.monotonic()
-        assert has_ended(client) and time.monotonic() - refused_at < LOGIN_S / 2, "before the time for a login is over"
+        assert has_ended(client)
+        assert log_in(earlier) == 0, "the login timeout would have closed the earlier connection first"
 
 
 def test_nothing_is_answered_before_the_login(secured: Secured) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import time
 from contextlib import suppress
@@ -65,9 +66,8 @@ def test_a_killed_system_comes_back_and_units_stay(node: Node) -> None:
 def test_a_hung_system_is_replaced_and_says_where_it_hung(node: Node) -> None:
     node.start([*PYTHON, "-c", HANGS], watchdog_s=1, load_s=60)
     pid = system(node, "up")["pid"]
-    since = time.monotonic()
     wait_for(lambda: not alive(pid), "the end of the hung process")
-    assert 1 < time.monotonic() - since < 8, "two signs of life were missing, not ten"
+    assert re.findall(r"missed (\d+) heartbeats", Path(node.home, "runtime/boot/log").read_text())[0] == "2"
     wait_for(lambda: "here_it_hangs" in Path(node.home, "runtime/system/log").read_text(), "its last words")
     wait_for(lambda: node.hello()["system"]["pid"] not in (None, pid), "a new system process")
 

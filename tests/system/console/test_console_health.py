@@ -13,11 +13,12 @@ import pytest
 from playwright.sync_api import Browser, Route, expect
 
 from headworks.model.specs import HealthSettings, PlatformSpec
+from headworks.system.health.survey import EVERY_S
 from support.browser import Tab, browsing
 from support.disks import fill, mounted
 from support.platform import Platform, running, service
 
-SOON_S = 5.0
+SOON_S = EVERY_S / 2  # measured on request, not by the periodic survey
 SLOW_MS = 1000
 
 
@@ -58,7 +59,7 @@ def answer_slowly(route: Route) -> None:
 
 @pytest.mark.alone
 @pytest.mark.parametrize("slow_answers", [0, pytest.param(2, marks=pytest.mark.nightly)])
-def test_a_full_disk_is_on_its_row_within_five_seconds(
+def test_a_full_disk_is_on_its_row_before_the_next_survey(
     tab: Tab, platform: Platform, tmp_path: Path, slow_answers: int
 ) -> None:
     with mounted(tmp_path / "disk", "size=10m"):

@@ -1,4 +1,4 @@
-"""Real faults appear in the right row of `GET /v1/health` within two polls."""
+"""Real faults appear in the right row of `GET /v1/health` before the next periodic survey."""
 
 from __future__ import annotations
 
@@ -18,12 +18,13 @@ from websockets.sync.client import unix_connect
 
 from headworks.model.specs import HealthSettings, PlatformSpec, TopicSpec
 from headworks.model.triggers import Data
+from headworks.system.health.survey import EVERY_S
 from support.cli import HW
 from support.disks import fill, mounted
 from support.platform import Platform, running, service, task
 from support.waiting import wait_for
 
-SOON_S = 5.0
+SOON_S = EVERY_S / 2  # measured on request, not by the periodic survey
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +50,7 @@ def row(platform: Platform, part: str) -> Any:
 
 
 def shown(platform: Platform, part: str, fault: Callable[[], object], state: str) -> Any:
-    """The row after a fault. It has to change soon: a look takes no longer than it should, and two are enough."""
+    """Cause a fault, and return the row once it has changed to `state`."""
     before = row(platform, part)
     assert before["state"] == "ok", before
     fault()

@@ -16,7 +16,7 @@ from support.cli import HW, Done, Site
 from support.nodes import frozen, joined
 from support.processes import started
 from support.terminal import Terminal
-from support.waiting import wait_for
+from support.waiting import TIMEOUT_S, wait_for
 
 NAMES = ("main", "edge-1", "edge-2")
 UNITS = """
@@ -169,7 +169,7 @@ def test_a_node_that_hangs_is_named_and_the_rest_is_shown(nodes: Nodes) -> None:
         assert AWAY.search(shown.err)
         alone = nodes["main"].hw("ps", "--node", "edge-2")
         assert alone.code == 69 and AWAY.search(alone.err)
-    assert took_s < 10  # it waits for 4 s at most, on a busy machine
+    assert took_s < TIMEOUT_S / 2, "it does not wait for the frozen node"
     wait_for(lambda: listed(nodes["main"].hw("ps", "api")) == ["api", "api@edge-1", "api@edge-2"])
 
 

@@ -354,13 +354,18 @@ def versions(machine: Machine) -> set[str]:
     return {line for line in listed if not line.endswith(("not-installed", "config-files"))}
 
 
+def installed_files(machine: Machine) -> str:
+    """The paths that an installation would create. Some may already exist on the host, whose files are visible."""
+    return machine.run("find /etc/systemd/system /opt -maxdepth 3 -name nginx.service -o -name headworks | sort")
+
+
 def is_refused(machine: Machine, reason: str) -> None:
-    before = versions(machine)
+    before, files = versions(machine), installed_files(machine)
     told = machine.run("/opt/kit/boot.sh", code=1)
     assert versions(machine) == before
     assert "cannot install the packages nginx libnginx-mod-stream\n" in told and "hint: " in told
     assert reason in told, told
-    assert machine.run("find /etc/systemd/system /opt -name nginx.service -o -name headworks") == ""
+    assert installed_files(machine) == files
 
 
 def test_packages_that_do_not_fit_change_nothing(tmp_path: Path) -> None:
@@ -368,6 +373,7 @@ def test_packages_that_do_not_fit_change_nothing(tmp_path: Path) -> None:
         debs = machine.root / "opt/kit/debs"
         package(debs, "libnginx-mod-stream", Depends="nginx")
         package(debs, "nginx", Depends="libc6 (>= 99)")
+        machine.run("mkdir -p /opt/checkout/src/headworks")  # as on a host that has the source there
         is_refused(machine, "nginx : Depends: libc6 (>= 99)")
 
 
@@ -435,7 +441,7 @@ def test_only_needed_packages_are_installed_also_after_a_kill(tmp_path: Path) ->
         assert "has no compatible Headworks wheel" in machine.run("/opt/kit/boot.sh", code=1)
         new = {"needed 1.0-2 installed", "nginx 9.0-1 installed", "libnginx-mod-stream 9.0-1 installed"}
         assert versions(machine) ^ before == new | {"needed 1.0-1 installed"}
-        assert machine.run("find /etc/systemd/system /opt -name nginx.service -o -name masked") == ""
+        assert machine.run("find /etc/systemd/system /opt/headworks -name nginx.service -o -name masked") == ""
 
 
 @pytest.mark.nightly

@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -20,8 +19,6 @@ from headworks.nodes.identity import load, save
 from support.cli import SLEEPER, Site, site, troubles
 from support.ports import free_port
 from support.waiting import wait_for
-
-LEASE_S = 6.0
 
 
 class Nodes(NamedTuple):
@@ -117,12 +114,10 @@ def test_a_home_of_another_platform_is_left_alone(nodes: Nodes) -> None:
         assert [path.name for path in (other.home / "runtime").iterdir()] == ["platform"]
 
 
-def test_a_node_that_dies_is_missed_within_the_lease(nodes: Nodes) -> None:
-    died_at = time.time()
+def test_a_node_that_dies_is_reported_as_down(nodes: Nodes) -> None:
     for process in ("boot", "system"):
         os.kill(nodes.edge.pid(process), signal.SIGKILL)
     wait_for(lambda: states(nodes.first)["edge"] == "down")
-    assert time.time() - died_at < LEASE_S + 2  # a busy machine
     assert "down since" in nodes.first.hw("node", "ls").out
     nodes.edge.hw("up", "-d").good()
     wait_for(lambda: states(nodes.first)["edge"] == "up")

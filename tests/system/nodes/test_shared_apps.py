@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -44,7 +43,6 @@ services:
     upgrade: {{healthy_for: 200ms}}
 """
 SLEEPS = "exec sleep 86400"
-REPLACED_S = 7.5  # after the death of a node
 
 
 @pytest.fixture(scope="module")
@@ -121,10 +119,10 @@ def test_an_earlier_release_returns_on_all_nodes(nodes: list[Site]) -> None:
 
 
 def test_the_instances_of_a_dead_node_run_on_the_other_one_until_it_is_back(nodes: list[Site]) -> None:
-    before, died_at = running(nodes[0]), time.monotonic()
+    """simulation/test_failover_time.py checks how soon."""
+    before = running(nodes[0])
     power_off(nodes[1])
     wait_for(lambda: "api.1" in running(nodes[0]))
-    assert time.monotonic() - died_at < REPLACED_S + 1  # a busy machine
     nodes[1].hw("up", "-d").good()
     wait_for(lambda: [running(one).keys() for one in nodes] == [{"api.1", "db"}, {"api.2"}], "one on each node again")
     assert running(nodes[0])["db"] == before["db"]

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-import time
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -33,7 +32,6 @@ services:
   api: {command: [sleep, "86400"], node: any, instances: 2, ready: spawned, upgrade: {healthy_for: 100ms}}
 """
 KEY = "/shared/user/bread"
-REPLACED_S = 7.5  # after the death of a node
 
 
 class Plant(NamedTuple):
@@ -171,9 +169,7 @@ def test_the_first_node_may_be_lost_for_good(plant: Plant) -> None:
     plant.first.hw("deploy", str(folder)).good()
     assert sorted([*running(plant.first), *running(plant.edge)]) == ["api.1", "api.2"]
     power_off(plant.first)
-    lost_at = time.monotonic()
     wait_for(lambda: running(plant.edge) == {"api.1", "api.2"})
-    assert time.monotonic() - lost_at < REPLACED_S + 1  # a busy machine
     word = plant.edge.hw("node", "invite", "--json").good().json["word"]
     with site() as third:
         third.hw("node", "join", word, "--node", "third", "--address", f"127.0.0.1:{free_port()}").good()

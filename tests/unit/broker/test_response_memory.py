@@ -96,17 +96,16 @@ def test_who_takes_nothing_while_others_wait_is_parted_with(
 def test_who_is_slow_stays_connected_while_no_other_waits(
     broker: Broker, loop: EventLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(response_memory, "SLOW_MS", 20)
+    now_ms = loop.now_ms()
+    monkeypatch.setattr(loop, "now_ms", lambda: now_ms)
     clients = [Client(broker)]
     while clients[-1].size:
         clients.append(Client(broker))
     clients[0].pending.sent()
     loop.last_turn()
     assert clients[-1].size, "it had to wait, and has its answer"
-    over: list[bool] = []
-    loop.at(loop.now_ms() + 100, lambda: over.append(True))
-    while not over:
-        loop.turn()
+    now_ms += 2 * response_memory.SLOW_MS
+    loop.last_turn()
     assert not any(client.told for client in clients)
 
 

@@ -32,9 +32,10 @@ def test_a_change_while_it_is_answered_is_not_missed() -> None:
 
 def test_a_slow_answer_is_asked_for_rarely() -> None:
     question = PeriodicQuery(lambda: time.sleep(0.1) or {}, 0.0, depends_on_units=True)
+    asked_at = time.monotonic()
     question.answer()
     question.hurry()
-    assert question.due_at > time.monotonic() + 1.5, "it takes a twentieth of the time at most"
+    assert question.due_at > asked_at + 1.5, "it takes a twentieth of the time at most"
 
 
 def test_an_exception_in_the_background_reaches_the_loop() -> None:

@@ -152,7 +152,7 @@ async def test_a_write_that_is_still_on_its_way_does_not_arrive_after_a_read() -
         engine = client.engine
         assert isinstance(engine, Remote)
         assert engine._connection is not None
-        await asyncio.sleep(0.05)  # until the write is on its way
+        await until(lambda: lines[0].is_holding, "the write to be in transit")
         await engine._connection._link._connection.close()
         with pytest.raises(Unknown, match="the connection was lost"):
             await putting
