@@ -1,10 +1,10 @@
 # For developers: see CONTRIBUTING.md.
 python := .venv/bin/python
 
-.PHONY: help environment check test fix bench sim endurance nightly docs jmx clean
+.PHONY: help environment check test fix bench sim endurance nightly coverage release-check docs jmx clean
 
 help:  ## list the targets
-	@grep -E '^[a-z]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/'
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/'
 
 environment:
 	@scripts/environment modbus test
@@ -35,6 +35,18 @@ nightly: environment  ## run every test at full size with new seeds (hours; 90 m
 	$(python) benchmarks/soak.py $(if $(SMALL),--minutes 2) || failed="$$failed soak"; \
 	$(python) benchmarks/store_faults.py $(if $(SMALL),--events 50000 --faults 10) || failed="$$failed store_faults"; \
 	if [ -n "$$failed" ]; then echo "failed:$$failed"; exit 1; fi
+
+coverage: export COVERAGE_RCFILE := scripts/coverage.ini
+coverage: environment  ## measure the branch coverage of TESTS (default: the unit tests and stories)
+	@$(python) -m pip install --quiet --disable-pip-version-check 'coverage>=7.10'
+	@rm -rf build/coverage
+	@$(python) -m coverage run -m pytest -q -m 'not nightly and not alone' $(or $(TESTS),tests/unit tests/stories); status=$$?; \
+	$(python) -m coverage combine --quiet && \
+	$(python) -m coverage html $(if $(ONLY),--include='$(ONLY)') && \
+	$(python) -m coverage report $(if $(ONLY),--include='$(ONLY)') && exit $$status
+
+release-check: environment  ## run the checks for a release, or only PARTS: wheel git suite endurance vm nightly
+	@$(python) scripts/release_check.py $(if $(SMALL),--small) $(PARTS)
 
 docs: environment  ## build the manual as a searchable site and check its links
 	@.venv/bin/mkdocs build --strict

@@ -1,0 +1,58 @@
+"""The summary and the exit status of `make release-check` never hide a part that failed or did not run."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from release_check import ROOT, check, main, parts, run
+
+
+def interrupt() -> None:
+    raise KeyboardInterrupt
+
+
+PARTS = {
+    "bad": partial(run, "false"),
+    "missing": partial(run, "/nonexistent"),
+    "interrupted": interrupt,
+    "good": partial(run, "true"),
+}
+
+
+def summary(capsys: pytest.CaptureFixture[str]) -> list[str]:
+    rows = capsys.readouterr().out.partition("Release check of")[2].splitlines()[1:]
+    return [re.sub(r" in \d+ s", "", row.split(maxsplit=1)[1]) for row in rows]
+
+
+def test_a_failure_does_not_stop_later_parts(capsys) -> None:
+    assert check(PARTS, ["bad", "missing", "good"], None) == 1
+    assert summary(capsys) == ["FAILED", "FAILED", "not run", "passed"]
+
+
+def test_separate_runs_share_one_summary(capsys, tmp_path: Path) -> None:
+    assert check(PARTS, ["bad"], tmp_path / "commit.json") == 1
+    capsys.readouterr()
+    assert check(PARTS, ["good"], tmp_path / "commit.json") == 0
+    assert summary(capsys) == ["FAILED (earlier run)", "not run", "not run", "passed"]
+
+
+def test_an_interrupted_run_fails_despite_an_earlier_success(capsys, tmp_path: Path) -> None:
+    assert check(PARTS, ["good"], tmp_path / "commit.json") == 0
+    capsys.readouterr()
+    assert check(PARTS, ["interrupted", "good"], tmp_path / "commit.json") == 1
+    assert summary(capsys) == ["not run"] * 4
+
+
+def test_an_unknown_part_is_a_usage_error(capsys) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        main(["whel"])
+    assert "choose from wheel, git" in capsys.readouterr().err
+
+
+def test_the_scheduled_workflow_runs_every_part() -> None:
+    names = ", ".join(f'"{name}"' for name in parts(small=False))
+    assert f"[{names}]" in (ROOT / ".github/workflows/ci.yml").read_text()
