@@ -85,6 +85,17 @@ def test_a_unit_on_another_node_waits_for_its_account_and_loses_it(nodes: list[S
     assert b"password authentication failed" in login().stderr
 
 
+def test_a_movable_unit_keeps_its_binding(nodes: list[Site]) -> None:
+    server, client = nodes
+    movable = f"{LOGIN}, {QUICK}, node: any"
+    assert (
+        "not part of the app" in deploy(server, "shop", f"services: {{web: {{{movable}, depends_on: [main/db]}}}}").err
+    )
+    deploy(server, "shop", f"services: {{web: {{{movable}}}}}").good()
+    server.hw("node", "drain", "server").good()
+    client.until("web", "ready")
+
+
 def test_a_bound_unit_starts_on_a_node_that_boots_offline(nodes: list[Site]) -> None:
     server, client = nodes
     deploy(server, "shop", f"services: {{web: {{{IDLE}, {QUICK}, bind: [db], node: client}}}}").good()

@@ -360,7 +360,8 @@ def problems(release: Release) -> Iterator[str]:
         for trigger in unit.triggers if unit.kind == "task" else ():
             if reason := _bound_to_node(unit, trigger):
                 yield f"{short} can run on several nodes, but {reason}; set `node:` to a single node"
-        if outside := next((other for other in needs(unit) if other not in units), ""):
+        bound = {other for binding in unit.bindings for other in binding.dependencies}  # dropped on other nodes
+        if outside := next((other for other in needs(unit) if other not in units and other not in bound), ""):
             yield f"{short} can run on several nodes, but depends on {outside}, which is not part of the app"
 
 
