@@ -89,6 +89,29 @@ def remove_replicated(cli: CliContext, definition: Definition, *, confirmed: boo
     cli.message(f"removed {name} from {nodes}; if a platform.yaml still declares it, `hw apply` creates it again")
 
 
+def recover_replicated(cli: CliContext, old: Definition, node: str, *, empty: bool, confirmed: bool) -> str:
+    """`hw service recover`. Returns the node of the remaining member."""
+    from headworks.operations.services import replicated
+
+    name, client = old.name, cli.client()
+    node = replicated.recovery_source(client, old, node, empty=empty)
+    new = replicated.recovered(client, old, node, empty=empty)
+    lines = [
+        f"{name} restarts on {node} without any data"
+        if empty
+        else f"{name} restarts from the data on {node}; writes that this member or its backup lacks are lost, "
+        "even if they were acknowledged"
+    ]
+    if dropped := ", ".join(member.node for member in old.members if member not in new.members):
+        lines.append(f"the members on {dropped} are removed and must not be serving clients; their data is set aside")
+    if not confirmed:
+        raise Refused("\n  ".join([f"recovering {name} can lose data:", *lines]), hint="confirm with --yes")
+    cli.message("\n".join(lines), "yellow")
+    replicated.submit(client, new, force=True)
+    replicated.wait(client, name, cli.message)
+    return node
+
+
 def upgrade_replicated(cli: CliContext, old: Definition, version: str) -> Answer:
     """`hw service upgrade`."""
     from headworks.config.recipes.versions import major

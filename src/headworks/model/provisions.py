@@ -67,6 +67,7 @@ class Provision(Struct, frozen=True, omit_defaults=True):
     # Only for replicated services:
     member: str = ""  # `Definition.member_key` of this node's member
     synced: tuple[str, ...] = ()  # the command that checks whether the member has caught up
+    recover: tuple[str, ...] = ()  # the command that turns the stopped member into a service of one
     clients: tuple[Client, ...] = ()  # on all nodes
     granted: tuple[str, ...] = ()  # the units among them whose accounts have been created
 

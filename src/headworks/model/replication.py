@@ -46,6 +46,7 @@ class Definition(Struct, frozen=True):
     authority: str = ""  # identifies the Headworks cluster
     forced: bool = False  # members apply this revision without waiting for each other
     removed: bool = False
+    recovery: str = ""  # identifies the last `hw service recover`, whose hook the only founder runs once
 
     @property
     def stamp(self) -> Stamp:

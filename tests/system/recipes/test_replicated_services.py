@@ -42,6 +42,7 @@ replication:
   synced: [sh, -c, 'truncate -c -s +1 $SHARED/lag.$MEMBER_ID; test ! -e $SHARED/lag.$MEMBER_ID']
   join: [touch, "${data_dir}/joined"]
   leave: [sh, -c, 'echo "$FORMER_MEMBERS" > $DATA/left']
+  recover: [sh, -c, 'echo "$MEMBERS" >> $DATA/recovered']
 binding: {DB: "${username}@${servers}"}
 """
 PORT = free_port()
@@ -182,6 +183,28 @@ def test_a_member_that_lost_its_data_needs_a_new_id(cluster: Cluster) -> None:
     assert "\n5 d " in data(node, "members")
     assert "nothing to change" in apply(cluster, "b", "abd").good().out
     assert "up to date" in node.hw("service", "upgrade", "db").good().out
+
+
+def test_a_minority_is_recovered_with_its_data_or_without(cluster: Cluster) -> None:
+    first = cluster["a"]
+    assert "3 of 3 members in sync" in first.hw("service", "recover", "db", "--yes").err
+    for name in "bd":
+        cluster[name].hw("down", "--force").good()
+    assert "no reachable member on b" in first.hw("service", "recover", "db", "b", "--yes").err
+    assert "even if they were acknowledged" in first.hw("service", "recover", "db").err
+    assert len(read_definitions(first.home)["db"].members) == 3
+    first.hw("service", "recover", "db", "--yes", timeout_s=300).good()
+    for name in "bd":
+        cluster[name].hw("up", "-d")
+    wait_for(lambda: all(len(read_definitions(cluster[name].home)["db"].members) == 1 for name in "bd"))
+    wait(Client(first.home), "db")
+    first.hw("service", "upgrade", "db").good()
+    assert data(first, "recovered").split()[:-1] == ["1", "a"]
+    first.hw("stop", "db", "--force").good()
+    first.hw("service", "recover", "db", "--empty", "--yes", timeout_s=300).good()
+    assert not (first.home / "volumes/main/db/recovered").exists()
+    assert "main.client.d " in data(first, "accounts")
+    apply(cluster, "b", "abd").good()
 
 
 def test_only_service_rm_deletes_data(cluster: Cluster) -> None:

@@ -139,6 +139,27 @@ def replace_member(cli: CliContext, name: str, node: str, new_node: str) -> None
 
 @service.command()
 @click.argument("name")
+@click.argument("node", default="")
+@click.option("--empty", is_flag=True, help="Start without any data, by default on this node.")
+@click.option("--yes", is_flag=True, help="Accept the loss. Without this option, the command only describes it.")
+@answer_options
+@click.pass_obj
+def recover(cli: CliContext, name: str, node: str, empty: bool, yes: bool) -> None:
+    """Restart a replicated service that has lost its quorum for good.
+
+    The surviving or restored member on NODE becomes the only one. Add members afterwards with `hw apply`.
+    """
+    from headworks.cli.replicated_services import recover_replicated
+
+    if (definition := find_replicated(cli, name := short(name))) is None:
+        raise NotFound(f"cannot find the replicated service {name!r}", hint="list services with `hw service ls`")
+    node = recover_replicated(cli, definition, node, empty=empty, confirmed=yes)
+    text = f"{name} runs on {node} alone; to add members, list {node} and them in `nodes:`, and run `hw apply`"
+    cli.show(cli.client().call("GET", f"/v1/replicated/{name}"), lambda *_: [text])
+
+
+@service.command()
+@click.argument("name")
 @click.option("--old", is_flag=True, help="Delete only the data that upgrades have set aside.")
 @click.option("--yes", is_flag=True, help="Confirm the deletion. Without this option, nothing is deleted.")
 @of_platform

@@ -299,13 +299,14 @@ def _build(
         read_only=settings.read_only,
     )
     if pin.member:
-        words = _items(_child(tree, "replication").get("synced"))
+        words, recover = (_items(_child(tree, "replication").get(key)) for key in ("synced", "recover"))
         data_dir = _node({"vars": {"data_dir": _data_dir(use)}}, use.location)
         provision = replace(
             provision,
             node=REPLICATED,
             published=tuple(peer.ports[name] for peer in definition.members for name in published),
             synced=tuple(_template(use, _layered(main, data_dir), word) for word in words),
+            recover=tuple(_template(use, _layered(main, data_dir), word) for word in recover),
         )
     units = [(section, name, _with_service_name(unit, use.name)) for section, name, unit in units]
     return Expansion(recipe, pin, provision, units)

@@ -39,6 +39,7 @@ class Replication(Section):
     synced: Command | None = None
     join: Command | None = None
     leave: Command | None = None
+    recover: Command | None = None
     quorum: Literal["majority", "one"] = "majority"
 
 

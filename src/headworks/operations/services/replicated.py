@@ -15,10 +15,11 @@ from msgspec.structs import replace
 
 from headworks.client import Client
 from headworks.config.recipes.definitions import read_definitions
-from headworks.errors import Error, NotFound, Refused
+from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.model import provisions
 from headworks.model.replication import Definition, ServiceHealth
+from headworks.nodes import topic_location
 from headworks.operations.services import conda, maven
 
 REQUEST_S = 180.0
@@ -26,6 +27,7 @@ POLL_S = 1.0
 FAILING_S = 90.0  # servers and hooks may fail until their peers have started
 UNREACHABLE_S = 15.0
 WAIT_S = 1800.0
+RECOVERY_REVISIONS = 1000  # outranks the revisions that lost nodes have stored since a backup
 Progress = Callable[[str], object]
 
 
@@ -67,6 +69,43 @@ def replace_member(client: Client, old: Definition, node: str, successor: str) -
         raise NotFound(f"cannot find a member of {old.name} on {node}", hint=f"its nodes are {', '.join(nodes)}")
     settings = _declaration(old, [successor if name == node else name for name in nodes])
     return submit(client, _load(client, old.name, settings, renewed_nodes=frozenset({node})))
+
+
+def recovery_source(client: Client, old: Definition, node: str, *, empty: bool) -> str:
+    """The node on which a service can be recovered: `node`, or else the only one that qualifies."""
+    prefix, service = f"cannot recover {old.name}", health(client, old.name)
+    if old.managed_by:
+        raise Refused(f"{prefix}: it is managed by `{old.managed_by}`", hint="see `hw store recover`")
+    survivors = [member.node for member in service.members if member.state != "unreachable"]
+    if len(service.synced) >= service.required and 2 * len(survivors) >= len(service.members):
+        raise Conflict(f"{prefix}: it has {service.summary}", hint="replace a lost member with `hw service replace`")
+    if empty:
+        return node or topic_location.read(client.home).here
+    if not survivors or node not in ("", *survivors):
+        hint = "start or restore the node of a member, or start without any data with --empty"
+        raise Refused(f"{prefix}: it has no reachable member{f' on {node}' if node else ''}", hint=hint)
+    if not node and len(survivors) > 1:
+        hint = f"name the one with the newest data: `hw service recover {old.name} NODE`"
+        raise Refused(f"{prefix}: it has members on {', '.join(survivors)}", hint=hint)
+    return node or survivors[0]
+
+
+def recovered(client: Client, old: Definition, node: str, *, empty: bool) -> Definition:
+    """The definition with a single member on `node`, which keeps its data unless `empty`. Submit it with `force`."""
+    from headworks.config.recipes.recipe import is_shipped
+    from headworks.config.recipes.replication import new_definition
+
+    is_outdated = is_shipped(old.recipe) and not old.provision.recover
+    checks: dict[str, Any] = {"upgrades": {old.name: old.version}} if is_outdated else {}
+    renewed = {member.node for member in old.members if empty or member.node != node}
+    new = _load(client, old.name, _declaration(old, [node]), renewed_nodes=frozenset(renewed or {""}), **checks)
+    new = replace(new, founders=new.members, revision=new.revision + RECOVERY_REVISIONS)
+    if empty:
+        return replace(new, cluster_id=new_definition(old.name).cluster_id, recovery="")
+    if not new.provision.recover or new.members[0] not in old.members:
+        reason = f"{node} has rejoined without its member" if new.provision.recover else "its recipe has no `recover`"
+        raise Refused(f"cannot recover {old.name}: {reason}", hint="start without any data with --empty")
+    return replace(new, recovery=os.urandom(8).hex())
 
 
 def set_accounts(client: Client, name: str, accounts: Iterable[provisions.Client]) -> Definition:

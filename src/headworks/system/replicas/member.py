@@ -22,7 +22,7 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from headworks.config.recipes.definitions import read_record
+from headworks.config.recipes.definitions import read_record, write_record
 from headworks.config.recipes.pins import admin_secret, read_pins
 from headworks.config.secrets import referenced_secrets
 from headworks.core.cluster.replicas import pending_work, replica_units, serving_run, with_replica, without_restarts
@@ -36,7 +36,7 @@ from headworks.model.conditions import Condition
 from headworks.model.events import ReplicaChanged
 from headworks.model.provisions import Client
 from headworks.model.replication import Definition, MemberReport, MemberState, ReplicaMember, ServiceHealth, Stamp
-from headworks.model.specs import UnitSpec
+from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import State
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import repeat
@@ -189,16 +189,31 @@ class LocalMember:
         return "synced" if self._run == self._synced_run else "syncing"
 
     async def _is_synced(self, run: str) -> bool:
-        platform, unit = self._state.spec, self._state.unit(self._definition.unit)
-        if platform is None or unit is None or unit.provides is None or not unit.provides.synced:
+        unit = self._state.unit(self._definition.unit)
+        if unit is None or unit.provides is None or not unit.provides.synced:
             return True
-        spec = replace(unit, command=unit.provides.synced, container=None)
         try:
-            launch = await asyncio.to_thread(spawn_request.expand, self._context.installation, platform, spec, run)
-            options = {"env": launch.env, "cwd": launch.directory, "stderr": subprocess.DEVNULL, **credentials(spec)}
-            return not await _execute(launch.argv, CHECK_TIMEOUT_S, **options)
+            return not await self._run_hook(unit, unit.provides.synced, run, CHECK_TIMEOUT_S)
         except (Error, OSError, KeyError):
             return False
+
+    async def _run_hook(self, unit: UnitSpec, command: tuple[str, ...], run: str, timeout_s: float) -> str:
+        """Run a command on the host with the unit's environment and user. Returns its output if it fails."""
+        platform, spec = self._state.spec or PlatformSpec("", {}), replace(unit, command=command, container=None)
+        launch = await asyncio.to_thread(spawn_request.expand, self._context.installation, platform, spec, run)
+        options = {"env": launch.env, "cwd": launch.directory, "stderr": subprocess.STDOUT, **credentials(spec)}
+        return await _execute(launch.argv, timeout_s, **options)
+
+    async def _recover(self, definition: Definition, unit: UnitSpec) -> None:
+        """Stop the member and run the recipe's `recover` command, until it has succeeded once for this recovery."""
+        record, home = f"{self._name}.recovered", self._context.home
+        if unit.provides is None or read_record(home, record, str) == definition.recovery:
+            return
+        self._waiting = "recovering"
+        await self._stop()
+        if failure := await self._run_hook(unit, unit.provides.recover, f"{unit.full_name}#0", PREPARE_S):
+            raise Refused(f"the recovery failed: {failure.strip()}")
+        await asyncio.to_thread(write_record, home, record, definition.recovery)
 
     async def _turn(self) -> float | None:
         definition = self._definition
@@ -233,6 +248,8 @@ class LocalMember:
             await self._stop()
             await self._run_job(0)
         units = await self._prepared(definition, member) if member else {}
+        if definition.recovery and member in definition.founders:
+            await self._recover(definition, units[definition.unit])
         main = units.get(definition.unit) or UnitSpec(
             "main", self._name, "service", ("true",), "/", here=(), uses_topics=False, replica_of=self._name
         )
