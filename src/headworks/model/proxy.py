@@ -22,14 +22,15 @@ class Acme(msgspec.Struct, frozen=True):
 
 
 class ServiceProxy(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The public addresses of a service. Fields with defaults are newer than 0.2.0, and are stored only if set."""
+    """The public addresses of a service. Fields from `aliases` on are newer than 0.2.0, and are stored only if set."""
 
     host: str
     port: int
-    name: str  # virtual host; empty: any
-    tls: bool
-    drain_s: float
-    body_bytes_max: int
+    # Always stored, as in 0.2.0, so that digests stay the same: `omit_defaults` does not omit a factory's result.
+    name: str = msgspec.field(default_factory=lambda: "")  # virtual host; empty: any
+    tls: bool = msgspec.field(default_factory=lambda: False)
+    drain_s: float = msgspec.field(default_factory=lambda: 30.0)
+    body_bytes_max: int = msgspec.field(default_factory=lambda: BODY_BYTES_MAX)
     aliases: tuple[str, ...] = ()  # further names
     path: str = ""  # a prefix without a trailing slash
     default_listen: bool = False  # `listen` is omitted: also on IPv6, and behind the front nginx of a cluster node

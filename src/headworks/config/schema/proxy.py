@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any
 
-from pydantic import BeforeValidator, Field
+from pydantic import BeforeValidator, Field, WithJsonSchema
 
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Size
 from headworks.config.schema.section import Section
@@ -33,14 +33,18 @@ class HttpProxy(Section):
         description="Public address: a port on 127.0.0.1, or `IP:PORT` such as `0.0.0.0:8000`. Default: port 443 with "
         "`tls` and port 80 without, on all interfaces.",
     )
-    name: Annotated[list[Constant], BeforeValidator(_listed, json_schema_input_type=str | list[str])] = Field(
+    name: Annotated[list[Constant], BeforeValidator(_listed, json_schema_input_type=str | float | list[str])] = Field(
         default=[], description="Host names, such as `shop.example.com` or `*.example.com`."
     )
     path: Constant = Field(default="", description="Serve only this path prefix, such as `/api`. It is not stripped.")
     strict: Boolean | None = Field(
         default=None, description="Return status 404 for unknown host names. Default: true if `listen` is omitted."
     )
-    tls: Annotated[Constant, BeforeValidator(lambda value: value, json_schema_input_type=bool | str)] = Field(
+    tls: Annotated[
+        Constant,
+        BeforeValidator(lambda value: value, json_schema_input_type=bool | str),
+        WithJsonSchema({"type": ["string", "boolean"]}),
+    ] = Field(
         default="false",
         description="`auto` obtains and renews certificates by ACME. `true` uses the chain and key in the secret "
         "`NAME.pem`.",
