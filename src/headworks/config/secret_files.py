@@ -92,6 +92,12 @@ class SecretFiles:
             if not self.copy(name).exists:
                 self._write(name, random_value(), next_version((), time.time(), random_value()))
 
+    def share(self, name: str) -> None:
+        """Let other nodes fetch a local secret. It supersedes no value of theirs."""
+        with self._locked():
+            if (value := read_secret(str(self._home), name)) is not None and self.copy(name).version is None:
+                self._write(name, value, next_version((), time.time(), random_value()))
+
     def check_rotatable(self, name: str) -> None:
         """Refuse to replace a value that may have been issued elsewhere, such as an API token."""
         check_name(name)

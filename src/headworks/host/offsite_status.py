@@ -113,7 +113,8 @@ def offsite_conditions(home: Path, settings: OffsiteSettings, now: Moment) -> It
         yield _condition("drill", f"no restore drill has succeeded for {span(age_s)}", f"{TASK}-drill")
     if backup.maintenance_error and now.age_s(backup.pruned_at or configured_at) > MAINTENANCE_S_MAX:
         yield _condition("retention", f"expired off-site backups cannot be deleted: {backup.maintenance_error}", TASK)
-    if backup.last_at is not None and backup.kit != read_status(home, KitStatus).exported:
+    is_declared = not settings.task.replica_of  # one kit serves all servers
+    if is_declared and backup.last_at is not None and backup.kit != read_status(home, KitStatus).exported:
         text = "the off-site backups have no current recovery kit; run `hw backup --kit` and store it elsewhere"
         yield Condition("offsite:kit", text, command="hw backup --kit", affects=(f"main/{TASK}",), kind=Kind.BACKUP)
 

@@ -47,6 +47,7 @@ class Definition(Struct, frozen=True):
     forced: bool = False  # members apply this revision without waiting for each other
     removed: bool = False
     recovery: str = ""  # identifies the last `hw service recover`, whose hook the only founder runs once
+    is_backup: bool = False  # `settings` is the cluster's `backup:`; see `system/replicas/cluster_backup.py`
 
     @property
     def stamp(self) -> Stamp:

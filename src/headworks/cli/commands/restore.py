@@ -42,11 +42,17 @@ from headworks.operations.offsite.catalog import SHORT, Catalog, Cut
 from headworks.operations.offsite.drill import scratch_home
 from headworks.operations.offsite.kit import Kit, read_kit, restic_for
 
+CLUSTER_STEPS = (
+    "this server was not started; if it had members of a hosted store or of replicated services, start it only if the "
+    "cluster is lost, and then run `hw store recover` and `hw service recover NAME`"
+)
+
 
 @click.command()
 @click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
 @click.option("--at", metavar="WHEN", help="With a kit: the last backup up to this time, such as `09:40`, or an ID.")
 @click.option("--list", is_flag=True, help="With a kit: list the backups, and restore nothing.")
+@click.option("--from", "node", metavar="NODE", help="With the kit of a cluster: the node whose backup to use.")
 @click.option("--no-start", is_flag=True, help="With a kit: do not start the platform.")
 @click.option("--only", metavar="KIND:NAME", help=f"Restore one thing into the existing platform: {extraction.FORMS}.")
 @click.option("--as", "new_name", metavar="NAME", help="With --only: the name of the restored copy.")
@@ -63,10 +69,10 @@ def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
     back, starts the platform and waits until it is ready. After restoring an archive, run `hw up`.
     """
     kit = read_kit(file)
-    if kit is None and (options["at"] or options["list"]):
-        raise Refused(f"cannot use --at or --list: {file} is not a recovery kit", hint="see `hw backup --kit`")
+    if kit is None and (options["at"] or options["list"] or options["node"]):
+        raise Refused(f"cannot use --at, --from or --list: {file} is not a recovery kit", hint="see `hw backup --kit`")
     if options["only"] is not None or options["new_name"] is not None:
-        _restore_one(cli, file, kit, options)
+        _restore_one(cli, file, kit and kit.of_node(options["node"]), options)
         return
     if kit is not None:
         _from_kit(cli, kit, options)
@@ -79,10 +85,11 @@ def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
 
 
 def _from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> None:
+    own = kit.of_node(options["node"])
     progress, named = Progress(cli.message), cli.home_given or os.environ.get("HEADWORKS_HOME")
     if named and not options["list"]:
         restoring.check_empty(home_named(named))
-    with restic_for(kit, cli.message) as restic:
+    with restic_for(own, cli.message) as restic:
         catalog = fetching.catalog_of(restic)
         if options["list"]:
             show_backups(cli, msgspec.to_builtins(catalog.cuts))
@@ -96,7 +103,7 @@ def _from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> None:
         start = _finish(cli, home, answer, lambda name: fetching.fetch_fallback(restic, home, name, progress), options)
     if home.stat().st_uid == os.geteuid():
         write_status(home, KitStatus(kit.digest))
-        write_status(home, BackupStatus(kit.repository_digest, inherited=catalog.writers))
+        write_status(home, BackupStatus(own.repository_digest, inherited=catalog.writers))
     has_original = answer["home"] != str(home.absolute()) and pid_of(Path(answer["home"]), "boot") is not None
     if not has_original:
         _put_back_config(cli, home, answer)
@@ -108,9 +115,12 @@ def _from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> None:
         "the dumps named above are older than the rest": bool(answer["fallbacks"]),
         "the backup is incomplete": answer["complete"] is False,
     }
-    if options["no_start"] or any(obstacles.values()):
+    is_manual = options["no_start"] or len(kit.nodes) > 1
+    if len(kit.nodes) > 1:
+        cli.message(CLUSTER_STEPS, "yellow")
+    if is_manual or any(obstacles.values()):
         _print_next_step(cli, home, answer, start)
-        if options["no_start"]:
+        if is_manual:
             return
         cli.message(f"the platform was not started, because {next(filter(obstacles.get, obstacles))}", "red")
         raise click.exceptions.Exit(Exit.UNMET)

@@ -13,7 +13,7 @@ from headworks.home import Layout
 from headworks.model.replication import Definition
 
 
-def read_definitions(home: str | Path) -> dict[str, Definition]:
+def read_definitions(home: str | Path, *, with_backup: bool = False) -> dict[str, Definition]:
     """All definitions by name, including those of removed services. Raises Corrupt."""
     definitions = {}
     for path in sorted(Path(home, Layout.REPLICATED).glob("*.json")):
@@ -21,7 +21,7 @@ def read_definitions(home: str | Path) -> dict[str, Definition]:
             definitions[path.stem] = msgspec.json.decode(path.read_bytes(), type=Definition)
         except (OSError, msgspec.DecodeError) as error:
             raise Corrupt(f"cannot read {path}: {error}", hint="delete it; the other nodes send it again") from None
-    return definitions
+    return {name: item for name, item in definitions.items() if with_backup or not item.is_backup}
 
 
 def write_record(home: str | Path, name: str, value: object) -> None:

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import msgspec
 
 from headworks.model import bindings
+from headworks.model.offsite import TASK as BACKUP_TASK
 from headworks.model.provisions import Client
 from headworks.model.releases import OF_FILES, Deployment, Release, release_id, source_label
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
@@ -102,6 +103,8 @@ def with_deployed(
     """Merge the file configuration with the deployed apps. `changed` overrides the units of some apps."""
     provisions = bindings.provisions_of(files.units)
     replicas = _replicas(state) if replicas is None else replicas
+    if f"main/{BACKUP_TASK}" in files.units:  # a server's own `backup:` takes precedence over the cluster's
+        replicas = {name: unit for name, unit in replicas.items() if unit.replica_of != BACKUP_TASK}
     if not state.deployments and not provisions and not replicas:
         return files
     units = {name: unit for name, unit in files.units.items() if unit.app not in state.deployments}

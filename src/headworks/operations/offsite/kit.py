@@ -1,20 +1,27 @@
-"""The recovery kit: everything that is needed to find and decrypt the backups of one node."""
+"""The recovery kit: everything that is needed to find and decrypt the backups of a platform.
+
+In a cluster, each node has its own repository below the configured one, because restic locks a whole repository while
+it deletes backups.
+"""
 
 from __future__ import annotations
 
 import hashlib
 import os
+import re
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
-from headworks.config.node_name import node_name
 from headworks.errors import Corrupt, NotFound, Refused
 from headworks.home import Layout
+from headworks.model.limits import NAME
 from headworks.model.offsite import RECIPE, OffsiteSettings, offsite_settings
+from headworks.nodes import identity
 from headworks.operations.backup.scratch import scratch_directory
 from headworks.operations.backup.writing import stored_state
 from headworks.operations.offsite.restic import Restic
@@ -31,6 +38,7 @@ class Kit(msgspec.Struct, frozen=True):
     platform: str
     host: str  # restic's name for the source of the snapshots
     env: dict[str, str]
+    nodes: tuple[str, ...] = ()  # of a cluster, when the kit was printed
 
     def __repr__(self) -> str:
         """Omit the secrets."""
@@ -46,6 +54,20 @@ class Kit(msgspec.Struct, frozen=True):
         """Identifies the repository and this node's backups in it."""
         return _digest([self.host, self.env["RESTIC_REPOSITORY"]])
 
+    def of_node(self, node: str | None) -> Kit:
+        """The kit for one node of a cluster, or this one if there is no cluster. Raises Refused."""
+        if not self.nodes:
+            if node is not None:
+                raise Refused("cannot use --from: the kit is not that of a cluster", hint="remove the option")
+            return self
+        if node is None or not NAME.fullmatch(node):
+            hint = f"choose one with --from; when the kit was printed, they were {', '.join(self.nodes)}"
+            raise Refused("each node of the cluster has its own backups", hint=hint)
+        base = self.env["RESTIC_REPOSITORY"].rstrip("/")
+        is_bucket = re.fullmatch(r"(b2|azure|gs|swift):[^:]+", base)
+        repository = f"{base}{':' if is_bucket else ''}/node-{node}"
+        return replace(self, host=f"{self.host}@{node}", env=self.env | {"RESTIC_REPOSITORY": repository})
+
     def text(self) -> str:
         """The file's content."""
         return msgspec.json.format(msgspec.json.encode(self)).decode()
@@ -56,6 +78,7 @@ class Offsite(NamedTuple):
 
     settings: OffsiteSettings
     kit: Kit
+    own: Kit  # for this node's repository
     restic: Restic
 
 
@@ -72,11 +95,21 @@ def offsite_of(home: Path) -> Offsite:
     repository = Path(env["RESTIC_REPOSITORY"].removeprefix("local:"))
     if repository.is_absolute() and repository.resolve().is_relative_to(home.resolve()):
         raise Refused(f"the repository {repository} is inside the home", hint="choose another disk or a remote store")
-    node = f"@{node_name(str(home))}" if (home / Layout.NODE_IDENTITY).exists() else ""
-    kit = Kit(SCHEMA, platform.name, f"{platform.name}{node}", env)
+    kit = own = Kit(SCHEMA, platform.name, platform.name, env)
+    if (node := identity.load(home)) is not None:
+        kit = Kit(SCHEMA, node.platform, node.platform, env, tuple(sorted({node.name, *_other_servers(home, node)})))
+        own = kit.of_node(node.name)
     (home / Layout.OFFSITE).mkdir(mode=0o700, exist_ok=True)
     base = {name: launch.env[name] for name in ("PATH", "HOME")}
-    return Offsite(settings, kit, Restic(base | env, kit.host, home / Layout.OFFSITE, launch.secrets))
+    return Offsite(settings, kit, own, Restic(base | own.env, own.host, home / Layout.OFFSITE, launch.secrets))
+
+
+def _other_servers(home: Path, node: identity.Identity) -> list[str]:
+    """The servers that share this node's backup settings."""
+    with suppress(OSError, msgspec.DecodeError):
+        members = {} if node.edge else msgspec.json.decode((home / Layout.NODE_MEMBERS).read_bytes())
+        return [name for name, seen in members.items() if not seen["member"].get("edge")]
+    return []
 
 
 def read_kit(file: Path) -> Kit | None:

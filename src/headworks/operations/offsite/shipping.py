@@ -63,8 +63,8 @@ def ship(home: Path, offsite: Offsite, progress: Progress, *, force: bool = Fals
     with locked(home, "backup", progress) as lock:
         offsite.restic.inherited = (lock,)
         status = read_status(home, BackupStatus)
-        if force or status.repository != offsite.kit.repository_digest:
-            status = BackupStatus(offsite.kit.repository_digest)
+        if force or status.repository != offsite.own.repository_digest:
+            status = BackupStatus(offsite.own.repository_digest)
         status.kit = offsite.kit.digest
         shipment = _Shipment(home, offsite, status, progress)
         try:

@@ -31,13 +31,16 @@ from headworks.operations.services import packages, removal
 def prepare(home: Path, definition: Definition, member: ReplicaMember) -> None:
     """Install everything that the member needs. Idempotent."""
     name, node = definition.name, identity.load(home)
+    declaration = f'services:\n  "{name}"' if not definition.is_backup else "backup"
     for variable, value in definition.download_env.items():
         if not value.startswith("/") or os.path.exists(value):
             os.environ[variable] = value
     file = home / Layout.REPLICATED / f"{name}.yaml"
-    text = f'platform: {json.dumps(node.platform if node else name)}\nservices:\n  "{name}": {definition.settings}\n'
+    text = f"platform: {json.dumps(node.platform if node else name)}\n{declaration}: {definition.settings}\n"
     files.replace(file, text.encode(), durable=False, shared=True)
-    loaded = load(file, checks=replace(Checks.here(home), replica=(definition, member)))
+    loaded = load(
+        file, checks=replace(Checks.here(home), replica=None if definition.is_backup else (definition, member))
+    )
     old, (_, pin) = read_pins(home).get(name), loaded.provisioning.services[name]
     if not pin.programs.is_installed(home):
         packages.install_pinned(home, pin.programs, lambda *_: None)
@@ -69,14 +72,14 @@ def _set_data_aside(home: Path, name: str) -> None:
 
 def main(home: Path, name: str, member_id: int) -> None:
     """Act on the stored definition. It may be newer than the caller's, which then starts this program again."""
-    definition = read_definitions(home)[name]
+    definition = read_definitions(home, with_backup=True)[name]
     if definition.removed and not member_id:
         for path in removal.data_paths(home, name):
             removal.delete(path, home)
         removal.forget(home, name)
     elif not member_id:
         _set_data_aside(home, name)
-    for member in definition.members:
+    for member in [ReplicaMember(1, "", {})] if definition.is_backup else definition.members:
         if member.id == member_id:
             prepare(home, definition, member)
 

@@ -64,6 +64,7 @@ async def store_definition(context: ApiContext, http: Http) -> ReplicaExchange:
 
 async def _definition(http: Http) -> Definition:
     definition = await body_of(http, Definition)
-    if definition.name != http.path_params["name"] or definition.removed == bool(definition.members):
+    is_complete = definition.is_backup or definition.removed != bool(definition.members)
+    if definition.name != http.path_params["name"] or not is_complete:
         raise Refused("cannot use the definition: it needs the name in the path, and either members or `removed`")
     return definition

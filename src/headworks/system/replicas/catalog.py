@@ -17,9 +17,11 @@ import msgspec
 from headworks.config.recipes.definitions import read_definitions, read_record, write_record
 from headworks.core.cluster.replicas import needed_accounts
 from headworks.errors import Conflict, Error, Refused, Unavailable
+from headworks.host.process_log import log
 from headworks.model.conditions import Condition
 from headworks.model.keys import PLATFORM_KEY, names_in
 from headworks.model.limits import NAME
+from headworks.model.offsite import TASK, offsite_settings
 from headworks.model.provisions import Client
 from headworks.model.replication import Claim, Definition, MemberReport, ServiceHealth, Stamp, health_of
 from headworks.model.state import State
@@ -117,6 +119,7 @@ class ReplicaCatalog:
         return {
             name: health_of(definition, [item.reports[name] for item in responses.values() if name in item.reports])
             for name, definition in self.current().items()
+            if not definition.is_backup
         }
 
     async def exchange(self, recheck: Collection[str] = ()) -> dict[str, ReplicaExchange]:
@@ -161,7 +164,7 @@ class ReplicaCatalog:
             return
         faults = []
         try:
-            for definition in read_definitions(self.context.home).values():
+            for definition in read_definitions(self.context.home, with_backup=True).values():
                 self._use(definition)
             self._is_loaded = True
         except Error as error:
@@ -169,22 +172,32 @@ class ReplicaCatalog:
         self.context.controller.conditions.set("replicated", faults)
 
     def _use(self, definition: Definition) -> None:
+        from headworks.system.replicas.cluster_backup import BackupTasks
         from headworks.system.replicas.member import LocalMember
 
         self.definitions[definition.name] = definition
         if definition.name not in self.local:
-            self.local[definition.name] = LocalMember(self, definition.name)
+            self.local[definition.name] = (BackupTasks if definition.is_backup else LocalMember)(self, definition.name)
             start_task(self.local[definition.name].follow(), self.tasks)
             self.wake.set()
         self.local[definition.name].wake.set()
 
     def _on_commit(self, state: State, keys: set[str]) -> None:
-        if self.local and (PLATFORM_KEY in keys or names_in(keys, "releases")):
+        is_needed = self.local or (self.node and offsite_settings(state.spec))
+        if is_needed and (PLATFORM_KEY in keys or names_in(keys, "releases")):
             self.wake.set()
         for member in self.local.values():
             member.on_commit(state)
 
     async def _synchronize(self) -> float | None:
+        if self.node and (TASK in self.current() or offsite_settings(self.context.controller.state.spec)):
+            from headworks.system.replicas.cluster_backup import publish_backup
+
+            try:
+                await publish_backup(self)
+            except (Error, OSError) as error:
+                log(f"cannot publish the backup settings: {error}")
+                return RETRY_S
         if not self.current() or (members := self.context.nodes.members) is None:
             return None
         for member in self.local.values():

@@ -70,6 +70,9 @@ class MemberCatalog(Protocol):
     def current(self) -> dict[str, Definition]:
         """The definitions of this cluster."""
 
+    async def accept(self, definition: Definition) -> None:
+        """Store a definition durably."""
+
     def clients(self, definition: Definition) -> list[Client]:
         """All accounts of a service."""
 

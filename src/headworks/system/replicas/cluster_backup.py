@@ -1,0 +1,81 @@
+"""Extends the `backup:` of one server to all others.
+
+The declaring server publishes its settings as a definition without members, which reaches every server as those of
+replicated services do, and stays there if the declaring server is lost. A server without its own `backup:` runs the
+tasks from that definition.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+
+from msgspec.structs import replace
+
+from headworks.config.recipes.definitions import read_record, write_record
+from headworks.config.recipes.pins import admin_secret
+from headworks.model.offsite import RECIPE, TASK, OffsiteSettings, offsite_settings
+from headworks.model.provisions import Provision
+from headworks.model.replication import Definition, ReplicaMember
+from headworks.model.state import State
+from headworks.system.replicas.member import LocalMember, MemberCatalog
+
+PUBLISHED_FILE = f"{TASK}.published"  # the settings that this server has published last
+
+
+def declared_backup(state: State) -> OffsiteSettings | None:
+    """The `backup:` in this node's own platform.yaml."""
+    settings = offsite_settings(state.spec)
+    return None if settings is None or settings.task.replica_of else settings
+
+
+async def publish_backup(catalog: MemberCatalog) -> None:
+    """Publish this server's `backup:` when it has changed. As for replicated services, the last change wins."""
+    home, identity = catalog.context.home, catalog.context.nodes.identity
+    if identity is None or identity.edge:
+        return
+    own, old = declared_backup(catalog.context.controller.state), catalog.current().get(TASK)
+    text, published = _declaration(own) if own else "", read_record(home, PUBLISHED_FILE, str) or ""
+    is_live = old is not None and not old.removed
+    if (text == published and (old is not None or not text)) or (old is not None and not old.is_backup and is_live):
+        return
+    files, key = catalog.secrets.files, admin_secret(TASK)
+    if own is not None and not is_live:
+        await asyncio.to_thread(files.share, key)
+    # A server with a key of its own keeps its settings to itself, since its kit would not open the other backups.
+    if files.copy(key).version is not None if own else old is not None and old.settings == published:
+        provision = Provision(RECIPE, units=(f"main/{TASK}", f"main/{TASK}-drill"))
+        new = Definition(TASK, "", (), (), settings=text, provision=provision, is_backup=True, removed=own is None)
+        stamp = {"revision": old.revision + 1 if old else 1, "change_id": os.urandom(8).hex()}
+        await catalog.accept(replace(new, authority=files.new_lineage(), **stamp))
+    await asyncio.to_thread(write_record, home, PUBLISHED_FILE, text)
+
+
+def _declaration(settings: OffsiteSettings) -> str:
+    """The value of `backup:` as YAML. References to secrets are kept."""
+    env = {name: value for name, value in settings.task.env.items() if not name.startswith("BACKUP_")}
+    if env.get("RESTIC_PASSWORD") == f"${{secret:{admin_secret(TASK)}}}":
+        del env["RESTIC_PASSWORD"]
+    intervals = {"every": settings.every_s, "keep_for": settings.keep_s, "drill_every": settings.drill_every_s}
+    block = {name: f"{value:.0f}s" for name, value in intervals.items()} | {"to": env.pop("RESTIC_REPOSITORY")}
+    more = {"env": env, "exclude": settings.exclude, "drill_directory": settings.drill_directory}
+    return json.dumps(block | {name: value for name, value in more.items() if value}, ensure_ascii=False)
+
+
+class BackupTasks(LocalMember):
+    """This server's copy of the cluster's backup tasks."""
+
+    def on_commit(self, state: State) -> None:
+        """The server's own `backup:` replaces the tasks, and they return when it is removed."""
+        if self._applied is not None and not self._definition.removed and state.unit(self._definition.unit) is None:
+            self.wake.set()
+
+    async def _reconcile(self, definition: Definition) -> bool:
+        units = {}
+        if not definition.removed and declared_backup(self._state) is None:
+            await self._fetch_secrets(definition, [], is_member=True)
+            units = await self._prepared(definition, ReplicaMember(1, self._catalog.node, {}))
+        await self._commit(units if declared_backup(self._state) is None else {})
+        self._applied, self._waiting = (definition.stamp, []), ""
+        return definition is self._definition
