@@ -73,6 +73,7 @@ nav:
       - guides/monitoring.md
       - guides/volumes.md
       - guides/backup.md
+      - guides/cluster-backup.md
       - guides/systemd-and-updates.md
       - guides/security.md
       - guides/troubleshooting.md

@@ -33,6 +33,7 @@ class _Use(NamedTuple):
     file: Path
     units: tuple[str, ...] = ()
     host: str = ""  # the name that clients verify
+    is_automatic: bool = False
 
 
 def certificate_conditions(home: Path, spec: PlatformSpec | None, now: float) -> Iterator[Condition]:
@@ -47,7 +48,9 @@ def certificate_conditions(home: Path, spec: PlatformSpec | None, now: float) ->
             yield Condition(
                 f"certificate:{use.id}",
                 f"the certificate of {use.label} {problem or f'expires in {span(left_s)}'}",
-                f"write a new certificate and its key to {use.file}",
+                "see why its renewal fails with `hw status`"
+                if use.is_automatic
+                else f"write a new certificate and its key to {use.file}",
                 affects=use.units,
                 kind=Kind.CERTIFICATE,
                 failed=bool(problem),
@@ -66,7 +69,9 @@ def _uses(home: Path, spec: PlatformSpec | None) -> Iterator[_Use]:
     for unit in spec.units.values():
         if unit.proxy is not None and unit.proxy.tls and unit.here != ():
             for name in unit.proxy.names:
-                yield _Use(name, name, secrets / certificate_secret(name), (unit.full_name,), name)
+                yield _Use(
+                    name, name, secrets / certificate_secret(name), (unit.full_name,), name, unit.proxy.acme is not None
+                )
         if unit.stage is not None and unit.here != ():
             yield from _client_certificates(unit)
     with suppress(Error):

@@ -41,6 +41,11 @@ class Route(NamedTuple):
         is_same = (self.name, self.path) == (other.name, other.path) and not (self.https_port or other.https_port)
         return self.port == other.port and (is_same or (self.host, self.tls) != (other.host, other.tls))
 
+    @property
+    def claim(self) -> str:
+        """What a conflicting route cannot have, for messages."""
+        return f"port {self.port}" + (f" for {self.name}{self.path}" if self.name else "")
+
 
 class Traffic(msgspec.Struct, frozen=True):
     """The requests to a service on this node in the last `window_s`. A latency is the upper bound of its bucket."""

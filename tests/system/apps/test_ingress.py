@@ -132,7 +132,7 @@ def test_a_certificate_is_obtained_renewed_and_backed_up(here: Site) -> None:
         assert fetch(authority.http_port, "other.test/").status == 404
 
         here.hw("down").good()
-        pem.write_text(self_signed("shop.test", -80, 10))
+        pem.write_text(self_signed("shop.test", -2, 1.0002))  # due in about ten seconds
         here.hw("up", "-d").good()
         renewed = wait_for(lambda: fetch(port, "shop.test/", tls=authority.browser), "the renewal")
         assert renewed.certificate != first.certificate and authority.count(ISSUED) == 2

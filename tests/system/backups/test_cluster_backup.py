@@ -40,8 +40,8 @@ def test_all_servers_follow_one_block_and_one_of_them_restores_the_cluster(tmp_p
         assert json.loads(kit.read_text())["nodes"] == ["a", "b", "c"]
         assert "backup" not in str(a.hw("status", "--json").json["fault_tolerance"]["services"])
 
-        c.up(block.replace("keep_for: 36500d", "keep_for: 36501d") + SLEEPER)
-        wait_for(lambda: str(36501 * 86400) in b.hw("config", "--json").out, "the change on another server")
+        c.up(block.replace("every: 36500d", "every: 36499d") + SLEEPER)
+        wait_for(lambda: str(36499 * 86400) in b.hw("config", "--json").out, "the change on another server")
 
         power_off(a)
         b.hw("run", "backup").good()

@@ -29,6 +29,8 @@ create table extra.notes (id serial primary key, note text, tags hstore);
 insert into extra.notes (note) values ($x${TRAP}$x$), ('Zebra'), ('Äpfel');
 comment on table extra.notes is $x${TRAP}$x$;
 create function extra.trap() returns text language sql as $f$ select $x${TRAP}$x$ $f$;
+create function extra.wipe() returns void security definer language sql as 'delete from extra.notes';
+revoke execute on function extra.wipe from public;
 alter table extra.notes owner to former; grant select on extra.notes to visitor;
 """
 WEB = f"services: {{web: {{{IDLE}, {QUICK}, bind: %s}}}}"
@@ -108,6 +110,8 @@ def test_a_clone_is_separate_and_a_read_only_binding_cannot_write(here: Site) ->
         with pytest.raises(psycopg.errors.InsufficientPrivilege):
             query(reader, statement)
     here.hw("service", "clone", "db", "wiki", "copy", "--replace").good()
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        query(reader, "select extra.wipe()")
     assert query(reader, "select count(*) from extra.notes") == [(3,)]
 
 

@@ -91,7 +91,13 @@ def list_apps(cli: CliContext) -> None:
 def app_table(answer: Answer, display: Display) -> list[str]:
     """`hw.apps/1` as a table."""
     rows = [
-        [app["name"], app["release"] or "platform.yaml", str(app["units"]), _nodes(app), _state(app)]
+        [
+            app["name"],
+            app["release"] or ("platform.yaml" if app["source"] == "file" else "-"),
+            str(app["units"]),
+            _nodes(app),
+            _state(app),
+        ]
         for app in answer["apps"]
     ]
     rows += [_candidate(app, {row[0] for row in rows}) for app in answer.get("candidates", ())]

@@ -117,6 +117,8 @@ def _restart_clients(cli: CliContext, name: str, app: str) -> None:
         for row in cli.all_nodes().call("GET", "/v1/units")["units"]
         if f"{row['app']}/{row['name']}" in units and row["kind"] == "service" and row["wanted"] == "up"
     ]
+    if not units:
+        cli.message(f"no unit is bound to the database of {app} yet", "yellow")
     if running:
         request = until_closed(cli, client, client.ask("restart", running), timeout_s=None)
         if request["status"] != "done":

@@ -72,7 +72,7 @@ def _names(declared: Declared, proxy: HttpProxy) -> list[str]:
     """Wildcards come last. A name whose variable is empty is omitted."""
     if len(proxy.name) > NAMES_MAX:
         declared.refuse(("proxy", "name"), "too many host names", f"allowed: at most {NAMES_MAX}", key=True)
-    names = dict.fromkeys(name.lower() for name in proxy.name if name)
+    names = dict.fromkeys(name.lower().removesuffix(".") for name in proxy.name if name)
     for name in names:
         host = name.removeprefix("*.")
         if not (is_host(host) and re.fullmatch(r"[a-z0-9][a-z0-9.-]{0,199}", host)):
@@ -144,5 +144,5 @@ def check_proxies(units: Iterable[tuple[Declared, UnitSpec]]) -> None:
         routes = [*proxy_routes(declared.name, spec.proxy), *redirect_routes(declared.name, spec.proxy)]
         if rival := next((other for other in earlier if any(map(other.conflicts_with, routes))), None):
             hint = "use another port, or the same `listen` and `tls` with a different `name` or `path`"
-            declared.refuse(("proxy",), f"`{rival.unit}` already uses port {rival.port}", hint, key=True)
+            declared.refuse(("proxy",), f"`{rival.unit}` already uses {rival.claim}", hint, key=True)
         earlier += routes

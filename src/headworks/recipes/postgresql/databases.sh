@@ -1,6 +1,6 @@
 # The databases of apps:
 #   list                       prints the apps that have tables
-#   export APP                 writes an app's database to stdout, without owners and privileges
+#   export APP                 writes an app's database to stdout, without owners
 #   import APP NAME [replace]  loads a dump from stdin into the database of NAME, owned by the role of APP
 #
 # A dump is loaded into a new database, which gets its name only when it is complete.
@@ -21,7 +21,7 @@ decode() {
     dd bs=1 count=5 of="$head" status=none
     case $(od -An -tx1 "$head" | tr -d ' ') in
     1f8b*) cat "$head" - | { gzip -dc || touch "$scratch/failed"; } | decode ;;
-    5047444d50 | 746f632e64) cat "$head" - | pg_restore --no-owner --no-acl -f - ;;
+    5047444d50 | 746f632e64) cat "$head" - | pg_restore --no-owner -f - ;;
     efbbbf*) tail -c 2 "$head" | cat - /dev/fd/3 ;;
     *) cat "$head" - ;;
     esac 3<&0
@@ -49,7 +49,7 @@ list)
     for name in $databases; do ! has_tables "$name" || echo "${name#app_}"; done
     exit
     ;;
-export) exec pg_dump -w --no-owner --no-acl "$owner" ;;
+export) exec pg_dump -w --no-owner "$owner" ;;
 esac
 
 exists=$(echo "SELECT 1 FROM pg_database WHERE datname = :'name'" | sql postgres)

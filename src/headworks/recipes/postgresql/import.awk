@@ -47,6 +47,7 @@ closer != "" || is_open { scan($0); if (!skips) print; next }
     skips = (is_preamble && /^(DROP|ALTER) /) || /^ALTER .* OWNER TO ([^ ']+|"[^"]+");\r?$/ ||
         /^(GRANT|REVOKE|ALTER DEFAULT PRIVILEGES|(RE)?SET SESSION AUTHORIZATION|COMMENT ON EXTENSION)[ ;]/ ||
         /^(SET transaction_timeout |CREATE SCHEMA public;)/
+    if (/^REVOKE .* ON (FUNCTION|PROCEDURE) .* FROM PUBLIC;\r?$/) skips = 0 # or any reader could call it
 }
 skips { next }
 # The tables of extensions belong to the superuser.

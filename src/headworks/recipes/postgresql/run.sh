@@ -23,6 +23,9 @@ server_version=$(postgres -V | sed -E 's/[^0-9]*([0-9]+).*/\1/')
 [ "$server_version" = "$data_version" ] ||
     refuse "cannot start PostgreSQL $server_version on data of version $data_version"
 
+[ -z "${LOCALE:-}" ] || { [ "$server_version" -ge 15 ] && ldd "$(command -v postgres)" | grep -q libicu; } ||
+    refuse 'cannot use `locale`: this build of PostgreSQL lacks ICU locales; use version 17 or later, or remove the key'
+
 # A restored snapshot (snapshot.sh) needs its label and whole WAL segments. Crash recovery does the rest.
 if [ -e "$PGDATA/../snapshot-state" ]; then
     read -r _ _ segment_bytes label <"$PGDATA/../snapshot-state"

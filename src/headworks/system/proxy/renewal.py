@@ -57,7 +57,11 @@ def is_due(certificate: Certificate | None, name: str, now: float) -> bool:
     """Whether a host name needs a new certificate."""
     if certificate is None or certificate.problem(name, now):
         return True
-    return certificate.not_after - now < RENEW_SHARE * (certificate.not_after - certificate.not_before)
+    return now > _due_at(certificate)
+
+
+def _due_at(certificate: Certificate) -> float:
+    return certificate.not_after - RENEW_SHARE * (certificate.not_after - certificate.not_before)
 
 
 class CertificateRenewal:
@@ -101,7 +105,12 @@ class CertificateRenewal:
             await asyncio.to_thread(self._save, failures)
         due = await asyncio.to_thread(self._due, names)
         self._conditions.set("acme", list(self._report(names, due, failures)))
-        return BUSY_S if due else CHECK_S if names else None
+        return BUSY_S if due else await asyncio.to_thread(self._pause_s, names) if names else None
+
+    def _pause_s(self, names: Mapping[str, AutomaticName]) -> float:
+        """Until the next renewal. Private authorities issue certificates that last minutes."""
+        certificates = (read_certificate(self._home / Layout.SECRETS / certificate_secret(name)) for name in names)
+        return min([CHECK_S, *(max(1.0, _due_at(item) - time.time()) for item in certificates if item is not None)])
 
     def _due(self, names: Mapping[str, AutomaticName]) -> dict[str, Certificate | None]:
         directory, now = self._home / Layout.SECRETS, time.time()

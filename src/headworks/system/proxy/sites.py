@@ -60,7 +60,7 @@ class EdgeSites:
             routes, is_behind = proxy_routes(unit, proxy), is_fronted(proxy, front_port)
             if rival := _rival(routes, [*selection.routes, *fronted]):
                 if rival.unit != unit:
-                    selection.errors[unit, proxy] = f"{rival.unit} already uses port {rival.port}"
+                    selection.errors[unit, proxy] = f"{rival.unit} already uses {rival.claim}"
                 continue
             if is_behind:
                 fronted += routes
