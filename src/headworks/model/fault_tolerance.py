@@ -6,14 +6,16 @@ The verdict uses only the responses to the current request, so it needs neither 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from headworks.model.provisions import REPLICATED
 from headworks.model.replication import MemberReport, ServiceHealth
-from headworks.names import EVERY
+from headworks.model.specs import UnitSpec
+from headworks.names import EVERY, short
 
 NAMED_MAX = 5  # per sentence
 
@@ -32,6 +34,14 @@ class SingleCopy(Struct, frozen=True, order=True):
         return labels.get(self.kind, f"{self.kind} {self.name}")
 
 
+class Dependency(Struct, frozen=True, order=True):
+    """A unit or bound service without which an app is down, and the only node that can run it."""
+
+    app: str
+    name: str
+    node: str  # REPLICATED: any quorum of its members
+
+
 class Redundancy(Struct, frozen=True):
     """One node's contribution. In `services`, only the state of its own members is valid."""
 
@@ -41,6 +51,7 @@ class Redundancy(Struct, frozen=True):
     essential: list[SingleCopy]  # single copies that all nodes depend on
     unverified: list[str]  # dependencies that Headworks does not run
     store_unreachable: bool = False
+    dependencies: list[Dependency] = []
 
 
 class FaultTolerance(Struct, frozen=True):
@@ -54,6 +65,16 @@ class FaultTolerance(Struct, frozen=True):
     single_copy: list[SingleCopy]
     unverified: list[str]
     unknown_nodes: list[str]  # servers whose data is not listed
+    apps_at_risk: list[str] = []
+
+
+def unit_copies(units: Iterable[UnitSpec], node: str) -> Iterator[SingleCopy]:
+    """The data directories and volumes of the units on this node."""
+    for unit in units:
+        if unit.here != () and not unit.replica_of:
+            if unit.data is not None:
+                yield SingleCopy("data", short(unit.full_name), node)
+            yield from (SingleCopy("volume", short(volume.name), node) for volume in unit.volumes if not volume.unit)
 
 
 def assess(responses: Mapping[str, Redundancy | None], here: str, query: Mapping[str, str]) -> FaultTolerance | None:
@@ -70,6 +91,8 @@ def assess(responses: Mapping[str, Redundancy | None], here: str, query: Mapping
         risks.append(f"the cluster store is unreachable from {_some(cut_off)}")
     if len(responses.keys() & own.servers) == 1:
         risks.append(f"{here} is the only reachable server")
+    apps = _apps_at_risk([item for facts in nodes.values() for item in facts.dependencies], services)
+    risks += [f"app {app} depends on {_some(causes)}" for app, causes in apps.items()]
     copies = {*essential, *(copy for facts in nodes.values() for copy in facts.single_copy)}
     copies |= {SingleCopy("data", item.name, item.members[0].node) for item in services if len(item.members) == 1}
     summary = "does not survive the loss of a node" if risks else "survives the loss of any one node"
@@ -84,7 +107,21 @@ def assess(responses: Mapping[str, Redundancy | None], here: str, query: Mapping
         details.append(f"only one copy: {_some(labels, '; ')}")
     if unknown:
         details.append(f"the data on {_some(unknown)} was not checked")
-    return FaultTolerance(not risks, summary, details, risks, services, sorted(copies), own.unverified, unknown)
+    return FaultTolerance(
+        not risks, summary, details, risks, services, sorted(copies), own.unverified, unknown, [*apps]
+    )
+
+
+def _apps_at_risk(dependencies: list[Dependency], services: list[ServiceHealth]) -> dict[str, list[str]]:
+    """Map each app that the loss of one node can take down to the causes."""
+    fragile = {service.name for service in services if len(service.synced) <= service.required}
+    causes = defaultdict[str, list[str]](list)
+    for item in sorted(set(dependencies)):
+        if item.node != REPLICATED:
+            causes[item.app].append(f"{item.name} on {item.node}")
+        elif item.name in fragile:
+            causes[item.app].append(f"the quorum of {item.name}")
+    return causes
 
 
 def _describe(service: ServiceHealth) -> str:

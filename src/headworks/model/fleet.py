@@ -8,9 +8,11 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from headworks.model.conditions import Condition
+from headworks.model.fault_tolerance import SingleCopy
 
 CHECK_INS = "/checkin"
 CONDITIONS_MAX = 20  # in one check-in; the last one counts any others
+COPIES_MAX = 20  # in one check-in
 RESPONSE_S = 20.0  # a rollout skips an edge node that is silent for this long
 
 
@@ -22,6 +24,7 @@ class CheckIn(Struct, frozen=True, omit_defaults=True):
     backlog: Annotated[int, Meta(ge=0, le=1 << 62)] | None  # undelivered records; None if a stage is not reporting
     conditions: Annotated[tuple[Condition, ...], Meta(max_length=CONDITIONS_MAX)] = ()
     notifies: Annotated[tuple[str, ...], Meta(max_length=100)] = ()  # the IDs of its destinations for alerts
+    single_copy: Annotated[tuple[SingleCopy, ...], Meta(max_length=COPIES_MAX)] = ()
 
 
 def is_canary(labels: Mapping[str, str]) -> bool:

@@ -143,7 +143,7 @@ def check_permissions_and_revoke(server: Site, box: Site) -> None:
             client.delete_topic("readings")
         with pytest.raises(Denied):
             client.transactions("field.uplink.to.kafka.shared.readings.box2:all")
-        server.hw("node", "rm", "box").good()
+        server.hw("node", "rm", "box", "--force").good()
         wait_for(lambda: not client.topics(), "the open connection to lose its permissions")
     wait_for(is_rejected, "the user's deletion")
 

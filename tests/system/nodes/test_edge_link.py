@@ -118,6 +118,6 @@ def test_removal_closes_the_tunnel(cluster: list[Site]) -> None:
     wait_for_tunnel(b, "box")
     port = host_and_port(Client(b.home).node_addresses()["box"])
     with frozen(box), socket.create_connection(port, 60) as connection:
-        b.hw("node", "rm", "box").good()
+        b.hw("node", "rm", "box", "--force").good()
         assert connection.recv(1) == b""
         wait_for(lambda: not ssh_processes(b), "sshd to exit")

@@ -182,7 +182,7 @@ def test_an_external_store_stays_hidden_and_removal_closes_connections(cluster: 
 
         async def remove(store: Store) -> None:
             await store.get("/node/a")
-            b.hw("node", "rm", "box").good()
+            b.hw("node", "rm", "box", "--force").good()
             with pytest.raises(Error):
                 await store.get("/node/a")
 

@@ -140,6 +140,7 @@ def test_an_offline_node_keeps_its_backlog_and_is_not_updated(nodes: list[Site])
     wait_for(lambda: status(main, "south")["state"] == "down", "the node to be down")
     last = status(main, "south")
     assert last["backlog"] == 3 and last["last_contact_at"] and last["version"]
+    assert "a backlog of 3 undelivered records" in main.hw("node", "rm", "south").err
     assert "pending on south" in main.hw("app", "stop", "meter", "--json").good().out
     skipped = main.hw("self-update", "9.0.0", "--node", "south", "--json")
     assert (skipped.code, skipped.json["not_updated"]) == (3, ["south"])

@@ -7,7 +7,7 @@ from typing import get_args
 
 from msgspec.structs import replace
 
-from headworks.model.fault_tolerance import Redundancy, SingleCopy, assess
+from headworks.model.fault_tolerance import Dependency, Redundancy, SingleCopy, assess
 from headworks.model.replication import Definition, MemberReport, MemberState, ReplicaMember, health_of
 
 MEMBERS = tuple(ReplicaMember(number, node, {}) for number, node in enumerate("abc", 1))
@@ -37,6 +37,17 @@ def test_only_three_synced_members_tolerate_a_loss() -> None:
 def test_a_former_member_does_not_count() -> None:
     newer = replace(SERVICE, members=(*MEMBERS[:2], ReplicaMember(4, "c", {})), revision=1)
     assert not assess({**healthy(), "d": facts(service=newer)}, "a", ALL).survives_node_loss
+
+
+def test_an_app_is_as_fragile_as_the_services_that_it_binds() -> None:
+    responses = healthy()
+    responses["b"] = replace(responses["b"], dependencies=[Dependency("shop", "db", "*")])
+    assert assess(responses, "a", ALL).survives_node_loss
+    assert "app shop depends on the quorum of db" in assess({**responses, "c": facts()}, "a", ALL).risks
+    responses["c"] = replace(responses["c"], dependencies=[Dependency("blog", "cache", "a")])
+    verdict = assess(responses, "a", ALL)
+    assert (verdict.survives_node_loss, verdict.apps_at_risk) == (False, ["blog"])
+    assert verdict.risks == ["app blog depends on cache on a"]
 
 
 def test_single_copies_and_unchecked_nodes_are_listed() -> None:

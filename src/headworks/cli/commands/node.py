@@ -295,9 +295,8 @@ def ls(cli: CliContext, ansible: bool) -> None:
 @click.option(
     "--force",
     is_flag=True,
-    help="Remove the node even if it stores the topics or a quorum needs it. "
-    "For the local node, leave even if the first node is "
-    "unreachable.",
+    help="Remove the node even if it has the topics, the only copy of other data or a backlog, or if a quorum needs "
+    "it. For the local node, leave even if the first node is unreachable.",
 )
 @answer_options
 @click.pass_obj

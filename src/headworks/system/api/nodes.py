@@ -24,6 +24,7 @@ from headworks.nodes.setup_files import manifest, read_chunk
 from headworks.store.move_state import StoreEndpoint, state_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.redundancy import protect_data
 from headworks.system.api.request_body import body_of, caller_of, calling_edge, calling_node, is_set
 from headworks.system.api.topics import check_removal
 from headworks.system.nodes import admission
@@ -293,6 +294,7 @@ async def remove(context: ApiContext, http: Http) -> NodeList:
     if not is_set(http, "force"):
         check_removal(context, name)
         await protect_quorums(context.replicas, f"remove {name}", {name: None})
+        await protect_data(context, name)
     await own.remove(name, force=is_set(http, "force"))
     warnings, spec = [], context.controller.state.spec
     if is_up and name in shares and (apps := ", ".join(sorted(shares[name].apps))):

@@ -115,6 +115,7 @@ class ConditionSurvey:
         registry.set("stage targets", of_stages, limit=SUBJECTS_MAX)
         registry.set("own processes", _own_conditions(snapshot))
         registry.set("nodes", nodes.cluster_conditions(context.nodes), limit=SUBJECTS_MAX)
+        registry.set("bound services", nodes.binding_conditions(context.nodes, state))
         destinations = frozenset(destination_ids(state.spec.alerts) if state.spec is not None else ())
         registry.set("other nodes", nodes.reported_conditions(context.nodes, destinations), limit=SUBJECTS_MAX)
         return snapshot

@@ -20,7 +20,8 @@ from headworks.core.cluster.view import Cluster
 from headworks.errors import Error
 from headworks.model.assignments import NodeReport
 from headworks.model.conditions import Condition, Kind
-from headworks.model.fleet import CHECK_INS, CONDITIONS_MAX, RESPONSE_S, CheckIn
+from headworks.model.fault_tolerance import unit_copies
+from headworks.model.fleet import CHECK_INS, CONDITIONS_MAX, COPIES_MAX, RESPONSE_S, CheckIn
 from headworks.model.notifications import destination_ids
 from headworks.model.placement import Node
 from headworks.model.stages import TargetState
@@ -91,14 +92,18 @@ class CheckIns:
             backlog, age_s = _backlog(state, stage_targets()), time.monotonic() - sent_at
             conditions = _own_conditions(self._node.controller.conditions.all())
             notifies = tuple(destination_ids(state.spec.alerts)) if state.spec is not None else ()
-            summary = ({condition.id for condition in conditions}, notifies)
+            units = state.spec.units.values() if state.spec is not None else ()
+            copies = tuple(sorted(set(unit_copies(units, self._node.name)))[:COPIES_MAX])
+            summary = ({condition.id for condition in conditions}, notifies, copies)
             interval_s = IDLE_S if backlog == sent_backlog else 0.0 if sent_backlog is None else CHANGED_S
             interval_s = interval_s if summary == sent_summary else min(interval_s, CONDITIONS_S)
             self._skew.update(self._node.members)
             is_due = age_s >= min(interval_s, self._node.members.connected_s() or inf) or self._skew.is_check_in_due()
             if is_due or self._is_awaited():
                 with suppress(Error):  # the heartbeat reports store outages
-                    check_in = CheckIn(round(time.time(), 3), headworks.__version__, backlog, conditions, notifies)
+                    check_in = CheckIn(
+                        round(time.time(), 3), headworks.__version__, backlog, conditions, notifies, copies
+                    )
                     await self._node.store.put(f"{CHECK_INS}/{self._node.name}", encode(check_in))
                     sent_at, sent_backlog, sent_summary = time.monotonic(), backlog, summary
                     self._skew.checked_in()

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from headworks.model.conditions import Condition, Kind
-from headworks.names import split_node
+from headworks.model.provisions import REPLICATED
+from headworks.model.state import State
+from headworks.names import short, split_node
 from headworks.system.nodes.membership import Nodes
 
 NODE = "node:"  # the prefix of IDs
@@ -30,6 +32,24 @@ def cluster_conditions(nodes: Nodes) -> Iterator[Condition]:
             if name != identity.name and node.alive is None and not node.member.draining:
                 text = f"node {name} is down"
                 yield Condition(NODE + name, text, command=COMMAND, cluster_wide=True, kind=Kind.NODE, failed=True)
+
+
+def binding_conditions(nodes: Nodes, state: State) -> Iterator[Condition]:
+    """The services that units of this node bind, and whose node is down or was removed."""
+    members = nodes.members
+    if members is None or members.cut_off_at or not members.seen or state.spec is None:
+        return
+    clients: dict[tuple[str, str], list[str]] = {}
+    for unit in state.spec.units.values():
+        for binding in unit.bindings if unit.here != () else ():
+            if binding.node not in ("", REPLICATED) and not members.is_up(binding.node):
+                clients.setdefault((short(binding.client.service), binding.node), []).append(unit.full_name)
+    for (service, node), units in clients.items():
+        seen = members.seen.get(node)
+        text = f"{short(units[0])} is bound to {service}, whose node {node} {'is down' if seen else 'was removed'}"
+        fix = f"start {node}" if seen else f"restore {service} on a server and deploy its clients there, or unbind it"
+        has_alert = seen is not None and not seen.member.draining  # `node:NAME`
+        yield Condition(f"binding:{service}:{node}", text, fix, COMMAND, tuple(units), pending=has_alert)
 
 
 def node_resolution(nodes: Nodes, id: str) -> str:
