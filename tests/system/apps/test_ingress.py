@@ -140,3 +140,20 @@ def test_a_certificate_is_obtained_renewed_and_backed_up(here: Site) -> None:
     here.hw("backup", str(archive := here.root / "backup.tar.gz")).good()
     with tarfile.open(archive) as backup:
         assert {"secrets/shop.test.pem", "secrets/acme-account.key"} <= set(backup.getnames())
+
+
+def test_an_update_cannot_take_over_the_name_of_another_app(here: Site) -> None:
+    port = free_port()
+    here.up()
+    (source := here.root / "shop").mkdir()
+    (source / "app.py").write_text(PROGRAM)
+    keys = f"listen: {port}, name: '${{host}}', strict: true}}, upgrade: {{healthy_for: 100ms"
+    (source / "app.yaml").write_text("app: shop\nvars: {host: shop.test}\n" + services(web=keys))
+    here.hw("deploy", str(source)).good()
+    here.hw("deploy", str(source), "--app", "staging", "--var", "host=Staging.Test.").good()
+    failed = here.hw("app", "set", "staging", "host=shop.test")
+    assert failed.code == 6 and f"shop/web already uses port {port} for shop.test" in failed.err
+    here.hw("app", "stop", "staging").good()
+    assert fetch(port, "shop.test/").status == 200
+    here.hw("app", "start", "staging").good()
+    assert fetch(port, "staging.test/").status == 200

@@ -20,6 +20,7 @@ from headworks.host.output.output import Output
 from headworks.model.conditions import Condition
 from headworks.model.keys import PLATFORM_KEY, names_in
 from headworks.model.proxy import PRIVATE_PORTS, Acme, PortAssigned, RunDrained, RunRoute, RunRouted
+from headworks.model.routes import proxy_routes
 from headworks.model.state import Run, State
 from headworks.names import unit_of
 from headworks.nodes import identity, nginx
@@ -248,13 +249,22 @@ def _hold_s(state: State, unit: str) -> float:
 
 
 def _claims(state: State, backends: list[_Backend]) -> list[Claim]:
-    """The addresses to serve, by priority. A unit keeps its port, and changes its address once a new run is tested."""
+    """The addresses to serve, by priority. A unit keeps its port and names, and changes its address once a new run is
+    tested.
+    """
     newest_first = sorted(backends, key=lambda backend: -backend.run.intended_at)
     claims = [(backend.unit, backend.route.proxy) for backend in newest_first if backend.is_admitted]
     units = state.spec.units if state.spec is not None else {}
     claims += [(name, unit.proxy) for name, unit in units.items() if unit.proxy is not None and unit.instance_names()]
-    held = {(unit, route.proxy.port) for unit, run, route in backends if run.ready_at and run.stop_at is None}
-    return sorted(dict.fromkeys(claims), key=lambda claim: (claim[0], claim[1].port) not in held)
+    serving = {(unit, route.proxy) for unit, run, route in backends if run.ready_at and run.stop_at is None}
+    held = {(unit, proxy.port) for unit, proxy in serving}
+    served = [route for claim in serving for route in proxy_routes(*claim)]
+
+    def takes_over(claim: Claim) -> bool:
+        routes = [] if claim in serving else proxy_routes(*claim)
+        return any(other.unit != claim[0] and route.conflicts_with(other) for route in routes for other in served)
+
+    return sorted(dict.fromkeys(claims), key=lambda claim: (takes_over(claim), (claim[0], claim[1].port) not in held))
 
 
 def _assign_ports(backends: list[_Backend], claims: list[Claim]) -> Iterator[PortAssigned]:
