@@ -25,7 +25,7 @@ masked=$place/masked      # this script has masked the service nginx, and may ha
 home=/var/lib/headworks   # the data of the platform
 user=headworks
 packages="python3 python3-venv nginx libnginx-mod-stream"
-extras="avro,kafka,postgresql,redis,zookeeper"  # the clients of all engines
+extras="avro,kafka,patroni,postgresql,redis,zookeeper"  # the clients of all engines
 
 say() { printf '%s\n' "$@"; }
 die() { printf 'boot.sh: %s\n' "$*" >&2; exit 1; }
@@ -233,7 +233,7 @@ $(indented "$(tail -n 4 "$work/log")")
 
 tell_clients() {
     lacking=''
-    for client in avro:fastavro kafka:confluent_kafka postgresql:psycopg redis:redis zookeeper:kazoo.client; do
+    for client in avro:fastavro kafka:confluent_kafka patroni:patroni postgresql:psycopg redis:redis zookeeper:kazoo.client; do
         "$place/env/bin/python" -Ic "import ${client#*:}" 2>/dev/null || lacking="$lacking ${client%:*}"
     done
     if [ -z "$lacking" ]; then

@@ -56,6 +56,7 @@ nav:
       - guides/s3.md
       - guides/query.md
       - guides/replicated-topics.md
+      - guides/replicated-postgresql.md
       - guides/external-kafka.md
   - Deploy:
       - guides/web-stack.md

@@ -14,6 +14,7 @@ MODULES = {
     "mqtt": ("paho",),
     "opcua": ("asyncua",),
     "parquet": ("pyarrow",),
+    "patroni": ("patroni", "etcd", "psycopg"),
     "postgresql": ("psycopg",),
     "query": ("duckdb", "pyarrow"),
     "s3": ("obstore", "pyarrow"),

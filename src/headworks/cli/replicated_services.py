@@ -76,6 +76,13 @@ def await_replicas(cli: CliContext, names: list[str]) -> None:
         wait(cli.client(), name, cli.message)
 
 
+def await_conversions(cli: CliContext, loaded: Loaded, changes: list[Answer]) -> bool:
+    """Wait until members have replaced the units of unreplicated services. Returns whether there were any."""
+    created = [change["service"] for change in changes if change["step"] == "create"]
+    await_replicas(cli, names := [name for name in created if loaded.provisioning.replicated[name].converts])
+    return bool(names)
+
+
 def remove_replicated(cli: CliContext, definition: Definition, *, confirmed: bool) -> None:
     """`hw service rm`."""
     from headworks.operations.services.replicated import Incomplete, remove

@@ -26,6 +26,11 @@ def hosting_service(address: str) -> str:
     return match[1] if match else ""
 
 
+def tenant_prefix(ensemble: str, cluster_id: str) -> str:
+    """The keys of a replicated service. The ensemble's name keeps the copy that a store migration makes out of use."""
+    return f"/tenants/{ensemble}/{cluster_id}"
+
+
 def generation(service: str) -> int:
     """The N of `store-N`, or 0 for other names.
 

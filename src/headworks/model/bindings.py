@@ -88,8 +88,8 @@ def bound(unit: UnitSpec, provisions: Mapping[str, Provision]) -> UnitSpec:
     fields: dict[str, str] = {}
     for index, binding in enumerate(unit.bindings):
         provision = provisions.get(binding.client.service)
-        if provision is not None and provision.node == binding.node:
-            unit, applied = _apply(unit, binding, provision)
+        if provision is not None and provision.node in (binding.node, REPLICATED):  # it may have been converted
+            unit, applied = _apply(unit, replace(binding, node=provision.node), provision)
             unit = replace(unit, bindings=(*unit.bindings[:index], applied, *unit.bindings[index + 1 :]))
             service = binding.client.service.partition("/")[2]
             fields |= {f"<{service}.{name}>": binding.client.fill(text) for name, text in provision.fields.items()}

@@ -12,7 +12,8 @@ REPLICATED = "*"  # the `node` of a replicated service
 # Placeholders in the templates of a `Provision`, by recipe variable.
 PLACEHOLDERS = {"username": "<username>", "password": "<password>", "namespace": "<namespace>"}
 FIELD = re.compile(r"<([\w-]+)\.([a-z]+)>", re.ASCII)  # `${db.host}` in `Binding.templates`
-_URL = re.compile(r"[a-z]+://(?:(?P<username>[^:@/]+):(?P<password>[^@/]+)@)?(?P<host>[^:/]+):(?P<port>\d+)"
+_URL = re.compile(r"[a-z]+://(?:(?P<username>[^:@/]+):(?P<password>[^@/]+)@)?"
+                  r"(?:[^/,]+,[^/]+|(?P<host>[^:/]+):(?P<port>\d+))"  # a list of servers has no single host
                   r"(?:/(?P<database>[^?]+))?.*")  # fmt: skip
 
 
@@ -68,6 +69,7 @@ class Provision(Struct, frozen=True, omit_defaults=True):
     member: str = ""  # `Definition.member_key` of this node's member
     synced: tuple[str, ...] = ()  # the command that checks whether the member has caught up
     recover: tuple[str, ...] = ()  # the command that turns the stopped member into a service of one
+    leader: tuple[str, ...] = ()  # the command that succeeds on the member that must restart last
     clients: tuple[Client, ...] = ()  # on all nodes
     granted: tuple[str, ...] = ()  # the units among them whose accounts have been created
 

@@ -13,6 +13,7 @@ from msgspec import Struct
 from headworks.model.provisions import Client, Provision
 
 MEMBERS_MAX = 9
+STORE_URL = "STORE_URL"  # the environment variable with `Definition.store`
 MemberState = Literal["synced", "syncing", "starting", "restarting", "stopped", "failed", "unreachable"]
 Stamp = tuple[int, str]
 
@@ -48,6 +49,8 @@ class Definition(Struct, frozen=True):
     removed: bool = False
     recovery: str = ""  # identifies the last `hw service recover`, whose hook the only founder runs once
     is_backup: bool = False  # `settings` is the cluster's `backup:`; see `system/replicas/cluster_backup.py`
+    store: str = ""  # the address of the hosted ensemble through which the members coordinate
+    converts: bool = False  # member 1 takes over the units and data of an unreplicated service
 
     @property
     def stamp(self) -> Stamp:
@@ -78,6 +81,10 @@ class Definition(Struct, frozen=True):
     def required(self) -> int:
         """The number of members that the service needs."""
         return 1 if self.quorum == "one" else len(self.members) // 2 + 1
+
+    def is_origin(self, member: ReplicaMember | None) -> bool:
+        """Whether this member continues an unreplicated service."""
+        return self.converts and member is not None and member.id == 1
 
     def member_key(self, member: ReplicaMember) -> str:
         """Identifies the owner of a data directory."""

@@ -20,6 +20,7 @@ from headworks.cli.drift import note_files, warn_of_outdated
 from headworks.cli.machine_hints import hints
 from headworks.cli.options import answer_options, move_option
 from headworks.cli.replicated_services import (
+    await_conversions,
     await_replicas,
     planned_replicas,
     replica_lines,
@@ -261,6 +262,8 @@ def apply(cli: CliContext, path: str | None, more: tuple[str, ...], token: str |
         )
     prepare_home(cli, loaded)
     replicas = submit_replicas(cli, loaded)
+    if await_conversions(cli, loaded, replicas):
+        planned = _planned(cli, loaded)
     if planned.changed:
         import msgspec
 
@@ -387,9 +390,7 @@ def plan_lines(planned: Plan, display: Display, replicas: list[Answer] | None = 
     if replicas:
         return [*replica_lines(replicas), *(plan_lines(planned, display) if rows else counted)]
     if not rows:
-        return [
-            f"nothing to change, {counted[0]}" if counted and not planned.changed else "only platform settings change"
-        ]
+        return ["only platform settings change" if planned.changed else ", ".join(["nothing to change", *counted])]
     return [*columns(["STEP", "UNIT", "REASON"], rows, display), *counted]
 
 

@@ -115,7 +115,8 @@ def _restart_clients(cli: CliContext, name: str, app: str) -> None:
     running = [
         name_of(row)
         for row in cli.all_nodes().call("GET", "/v1/units")["units"]
-        if f"{row['app']}/{row['name']}" in units and row["kind"] == "service" and row["wanted"] == "up"
+        if row["kind"] == "service" and row["wanted"] == "up"
+        if units & {f"{row['app']}/{row['name']}{suffix}" for suffix in ("", f".{row.get('node')}")}
     ]
     if not units:
         cli.message(f"no unit is bound to the database of {app} yet", "yellow")

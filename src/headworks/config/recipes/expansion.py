@@ -29,7 +29,7 @@ from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, S
 from headworks.config.recipes import replication, service_keys
 from headworks.config.recipes.extensions import choose_extensions
 from headworks.config.recipes.pins import PORT_MAX, Pin, PinnedPrograms, admin_secret, free_port, read_pins
-from headworks.config.recipes.programs import Programs, check_external, resolve_programs, upgrade_programs
+from headworks.config.recipes.programs import Programs, check_external, check_extra, resolve_programs, upgrade_programs
 from headworks.config.recipes.recipe import RECIPE_FILE, Recipe, find_recipe, is_shipped
 from headworks.config.recipes.replication import Replication
 from headworks.config.recipes.versions import major
@@ -197,7 +197,7 @@ def _define(use: Use, old: Definition | None, reserved: set[int], checks: Checks
         recipe = Recipe(Path(name), old.files)
     else:
         recipe = find_recipe(Pin(name), use.context.report.folder_of(use.location.file), None)
-    if (parsed := _parse(use, recipe)) is None:
+    if (parsed := _parse(use, recipe, replicated=True)) is None:
         return None
     settings, elsewhere = parsed.settings, replace(checks, machine=False, root=False)
     if settings.replication is None or use.section != "services":
@@ -213,8 +213,16 @@ def _define(use: Use, old: Definition | None, reserved: set[int], checks: Checks
             reserved.add(ports[variable])
         return ports
 
-    definition = replication.with_nodes(old, nodes, checks, allocate)
     programs = PinnedPrograms(version=old.version)
+    if settings.replication.converts and not old.members and (origin := replication.origin(use.name, name, checks)):
+        nodes.sort(key=lambda node: node != origin[0])
+        if nodes[0] != origin[0]:
+            raise Refused(f"`{use.name}` has data on {origin[0]}", hint="add that node to `nodes`")
+        old, programs = replace(old, converts=True), origin[1]
+    definition = replication.with_nodes(old, nodes, checks, allocate)
+    if settings.replication.store:
+        definition = replication.with_store(definition, checks)
+    check_extra(settings.programs, checks)
     if not old.members or use.name in checks.upgrades:
         with suppress(*(() if old.members else (NotFound,))):
             programs = _programs(use, settings, programs, checks)
@@ -226,7 +234,7 @@ def _define(use: Use, old: Definition | None, reserved: set[int], checks: Checks
         definition,
         files=recipe.files,
         settings=replication.portable_yaml(declaration, scope, own_variables),
-        provision=replace(expansion.provision, ports={}, synced=(), version_command=()),
+        provision=replace(expansion.provision, ports={}, synced=(), leader=(), version_command=()),
         quorum=settings.replication.quorum,
     )
     return Expansion(recipe, pin, definition.provision, expansion.units, definition)
@@ -235,21 +243,31 @@ def _define(use: Use, old: Definition | None, reserved: set[int], checks: Checks
 def _expand_member(
     use: Use, pinned: Pin | None, checks: Checks, definition: Definition, member: ReplicaMember
 ) -> Expansion | None:
-    if (parsed := _parse(use, Recipe(Path(definition.recipe), definition.files))) is None:
+    if (parsed := _parse(use, Recipe(Path(definition.recipe), definition.files), replicated=True)) is None:
         return None
     pin, key = pinned or Pin(""), definition.member_key(member)
     version = definition.version if pin.programs.packages else major(definition.version)
     is_current = pin.member == key and pin.programs.version in (version or pin.programs.version, definition.version)
+    is_current |= definition.is_origin(member) and not pin.member
     programs = pin.programs if is_current else PinnedPrograms(version=definition.version)
-    programs = resolve_programs(parsed.settings.programs, programs, checks)
+    check_extra(parsed.settings.programs, checks)
+    choose = partial(resolve_programs, pinned=programs, checks=checks)
+    stays = bool(is_current and programs.directories and not programs.packages)
+    extensions = _extensions(use, parsed.settings.programs, programs)
+    programs = choose_extensions(parsed.settings.programs, extensions, choose, stays=stays)
     pin = replace(pin, recipe=definition.recipe, ports=member.ports, programs=programs, member=key)
     return _build(use, parsed, pin, checks, (definition, member))
 
 
+def _extensions(use: Use, programs: Programs, pinned: PinnedPrograms) -> list[str]:
+    """The declared extensions, and the installed ones, which the data may need."""
+    declared = str(use.constant("extensions") or "").split() if "extensions" in use.overrides else []
+    return declared + [name for name, package in programs.extensions.items() if package in pinned.packages]
+
+
 def _programs(use: Use, settings: RecipeFile, pinned: PinnedPrograms, checks: Checks) -> PinnedPrograms:
-    extensions = str(use.constant("extensions") or "").split() if "extensions" in use.overrides else []
     programs, version = settings.programs, major(use.version)
-    extensions += [name for name, package in programs.extensions.items() if package in pinned.packages]  # data needs it
+    extensions = _extensions(use, programs, pinned)
     if use.name in checks.upgrades:
         requested = checks.upgrades[use.name] or use.version
         if version not in ("", major(requested)):
@@ -275,7 +293,7 @@ def _build(
     pin = replace(pin, digest=recipe.digest, user=_user(use, [pin.user, *settings.users], checks))
     main = _layered(_defaults(use, tree, pin), _child(tree, use.section.removesuffix("s")), use.node)
     if settings.replication is not None:
-        peers = replication.member_settings(definition, member, settings.replication.lists)
+        peers = replication.member_settings(definition, member, settings.replication)
         main = _layered(main, _node(peers, use.location))
     hooks = [name for name, runs in (("join", member not in definition.founders), ("leave", definition.former)) if runs]
     if checks.machine and "${" not in (path := text_of(_child(main, "env").get("PATH"))):
@@ -299,14 +317,18 @@ def _build(
         read_only=settings.read_only,
     )
     if pin.member:
-        words, recover = (_items(_child(tree, "replication").get(key)) for key in ("synced", "recover"))
-        data_dir = _node({"vars": {"data_dir": _data_dir(use)}}, use.location)
+        scope = _layered(main, _node({"vars": {"data_dir": _data_dir(use)}}, use.location))
+        synced, recover, leader = (
+            tuple(_template(use, scope, word) for word in _items(_child(tree, "replication").get(key)))
+            for key in ("synced", "recover", "leader")
+        )
         provision = replace(
             provision,
             node=REPLICATED,
             published=tuple(peer.ports[name] for peer in definition.members for name in published),
-            synced=tuple(_template(use, _layered(main, data_dir), word) for word in words),
-            recover=tuple(_template(use, _layered(main, data_dir), word) for word in recover),
+            synced=synced,
+            recover=recover,
+            leader=leader,
         )
     units = [(section, name, _with_service_name(unit, use.name)) for section, name, unit in units]
     return Expansion(recipe, pin, provision, units)
@@ -326,7 +348,7 @@ def _initial_pin(use: Use, pinned: Pin | None, checks: Checks) -> Pin:
     return Pin(recipe)
 
 
-def _parse(use: Use, recipe: Recipe) -> _Parsed | None:
+def _parse(use: Use, recipe: Recipe, *, replicated: bool = False) -> _Parsed | None:
     """The recipe with its enabled `when:` sections. Returns None after reporting errors."""
     report, file = use.context.report, str(recipe.directory / RECIPE_FILE)
     tree = read(recipe.files[RECIPE_FILE], file, report)
@@ -334,8 +356,10 @@ def _parse(use: Use, recipe: Recipe) -> _Parsed | None:
     if not isinstance(tree, MappingNode) or not isinstance(tree.get(kind), MappingNode):
         hint = "a recipe with `service:` belongs under `services:`, and one with `task:` under `tasks:`"
         raise Refused(f"{file} does not define a `{kind}:`", hint=hint)
+    if replicated:
+        tree = _layered(tree, _child(_child(tree, "when"), "nodes"))
     options = _child(tree, "when")
-    for name in options.entries:
+    for name in (name for name in options.entries if name != "nodes"):
         default = core_value(text_of(_child(tree, "vars").get(name)))
         enabled = use.constant(name) if name in use.overrides else default
         if not isinstance(enabled, bool):

@@ -15,6 +15,7 @@ from pathlib import Path
 import yaml
 from pydantic import Field
 
+from headworks import extras
 from headworks.config.building.host_checks import Checks
 from headworks.config.recipes.architecture import SUBDIRS, architecture
 from headworks.config.recipes.pins import PinnedPrograms
@@ -40,6 +41,7 @@ class Programs(Section):
     version_option: Constant = ""  # makes the first command print its version
     version_min: Constant = ""  # an older server on the machine is ignored
     external: dict[str, Constant] = Field(default={})  # Debian packages by command; neither downloaded nor pinned
+    extra: Constant = ""  # an extra of the package `headworks`
     extensions: dict[str, Constant] = Field(default={})  # conda packages, for those that the server does not include
     extension_files: list[Constant] = Field(default=[])  # one exists for an installed extension NAME of VERSION
     extension_apt: Constant = ""  # the usual name of its Debian package
@@ -158,6 +160,15 @@ def check_external(programs: Programs, path: str) -> None:
     for name, package in programs.external.items():
         if not find_program(name, "/", path):
             raise NotFound(f"cannot find the program `{name}`", hint=f"install it: apt install {package}")
+
+
+def check_extra(programs: Programs, checks: Checks) -> None:
+    """Raise Refused unless the recipe's Python packages are installed."""
+    if programs.extra not in ("", *extras.MODULES):
+        raise Refused(f"Headworks has no extra `{programs.extra}`", hint=f"available: {', '.join(extras.MODULES)}")
+    if programs.extra and checks.machine and not extras.is_installed(programs.extra):
+        hint = f"run `{extras.install_command(programs.extra)}` on each of its nodes"
+        raise Refused(f"the service needs the extra `{programs.extra}`", hint=hint)
 
 
 def _reported_version(executable: str, option: str) -> str:

@@ -10,22 +10,27 @@ import hashlib
 import json
 import os
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
 from typing import Any, Literal
 
 from msgspec.structs import replace
 from pydantic import Field
 
 from headworks.config.building.host_checks import Checks
+from headworks.config.hosted_store import OWNER, generation, hosted_address, hosting_service, tenant_prefix
+from headworks.config.node_name import node_name
 from headworks.config.reading.variable_scopes import text_of
 from headworks.config.reading.variables import Scope
 from headworks.config.reading.yaml_nodes import MappingNode, Node, SequenceNode
-from headworks.config.recipes.definitions import join_times
-from headworks.config.schema.field_types import Command, Constant
+from headworks.config.recipes.definitions import join_times, read_definitions
+from headworks.config.recipes.pins import PinnedPrograms, admin_secret, read_pins
+from headworks.config.schema.field_types import Boolean, Command, Constant
 from headworks.config.schema.section import Section
 from headworks.errors import Refused
+from headworks.home import Layout
 from headworks.model.limits import NAME
-from headworks.model.replication import MEMBERS_MAX, Definition, ReplicaMember
+from headworks.model.replication import MEMBERS_MAX, STORE_URL, Definition, ReplicaMember
 
 # A hook may need the quorum, so it is retried for hours.
 PERSISTENT_TASK = {"retries": 1000, "restart": {"backoff": "1s", "backoff_max": "30s"}}
@@ -40,6 +45,9 @@ class Replication(Section):
     join: Command | None = None
     leave: Command | None = None
     recover: Command | None = None
+    leader: Command | None = None
+    store: Boolean = False
+    converts: Boolean = False
     quorum: Literal["majority", "one"] = "majority"
 
 
@@ -70,6 +78,32 @@ def with_nodes(
     return replace(old, members=tuple(members), founders=old.founders or tuple(members), former=former)
 
 
+def with_store(definition: Definition, checks: Checks) -> Definition:
+    """Choose the ensemble for a service with several members. Afterwards, only `hw store host` changes it."""
+    if len(definition.members) == 1:
+        return replace(definition, store="")
+    if definition.store or checks.home is None or not checks.machine:
+        return definition
+    hosted = [item for item in read_definitions(checks.home).values() if item.managed_by == OWNER]
+    if not (ensembles := [item for item in hosted if item.recipe == "etcd" and not item.removed]):
+        raise Refused(f"`{definition.name}` needs the cluster store on etcd", hint="first run `hw store host a b c`")
+    return replace(definition, store=address_of_store(min(ensembles, key=lambda item: generation(item.name))))
+
+
+def address_of_store(ensemble: Definition) -> str:
+    """The address of a hosted ensemble, with a reference to its password."""
+    ports = [member.ports["port"] for member in ensemble.members]
+    return hosted_address(ensemble.recipe, f"${{secret:{admin_secret(ensemble.name)}}}", ports)
+
+
+def origin(name: str, recipe: str, checks: Checks) -> tuple[str, PinnedPrograms] | None:
+    """This node's name and the service's programs, if the node has data from the same recipe without `nodes:`."""
+    if checks.home is None or (pin := read_pins(checks.home).get(name)) is None or pin.member or pin.recipe != recipe:
+        return None
+    has_data = any(Path(checks.home, Layout.VOLUMES, "main", name).glob("*"))
+    return (node_name(str(checks.home)), pin.programs) if has_data else None
+
+
 def new_definition(name: str, revision: int = 0) -> Definition:
     """A service without members."""
     return Definition(name, _cluster_id(os.urandom(16)), (), (), revision=revision)
@@ -81,9 +115,9 @@ def standalone(name: str, ports: dict[str, int]) -> Definition:
     return Definition(name, _cluster_id(name.encode()), members, members)
 
 
-def member_settings(definition: Definition, member: ReplicaMember, lists: Mapping[str, str]) -> dict[str, Any]:
+def member_settings(definition: Definition, member: ReplicaMember, settings: Replication) -> dict[str, Any]:
     """The variables and environment that describe the membership to a member."""
-    identity = {"member_id": str(member.id), "cluster_id": definition.cluster_id}
+    identity, lists = {"member_id": str(member.id), "cluster_id": definition.cluster_id}, settings.lists
     variables = {name: ",".join(_fill(text, peer) for peer in definition.members) for name, text in lists.items()}
     groups = {"MEMBERS": definition.members, "FOUNDERS": definition.founders, "FORMER_MEMBERS": definition.former}
     env = {
@@ -91,6 +125,9 @@ def member_settings(definition: Definition, member: ReplicaMember, lists: Mappin
         for name, peers in groups.items()
     }
     env |= {name.upper(): value for name, value in identity.items()}
+    if settings.store:
+        prefix = tenant_prefix(hosting_service(definition.store), definition.cluster_id)
+        env[STORE_URL] = definition.store and definition.store + prefix
     return {"vars": {**variables, **identity, **member.ports}, "env": env}
 
 

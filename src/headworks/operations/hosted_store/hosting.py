@@ -9,12 +9,13 @@ import time
 from collections.abc import Sequence
 
 from headworks.client import Answer, Client
-from headworks.config.hosted_store import OWNER, PORT, PORT_NAMES, generation, hosted_address, hosting_service
+from headworks.config.hosted_store import OWNER, PORT, PORT_NAMES, generation, hosting_service
 from headworks.config.recipes.definitions import read_definitions
-from headworks.config.recipes.pins import admin_secret
+from headworks.config.recipes.replication import address_of_store
 from headworks.config.store_address import missing_client
 from headworks.errors import Refused, Unavailable
 from headworks.model.replication import Definition
+from headworks.operations.hosted_store.tenants import move_tenants, tenants
 from headworks.operations.services import replicated
 from headworks.operations.services.replicated import Progress
 
@@ -74,15 +75,23 @@ def recover_majority(client: Client, progress: Progress, *, confirmed: bool) -> 
     was_interrupted = location["node"] and any(generation(name) < location["number"] for name in _ensembles(client))
     if not was_interrupted:
         location = client.call("POST", f"{STORE_PATH}/recovery", timeout_s=MOVE_S)
-    remove_superseded(client, progress)
+    remove_superseded(client, progress, lost=True)
     return str(location["node"])
 
 
-def remove_superseded(client: Client, progress: Progress, *, unfinished: bool = False) -> None:
+def remove_superseded(client: Client, progress: Progress, *, unfinished: bool = False, lost: bool = False) -> None:
     """Delete the ensembles that the store can no longer move to, and optionally those of `unfinished` attempts."""
-    for name in _ensembles(client):
+    for name, ensemble in _ensembles(client).items():
         location = _location(client)
         if name != hosting_service(location["address"]) and (unfinished or generation(name) <= location["number"]):
+            current = _ensembles(client).get(hosting_service(location["address"]))
+            if current and current.recipe == ensemble.recipe == "etcd" and generation(name) < location["number"]:
+                move_tenants(client, ensemble, current, progress)
+            if users := ", ".join(service.name for service in tenants(client, name)):
+                if not lost:
+                    progress(f"kept {name}, which is used by {users}")
+                    continue
+                progress(f"run `hw service recover` for {users}")
             unreachable = ", ".join(replicated.remove(client, name, managed_by=OWNER))
             progress(f"removed {name}" + (f", except on unreachable nodes ({unreachable})" if unreachable else ""))
 
@@ -137,6 +146,4 @@ def _move(client: Client, ensemble: Definition, progress: Progress) -> None:
         )
         raise replicated.Incomplete(error.message, hint=hint) from error
     progress(f"moving the cluster store to {ensemble.name}")
-    ports = [member.ports["port"] for member in ensemble.members]
-    address = hosted_address(ensemble.recipe, f"${{secret:{admin_secret(ensemble.name)}}}", ports)
-    client.call("PUT", STORE_PATH, {"address": address}, timeout_s=MOVE_S)
+    client.call("PUT", STORE_PATH, {"address": address_of_store(ensemble)}, timeout_s=MOVE_S)

@@ -48,7 +48,7 @@ def prepare(home: Path, definition: Definition, member: ReplicaMember) -> None:
         from headworks.operations.images import pull_images
 
         pull_images(str(home), loaded.spec.units.values(), lambda *_: None)
-    if old is not None and old.member != pin.member:
+    if old is not None and old.member != pin.member and (old.member or not definition.is_origin(member)):
         _set_data_aside(home, name)
     provision(home, loaded.provisioning)
     units = {key: replace(unit, replica_of=name) for key, unit in loaded.spec.units.items()}

@@ -4,6 +4,7 @@ set -eu
 psql -Xqtw -v ON_ERROR_STOP=1 -v locale="${LOCALE:-}" postgres >/dev/null <<'SQL'
 SET client_min_messages = warning;
 SET log_min_error_statement = panic;
+SELECT pg_advisory_lock(1); -- all members of a replicated service run this script
 \set accounts `printenv ACCOUNTS`
 CREATE TEMPORARY TABLE account AS
     SELECT 'app_' || split_part(line, ' ', 1) AS login,
@@ -51,5 +52,6 @@ SQL
 printenv ACCOUNTS | while read -r _ _ app access; do
     [ -z "$app" ] || [ -z "$access${EXTENSIONS:-}" ] || echo "app_$app"
 done | sort -u | while read -r database; do
-    psql -Xqw -v ON_ERROR_STOP=1 -v owner="$database" -f "$(dirname "$0")/database.sql" "$database"
+    psql -Xqw -v ON_ERROR_STOP=1 -v owner="$database" -c "SELECT pg_advisory_lock(1)" \
+        -f "$(dirname "$0")/database.sql" "$database" >/dev/null
 done

@@ -57,6 +57,54 @@ binding:
   DATABASE_URL: &url postgresql://app_${username}:${password}@127.0.0.1:${port}/app_${namespace}
 address: *url
 when:
+  nodes:
+    programs:
+      commands: [postgres, initdb, psql, pg_isready, pg_dumpall, pg_ctl, pg_controldata, pg_basebackup, pg_rewind]
+      extra: patroni
+    ports: {api_port: 8008, pool_port: 6432}
+    replication:
+      store: true
+      converts: true
+      lists:
+        hosts: 127.0.0.1
+        ports: "{port}"
+        servers: "127.0.0.1:{port}"
+        pools: "127.0.0.1:{pool_port}"
+      synced: [sh, "${recipe_dir}/synced.sh", "${port}"]
+      leader: [python, -S, "${recipe_dir}/member.py", leader]
+      recover: [python, "${recipe_dir}/member.py", recover]
+    service:
+      command:
+        - python
+        - ${recipe_dir}/member.py
+        - run
+        - --max_connections=${max_connections}
+        - --max_slot_wal_keep_size=${max_slot_wal_keep_size}
+        - --shared_buffers=${shared_buffers}
+      # Every client with this environment connects to the primary.
+      env: {PGHOST: "${hosts}", PGPORT: "${ports}", PGTARGETSESSIONATTRS: read-write, PGCONNECT_TIMEOUT: "3"}
+      # Patroni supervises the server, and starts it only while the store has a quorum.
+      ready: {exec: [sh, -c, 'case $PGPORT in *,*) ;; *) psql -Xqw -c "" ;; esac']}
+      health: null
+      data:
+        snapshot:
+          command: [env, PGHOST=127.0.0.1, "PGPORT=${port}", PGTARGETSESSIONATTRS=any, sh, "${recipe_dir}/snapshot.sh"]
+        load: [env, PGHOST=127.0.0.1, "PGPORT=${port}", sh, "${recipe_dir}/load.sh"]
+    accounts: [python, -S, "${recipe_dir}/member.py", accounts]
+    binding:
+      DATABASE_URL: &primary "postgresql://app_${username}:${password}@${servers}/app_${namespace}\
+        ?target_session_attrs=read-write&connect_timeout=3"
+    address: *primary
+    when:
+      pgbouncer:
+        services:
+          pool:
+            command: [python, -S, "${recipe_dir}/member.py", pool]
+            ready: spawned
+            health: null
+        binding:
+          DATABASE_URL: postgresql://app_${username}:${password}@${pools}/app_${namespace}?connect_timeout=3
+          DIRECT_DATABASE_URL: *primary
   pgbouncer:
     programs: {external: {pgbouncer: pgbouncer}}
     ports: {pool_port: 6432}

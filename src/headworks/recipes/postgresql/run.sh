@@ -28,7 +28,8 @@ server_version=$(postgres -V | sed -E 's/[^0-9]*([0-9]+).*/\1/')
 
 # A restored snapshot (snapshot.sh) needs its label and whole WAL segments. Crash recovery does the rest.
 if [ -e "$PGDATA/../snapshot-state" ]; then
-    read -r _ _ segment_bytes label <"$PGDATA/../snapshot-state"
+    read -r _ _ segment_bytes label control <"$PGDATA/../snapshot-state"
+    [ -z "$control" ] || echo "$control" | base64 -d | dd of="$PGDATA/global/pg_control" conv=notrunc status=none
     echo "$label" | base64 -d >"$PGDATA/backup_label"
     truncate -s "$segment_bytes" "$PGDATA"/pg_wal/????????????????????????
     sync -f "$PGDATA"
@@ -46,6 +47,8 @@ if [ "$checksum" != "$(cat "$PGDATA/admin_password.sha256" 2>/dev/null)" ]; then
         postgres --single -c exit_on_error=on -c log_min_error_statement=panic postgres >/dev/null
     echo "$checksum" >"$PGDATA/admin_password.sha256"
 fi
+
+[ -z "${PREPARE:-}" ] || exit 0 # member.py starts the server through Patroni
 
 for option; do # `auto` is a quarter of the memory limit, or 128 MB
     shift

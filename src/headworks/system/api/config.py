@@ -70,7 +70,8 @@ async def apply(context: ApiContext, http: Http) -> Config:
         before = context.controller.state
         old = from_files(before)
         digest = old.digest if old is not None else None
-        if body.expect is not msgspec.UNSET and (body.expect or None) != (digest or None):
+        is_first = old is not None and not digest and not old.units  # the node has only run units of the cluster
+        if body.expect is not msgspec.UNSET and (body.expect or None) != (digest or None) and not is_first:
             raise Conflict(
                 "cannot apply this configuration: another one was applied after the plan was created",
                 hint="run `hw plan` again",

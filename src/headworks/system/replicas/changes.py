@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from headworks.config.recipes.pins import admin_secret, is_in_use, read_pins
 from headworks.config.secret_files import random_value
+from headworks.config.secrets import read_secret
 from headworks.errors import Conflict, Denied, Refused, Unavailable
 from headworks.host.service_data import data_root
 from headworks.model.replication import Definition, unsafe_change
@@ -49,7 +50,8 @@ async def commit_change(catalog: ReplicaCatalog, new: Definition) -> None:
     for node in others:
         await catalog.call(node, "PUT", f"/{name}?check=1", new)
     if is_new and not new.removed:
-        await catalog.secrets.change(admin_secret(name), random_value(), local=False, force=True, restart=False)
+        kept = read_secret(str(catalog.context.home), admin_secret(name)) if new.converts else None
+        await catalog.secrets.change(admin_secret(name), kept or random_value(), local=False, force=True, restart=False)
     for client in new.accounts:
         await asyncio.to_thread(catalog.secrets.files.generate, client.secret)
     await catalog.accept(new)
@@ -78,7 +80,8 @@ async def check_node(catalog: ReplicaCatalog, new: Definition) -> None:
     if new.removed or identity is None:
         return
     prefix = f"cannot replicate {new.name}"
-    for name in new.provision.units:
+    is_origin = any(new.is_origin(member) for member in new.members if member.node == identity.name)
+    for name in () if is_origin else new.provision.units:
         if (unit := catalog.context.controller.state.unit(name)) is not None and unit.replica_of != new.name:
             raise Refused(f"{prefix}: a unit named {unit.name} exists", hint="choose another name for the service")
     for port in sorted(new.ports - (old.ports if old else set())):
@@ -91,6 +94,6 @@ async def check_node(catalog: ReplicaCatalog, new: Definition) -> None:
             raise Refused(f"{prefix}: {identity.name} cannot publish ports", hint=hint)
         home = Path(catalog.context.home)
         pin = (await asyncio.to_thread(read_pins, home)).get(new.name)
-        if (pin is None or not pin.member) and any((data_root(home) / new.name).glob("*")):
+        if not is_origin and (pin is None or not pin.member) and any((data_root(home) / new.name).glob("*")):
             hint = f"choose another name, or delete the data with `hw service rm {new.name}`"
             raise Refused(f"{prefix}: an unreplicated service of that name has left data", hint=hint)

@@ -35,7 +35,15 @@ from headworks.model import bindings
 from headworks.model.conditions import Condition
 from headworks.model.events import ReplicaChanged
 from headworks.model.provisions import Client
-from headworks.model.replication import Definition, MemberReport, MemberState, ReplicaMember, ServiceHealth, Stamp
+from headworks.model.replication import (
+    STORE_URL,
+    Definition,
+    MemberReport,
+    MemberState,
+    ReplicaMember,
+    ServiceHealth,
+    Stamp,
+)
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import State
 from headworks.system.context import SystemContext
@@ -135,11 +143,12 @@ class LocalMember:
         """Run the recipe's `synced` command. Returns the pause until the next check."""
         async with self._checking:
             run, started_at = self._run, time.monotonic()
-            is_synced = bool(run) and await self._is_synced(run)
+            problem = await self._sync_problem(run) if run else ""
+            is_synced = bool(run) and not problem
             self._synced_run, duration_s = run if is_synced else "", time.monotonic() - started_at
         fault = Condition(
             f"replicated:{self._name}:sync",
-            f"the member of {self._name} is not in sync with its peers",
+            f"the member of {self._name} is not in sync with its peers ({problem})",
             command=f"hw logs {self._name}@{self._catalog.node}",
             affects=(self._definition.unit,),
         )
@@ -191,14 +200,16 @@ class LocalMember:
             return "restarting"
         return "synced" if self._run == self._synced_run else "syncing"
 
-    async def _is_synced(self, run: str) -> bool:
+    async def _sync_problem(self, run: str) -> str:
+        """The last line of output from a failed `synced` command; empty if the member is in sync."""
         unit = self._state.unit(self._definition.unit)
         if unit is None or unit.provides is None or not unit.provides.synced:
-            return True
+            return ""
         try:
-            return not await self._run_hook(unit, unit.provides.synced, run, CHECK_TIMEOUT_S)
+            output = await self._run_hook(unit, unit.provides.synced, run, CHECK_TIMEOUT_S)
         except (Error, OSError, KeyError):
-            return False
+            return "the check cannot be started"
+        return output and (output.strip().rpartition("\n")[2] or "the check failed")
 
     async def _run_hook(self, unit: UnitSpec, command: tuple[str, ...], run: str, timeout_s: float) -> str:
         """Run a command on the host with the unit's environment and user. Returns its output if it fails."""
@@ -331,9 +342,11 @@ class LocalMember:
 
     async def _update(self, desired: Units, clients: Sequence[Client]) -> bool:
         """Apply the units, and return True, unless a restart has to wait for other members."""
-        applied = desired if self._definition.forced else without_restarts(self._state, desired)
+        old, new = self._state.unit(self._definition.unit), desired[self._definition.unit]
+        changes_store = old is not None and old.env.get(STORE_URL) != new.env.get(STORE_URL)  # all members must move
+        applied = desired if self._definition.forced or changes_store else without_restarts(self._state, desired)
         await self._commit(applied)
-        blockers = await self.acquire_restart() if applied != desired else []
+        blockers = await self._outdated_followers() or await self.acquire_restart() if applied != desired else []
         if applied != desired and not blockers:
             try:
                 await self._commit(applied := desired)
@@ -345,6 +358,20 @@ class LocalMember:
             self._accounts = tuple(client.unit for client in clients)
         self._waiting = f"waiting to restart ({blockers[0].node} is {blockers[0].state})" if blockers else ""
         return not blockers
+
+    async def _outdated_followers(self) -> list[MemberReport]:
+        """A leader restarts last, so that an update causes one switchover."""
+        definition, unit = self._definition, self._state.unit(self._definition.unit)
+        if unit is None or unit.provides is None or not unit.provides.leader or not self._synced_run:
+            return []
+        if await self._run_hook(unit, unit.provides.leader, self._run, CHECK_TIMEOUT_S):
+            return []
+        return [
+            member
+            for member in (await self._catalog.survey())[self._name].members
+            if member.node != self._catalog.node
+            and (member.revision < definition.revision or (member.pending and not member.failed))
+        ]
 
     async def _stop(self) -> None:
         await self._commit({})
@@ -362,7 +389,7 @@ class LocalMember:
         async with context.controller.applying:
             before, limits = self._state, context.store.limits
             for unit in filter(None, map(before.unit, units)):
-                if unit.replica_of != self._name:
+                if unit.replica_of != self._name and not self._definition.is_origin(self._own_member(self._definition)):
                     raise Refused(f"a unit named {unit.name} exists", hint="rename it in platform.yaml")
             validate.check_format(event, limits, context.home)
             spec, now = with_replica(before, event), context.clock.now()

@@ -1,0 +1,177 @@
+"""PostgreSQL with `nodes:`, on three nodes with a hosted store."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from headworks.client import Client
+from headworks.config.recipes.definitions import read_definitions
+from headworks.operations.services.replicated import health, wait
+from support.cli import Site
+from support.debian_programs import unpacked
+from support.etcd import program
+from support.machines import machines, power_off
+from support.ports import free_ports
+from support.recipes import QUICK, deploy
+from support.waiting import wait_for
+
+SLOW_S = 400
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3 * SLOW_S)]
+SYNCHRONOUS = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'"
+Cluster = dict[str, Site]
+# Appends the number of each acknowledged row to a file.
+WRITER = """\
+psql -Xqw "$DATABASE_URL" -c "CREATE TABLE IF NOT EXISTS orders (id serial)" || exit
+while sleep 0.1; do
+    id=$(psql -XAqtw "$DATABASE_URL" -c "INSERT INTO orders DEFAULT VALUES RETURNING id") && echo "$id" >>"$1"
+done
+"""
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
+    monkeypatch.setenv("PATH", f"{os.environ['PATH']}:{Path(program('etcd')).parent}")
+    with machines(*"abc") as nodes:
+        try:
+            for node in nodes:
+                node.root.chmod(0o711)
+            nodes[0].hw("store", "host", *"abc", "--port", str(free_ports(18)), timeout_s=SLOW_S).good()
+            yield dict(zip("abc", nodes, strict=True))
+        finally:
+            for node in nodes:
+                power_off(node)
+
+
+def apply(node: Site, port: int, keys: str, variables: str = "", units: str = "") -> None:
+    variables = f"port: {port}, shared_buffers: 16MB{variables}"
+    if "nodes" in keys:
+        variables += f", api_port: {port}, pool_port: {port}"
+    node.write(f"services:\n  db: {{use: postgresql, {keys}, vars: {{{variables}}}}}\n{units}")
+    result = node.hw("apply", str(node.folder), timeout_s=SLOW_S)
+    assert result.code == 0, result.err + node.hw("logs", "db", "--node", "every").out
+
+
+def query(node: Site, sql: str, database: str = "app_shop") -> list[str]:
+    return node.hw("service", "exec", "db", "--", "psql", "-XAtc", sql, database).good().out.split()
+
+
+def primary(node: Site) -> str:
+    (port,) = query(node, "SHOW port", "postgres")
+    return next(item.node for item in read_definitions(node.home)["db"].members if item.ports["port"] == int(port))
+
+
+def start_writer(node: Site) -> Path:
+    script, log = node.root / "writer.sh", node.root / "acknowledged"
+    script.write_text(WRITER)
+    log.touch()
+    unit = f"command: [sh, {script}, {log}], ready: spawned, bind: [db], node: any, instances: 2, {QUICK}"
+    deploy(node, "shop", f"services: {{writer: {{{unit}}}}}").good()
+    return log
+
+
+def await_rows(log: Path) -> None:
+    count = len(log.read_text().split())
+    wait_for(lambda: len(log.read_text().split()) > count + 5, "further writes", timeout_s=SLOW_S)
+
+
+def check_rows(node: Site, log: Path) -> None:
+    await_rows(log)
+    acknowledged = log.read_text().split()
+    assert len(set(acknowledged)) == len(acknowledged)
+    assert set(acknowledged) <= set(query(node, "TABLE orders"))
+
+
+def test_acknowledged_rows_survive_the_loss_of_the_primary(cluster: Cluster) -> None:
+    apply(cluster["a"], free_ports(9), "nodes: [a, b, c]")
+    log = start_writer(cluster["b"])
+    await_rows(log)
+    assert len(query(cluster["c"], SYNCHRONOUS)) == 1
+    power_off(cluster.pop(primary(cluster["b"])))
+    lost_at, survivor = time.monotonic(), next(iter(cluster.values()))
+    await_rows(log)
+    print(f"writes paused for {time.monotonic() - lost_at:.1f} s")
+    check_rows(survivor, log)
+
+
+@pytest.mark.nightly
+def test_the_life_cycle_of_a_converted_service(cluster: Cluster) -> None:
+    (a, b, c), port = cluster.values(), free_ports(24)
+    apply(b, port, "extensions: [citext]")
+    log, secrets = start_writer(b), [b.home / f"secrets/db.{name}.password" for name in ("admin", "shop.writer")]
+    await_rows(log)
+    passwords = [path.read_text() for path in secrets]
+    apply(b, port, "extensions: [citext], nodes: [a, b, c]")
+    check_rows(a, log)
+    assert [path.read_text() for path in secrets] == passwords
+    assert "nothing to change" in b.hw("apply", str(b.folder)).good().out
+    assert "Sync Standby" in c.hw("service", "exec", "db", "patronictl", "list").good().out
+
+    a.hw("service", "clone", "db", "shop", "copy").good()
+    assert query(c, "SELECT count(*) > 0 FROM orders", "app_copy") == ["t"]
+
+    assert primary(a) == "b"
+    keys = "nodes: [a, b, c], settings: {timezone: Europe/Berlin}"
+    stage = "topics: {ids: {}}\nstages: {save: {from: ids, to: 'service:db?table=ids'}}\n"
+    apply(b, port, keys, ", max_connections: 120", stage)
+    assert primary(a) != "b"
+    assert query(a, "SELECT current_setting('timezone'), current_setting('max_connections')") == ["Europe/Berlin|120"]
+    assert query(a, "SELECT substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)::int") == ["3"]  # one switchover
+    query(a, "CREATE TABLE ids (id int); ALTER TABLE ids OWNER TO app_main", "app_main")
+    b.hw("topic", "produce", "ids", '{"id": 7}').good()
+    wait_for(lambda: query(a, "TABLE ids", "app_main") == ["7"], "the stage's row")
+
+    a.hw("store", "host", "--rebuild", timeout_s=SLOW_S).good()
+    wait(Client(a.home), "db")
+    check_rows(a, log)
+
+    first = cluster[primary(a)]
+    for node in cluster.values():
+        power_off(node)
+    survivor, other = (node for node in cluster.values() if node is not first)
+    for node in (survivor, other):
+        node.hw("up", "-d").good()
+    check_rows(survivor, log)
+
+    wait_for(lambda: len(health(Client(survivor.home), "db").synced) == 2)
+    standby = next(node for name, node in cluster.items() if node is not first and name != primary(survivor))
+    acknowledged = log.read_text().split()
+    report = standby.hw("backup", str(standby.root / "backup.tar"), "--json", timeout_s=SLOW_S).good().json
+    assert "main/db" in report["snapshots"]
+    for node in (survivor, other):
+        power_off(node)
+    shutil.rmtree(standby.home)
+    standby.hw("restore", str(standby.root / "backup.tar"), timeout_s=SLOW_S).good()
+    standby.hw("up", "-d")
+    wait_for(lambda: "a restored member may lack commits" in standby.hw("logs", "db").out)
+    standby.hw("store", "recover", "--yes", timeout_s=SLOW_S).good()
+    standby.hw("service", "recover", "db", "--yes", timeout_s=SLOW_S).good()
+    assert set(acknowledged) <= set(query(standby, "TABLE orders"))
+    query(standby, "INSERT INTO orders DEFAULT VALUES")
+
+
+@pytest.mark.nightly
+def test_the_pool_follows_the_primary(cluster: Cluster) -> None:
+    node, package = cluster["a"], unpacked("pgbouncer", "libc-ares2")
+    for file in (package / "usr/sbin/pgbouncer", *package.glob("usr/lib/*/libcares.so.2")):
+        shutil.copy(file, node.root)
+    env = (
+        f"env: {{PATH: '{node.root}:{Path(sys.executable).parent}:{os.environ['PATH']}', LD_LIBRARY_PATH: {node.root}}}"
+    )
+    apply(node, free_ports(9), f"nodes: [a, b, c], {env}", ", pgbouncer: true, pool_mode: transaction")
+    log = start_writer(node)
+    await_rows(log)
+    node.hw("secret", "rotate", "db.admin.password", timeout_s=SLOW_S).good()
+    wait(Client(node.home), "db")
+    leader = primary(node)
+    node.hw(
+        "service", "exec", "db", "--", "patronictl", "switchover", "--force", "--candidate", query(node, SYNCHRONOUS)[0]
+    ).good()
+    wait_for(lambda: primary(node) != leader)
+    check_rows(node, log)
