@@ -30,6 +30,7 @@ class Route(NamedTuple):
     thumbprint: str = ""  # of the ACME account whose challenges it answers
     certificate: str = ""  # a file; without one, TLS handshakes are rejected
     key: str = ""  # empty: in `certificate`
+    live_certificate: bool = False  # a renewal needs no reload, which would close idle connections
 
     @property
     def address(self) -> str:

@@ -140,8 +140,10 @@ def _servers(routes: Sequence[Route], version: tuple[int, int], *, is_fronted: b
         lines = [_listen(addresses, as_default if is_default else options, first.tls, version)]
         lines.append(f"server_name {quote(name)};")
         if certified := next((route for route in host if route.certificate), None):
-            key = certified.key or certified.certificate
-            lines.append(f"ssl_certificate {quote(certified.certificate)}; ssl_certificate_key {quote(key)};")
+            chain, key = quote(certified.certificate), quote(certified.key or certified.certificate)
+            if certified.live_certificate:  # any variable, here an empty one, makes nginx read it for each handshake
+                chain = key = f'{chain[:-1]}$is_args"'
+            lines.append(f"ssl_certificate {chain}; ssl_certificate_key {key};")
         elif first.tls:
             lines.append("ssl_reject_handshake on;")
         lines += _locations(host, is_logged=not is_fronted)

@@ -16,6 +16,16 @@ from headworks.config.certificates import CERTIFICATE_BYTES_MAX, parse_certifica
 from headworks.home import Layout
 from headworks.model.proxy import certificate_secret
 
+CURRENT = ".current"
+
+
+def link_current(directory: Path, name: str, copy: str) -> str:
+    """Point a permanent file name at a copy, and return that name."""
+    link = directory / f"{Path(certificate_secret(name)).stem}{CURRENT}"
+    if not link.is_symlink() or link.readlink().name != copy:
+        files.link(link, copy)
+    return link.name
+
 
 def usable_certificate(home: Path, directory: Path, name: str, names: Sequence[str] = ()) -> tuple[str, str]:
     """Return the file name of the last valid copy for a host name, and the problem with its secret, if any.
@@ -44,6 +54,8 @@ def usable_certificate(home: Path, directory: Path, name: str, names: Sequence[s
         expected = "expected the chain and its unencrypted key in PEM format"
         reason = expected if isinstance(error, ssl.SSLError) else error.strerror
         return copies[0].name if copies else "", f"cannot use the certificate {source}: {reason}"
+    if (directory / f"{prefix}{CURRENT}").is_symlink():
+        link_current(directory, name, copy.name)  # before its former target disappears
     for outdated in {candidate, *copies} - {copy}:
         files.remove(outdated)
     return copy.name, ""

@@ -7,6 +7,7 @@ to the service that causes it. Everything here blocks: call it in a thread.
 from __future__ import annotations
 
 import errno
+import os
 import socket
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -19,7 +20,7 @@ from headworks.model.routes import Route, proxy_routes, redirect_routes
 from headworks.nodes.published import Announcement, acme_orderers, is_fronted
 from headworks.nodes.virtual_hosts import short_name
 from headworks.system.nodes.acme_account import account_thumbprint
-from headworks.system.nodes.certificate_copies import usable_certificate
+from headworks.system.nodes.certificate_copies import link_current, usable_certificate
 from headworks.system.proxy.configuration import ROUTER
 from headworks.system.proxy.tier import ProxyTier
 
@@ -88,8 +89,10 @@ class EdgeSites:
                 selection.warnings[route.unit] = f"{problem}; the previous certificate remains in use"
             elif problem and not proxy.acme:
                 return problem
+            is_live = bool(certificate and proxy.acme) and os.geteuid() != 0  # root's workers must not read keys
+            certificate = link_current(self._edge.directory, route.name, certificate) if is_live else certificate
             routes[index] = route._replace(
-                certificate=certificate, upstream=f"unix:../{ROUTER}/{short_name(route.unit)}"
+                live_certificate=is_live, certificate=certificate, upstream=f"unix:../{ROUTER}/{short_name(route.unit)}"
             )
         selection.routes.extend(routes)
         return ""
