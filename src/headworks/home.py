@@ -39,6 +39,7 @@ class Layout:
     CONTAINERS = "runtime/containers"  # podman's storage, and a record for each complete image; not backed up
     IMAGE_PINS = "runtime/image-pins.json"  # the digest of each image tag in platform.yaml
     SERVICE_UPGRADES = "runtime/service-upgrades"  # `NAME.json` for each unfinished `hw service upgrade`
+    PROCEDURES = "runtime/procedures"  # a directory for each long procedure, with `journal.json` while it is unfinished
     RESTORED = "runtime/restored"  # in a restored home: the backup's report and configuration files
     RESTORE_ID = "runtime/restore-id"  # in a restored home: a random id of the restore
     OFFSITE = "runtime/offsite"  # off-site backups: their status, restic's cache and scratch space; not backed up

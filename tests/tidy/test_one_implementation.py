@@ -20,7 +20,7 @@ class Concern(NamedTuple):
     places: tuple[str, ...]
 
 
-NODE_SCRIPT = "cli/platform_upgrade/node_script.py"
+NODE_SCRIPT = "operations/self_update/node_script.py"
 CONCERNS = {
     "HTTP on the wire": Concern(r'HTTP/1\.1\\r|startswith\(b?"HTTP/|b"transfer-encoding"', ("http_client.py",)),
     "replacing a file": Concern(

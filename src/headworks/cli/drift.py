@@ -14,10 +14,6 @@
 
 from __future__ import annotations
 
-import hashlib
-import json
-import os
-import shlex
 import sys
 import time
 from collections.abc import Collection, Iterable, Iterator
@@ -26,15 +22,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import headworks
-from headworks import disk_reserve, files
 from headworks.cli.context import CliContext
-from headworks.cli.machine_hints import folders_of, missing_folders, other_cases, patterns_of
+from headworks.cli.machine_hints import missing_folders, other_cases
 from headworks.client import Answer, Client
 from headworks.config.reading.applied_from import (
     AppliedFrom,
     FileState,
     applied_from,
-    as_typed,
     shortest_path,
     state_of,
 )
@@ -43,79 +37,13 @@ from headworks.home import Layout, apps_folder
 from headworks.host import installed_code
 from headworks.host.processes import running_pid
 from headworks.names import short
+from headworks.operations.applied_files import FILE_S_MAX, edited, files_read
 
 if TYPE_CHECKING:
-    from headworks.config import Loaded
-    from headworks.model.specs import UnitSpec
+    pass
 
 NAMED_MAX = 5
-FILE_S_MAX = 1.0
 STARTED_S = 10.0  # a younger process may not have recorded its code digest yet
-
-
-def note_files(home: Path, loaded: Loaded) -> None:
-    """Record the files that the applied configuration was read from. Does nothing in another user's home."""
-    root, units = loaded.spec.root, loaded.spec.units.values()
-    record = {
-        "digest": loaded.spec.digest,
-        "layers": [as_typed(layer) for layer in loaded.layers],
-        "files": {as_typed(file): _mark(file) for file in (*loaded.files, *loaded.folders)},
-        "folder": root,
-        "led_to": os.path.realpath(root),
-        "release": next((unit.release for unit in units), ""),
-    }
-    if recipe_files := loaded.provisioning.user_files():
-        record["recipe_files"] = list(map(as_typed, recipe_files))
-    if watched := folders_of(units):
-        record |= {"folders": watched, "patterns": patterns_of(units)}
-    if reads := files_read(home, units):
-        record |= {"reads": reads, "states": _states(reads)}
-    with suppress(OSError):
-        disk_reserve.replace(home / Layout.APPLIED_FILES, json.dumps(record).encode(), durable=True, shared=True)
-
-
-def note_states(home: Path) -> None:
-    """Record the current metadata of the files that services have just reread."""
-    if applied_from(home).reads:
-        with suppress(OSError, ValueError, LookupError):
-            record = json.loads((home / Layout.APPLIED_FILES).read_bytes())
-            record["states"] = _states(record["reads"])
-            files.replace(home / Layout.APPLIED_FILES, json.dumps(record).encode(), durable=True, shared=True)
-
-
-def _states(paths: Iterable[str]) -> dict[str, FileState]:
-    """The metadata of these files, omitting those on an unresponsive network drive."""
-    from headworks.file_timeouts import each_in_time  # slow to import
-
-    path_list = list(paths)
-    states = each_in_time(state_of, path_list, FILE_S_MAX)
-    return {path: state for path, state in zip(path_list, states, strict=True) if isinstance(state, FileState)}
-
-
-def layers_of(home: Path, digest: str) -> list[str]:
-    """The files that were specified when the configuration with this digest was applied; empty if unknown."""
-    return list(_applied_with_digest(home, digest).layers)
-
-
-def edited(home: Path, digest: str) -> str | None:
-    """A warning if the files differ from the applied configuration, with the command that applies them."""
-    applied = _applied_with_digest(home, digest)
-    changed = [shortest_path(file) for file, mark in applied.files.items() if _mark(file) != mark]
-    has_moved = applied.release_in(applied.folder) != applied.release  # the directory is a symlink
-    if not (changed or has_moved) or _has_same_digest(home, applied):
-        return None
-    first, *more = map(shortest_path, applied.layers)
-    if not os.path.exists(applied.layers[0]):
-        return (
-            f"{first} is missing, but its units keep running; restore the file, or run `hw up DIRECTORY` with its "
-            "new location"
-        )
-    problem = f"{changed[0]} has unapplied changes" if changed else ""
-    if has_moved:
-        first = shortest_path(applied.folder)
-        problem = f"{first} now resolves to a different directory"
-    arguments = " ".join([shlex.quote(first), *(f"-f {shlex.quote(layer)}" for layer in more)])
-    return f"{problem}; run `hw apply {arguments}` to update the platform"
 
 
 def warn_of_edits(cli: CliContext, client: Client) -> None:
@@ -124,52 +52,6 @@ def warn_of_edits(cli: CliContext, client: Client) -> None:
         answer: Answer = Client(client.home, read_s=2.0).call("GET", "/v1/platform")
         if text := edited(client.home, answer["digest"]):
             cli.message(text, "yellow")
-
-
-def _applied_with_digest(home: Path, digest: str) -> AppliedFrom:
-    noted = applied_from(home)
-    return noted if noted.digest == digest else AppliedFrom()
-
-
-def _has_same_digest(home: Path, applied: AppliedFrom) -> bool:
-    from headworks.config import Checks, load
-
-    try:
-        return load(applied.layers, checks=Checks.here(str(home))).spec.digest == applied.digest
-    except Error:
-        return False
-
-
-def _mark(file: str) -> str:
-    """A hash of a file's contents or of a directory's listing."""
-    try:
-        if os.path.isdir(file):
-            return hashlib.blake2b("\0".join(sorted(os.listdir(file))).encode("utf-8", "surrogateescape")).hexdigest()
-        return hashlib.blake2b(Path(file).read_bytes(), digest_size=16).hexdigest()
-    except OSError:
-        return ""
-
-
-def files_read(home: Path, units: Iterable[UnitSpec]) -> dict[str, list[str]]:
-    """Map each file that services read at startup to the full names of those services."""
-    from headworks.config.cluster_connection import files_of
-    from headworks.config.env_files import env_files_of
-    from headworks.config.reading.variables import late_references
-
-    readers: dict[str, list[str]] = {}
-    for unit in units:
-        texts = (*unit.env.values(), *unit.command, *unit.listen.values()) if unit.kind == "service" else ()
-        texts += tuple(unit.stage.texts().values()) if unit.stage else ()
-        refs = {ref for text in texts if "${" in text for ref in late_references(text)}
-        for kind, name in sorted(refs):
-            path = name if kind == "file" else str(home / Layout.SECRETS / name)
-            readers.setdefault(path, []).append(unit.full_name)
-        if unit.kind == "service":
-            for path in files_of(home, unit.streams):
-                readers.setdefault(path, []).append(unit.full_name)
-            for path in sorted({file.path for env_files in env_files_of(unit, str(home)) for file in env_files}):
-                readers.setdefault(path, []).append(unit.full_name)
-    return readers
 
 
 def warn_of_outdated(cli: CliContext, client: Client, restarted: Collection[str] = ()) -> None:

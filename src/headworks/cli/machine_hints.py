@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from headworks.config.reading.applied_from import shortest_path
 from headworks.names import short
+from headworks.operations.applied_files import folders_of
 
 if TYPE_CHECKING:
     from headworks.config import Loaded
@@ -24,19 +25,6 @@ if TYPE_CHECKING:
 LOOK_S = 1.0  # timeout for a directory on a network drive
 NAMED_MAX = 5
 _OF_A_SHELL = re.compile(r"/(~|\$(\w+))/")
-
-
-def folders_of(units: Iterable[UnitSpec]) -> dict[str, list[str]]:
-    """Map each directory that units watch for files to the full names of those units."""
-    from headworks.model.triggers import File
-
-    watchers: dict[str, list[str]] = {}
-    for unit in units:
-        directories = [trigger.folder for trigger in unit.triggers if isinstance(trigger, File)]
-        directories += [directory for directory, _ in unit.watch.files] if unit.watch is not None else []
-        for directory in dict.fromkeys(directories):
-            watchers.setdefault(directory, []).append(unit.full_name)
-    return watchers
 
 
 def missing_folders(folders: Mapping[str, Sequence[str]], unit: str = "") -> Iterator[str]:
@@ -56,17 +44,6 @@ def missing_folders(folders: Mapping[str, Sequence[str]], unit: str = "") -> Ite
             if shell_syntax := _OF_A_SHELL.search(directory):  # the user expected shell expansion
                 remedy = f"`{shell_syntax[1]}` is not expanded, use `${{env:{shell_syntax[2] or 'HOME'}}}`"
             yield f"{waits} for files in {shown}, which does not exist; {remedy}"
-
-
-def patterns_of(units: Iterable[UnitSpec]) -> dict[str, list[tuple[str, str]]]:
-    """The directories and patterns of file triggers, by the full name of their unit."""
-    from headworks.model.triggers import File
-
-    by_unit = {
-        unit.full_name: [(trigger.folder, trigger.pattern) for trigger in unit.triggers if isinstance(trigger, File)]
-        for unit in units
-    }
-    return {name: patterns for name, patterns in by_unit.items() if patterns}
 
 
 def other_cases(patterns: Iterable[tuple[str, str]]) -> Iterator[str]:

@@ -8,11 +8,14 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from headworks import files
 from headworks.durations import span
 from headworks.errors import Refused
 from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
+from headworks.host.procedures import Record, read_record, unfinished
 from headworks.model.conditions import Condition, Kind
 from headworks.model.specs import UnitSpec
 from headworks.names import short
@@ -36,6 +39,12 @@ def old_data(home: Path, service: str) -> list[Path]:
 def upgrade_file(home: Path, service: str) -> Path:
     """The file that exists while an upgrade is unfinished."""
     return home / Layout.SERVICE_UPGRADES / f"{service}.json"
+
+
+def describe_upgrade(record: Record, service: str) -> Record:
+    """Add the texts, which the journals of version 0.2.0 lack."""
+    command = f"hw service upgrade {service}"
+    return replace(record, title=f"the upgrade of {service}", resume=command, abort=f"{command} --abort")
 
 
 def is_upgrading(data_dir: DataDirectory) -> bool:
@@ -62,9 +71,10 @@ def last_backup(data_dir: DataDirectory) -> float | None:
 def data_conditions(home: Path, units: Iterable[UnitSpec], now: float) -> Iterator[Condition]:
     """Report unfinished upgrades, and data that has existed for two days without a backup."""
     for unit in units:
-        if unit.provides and upgrade_file(home, unit.name).exists():
-            text = f"the upgrade of {unit.name} is unfinished; if interrupted, run `hw service upgrade {unit.name}`"
-            yield _condition(f"upgrade:{unit.full_name}", text, unit)
+        journal = upgrade_file(home, unit.name)
+        if unit.provides and (record := read_record(journal, Record)) is not None:
+            condition = unfinished(f"upgrade:{unit.full_name}", journal, describe_upgrade(record, unit.name))
+            yield replace(condition, affects=(unit.full_name,), kind=Kind.BACKUP)
         if unit.data is None or not unit.data.backup or unit.here == ():
             continue
         data_dir = DataDirectory(home, unit)

@@ -71,10 +71,18 @@ def test_a_released_cluster_is_updated_node_by_node(tmp_path: Path) -> None:
         assert [node["status"] for node in stopped.json["nodes"]] == ["updated", "failed", "not started"]
         wait_for(lambda: running() == ["9.0.0", "0.1.0", "0.1.0"], "a mixed cluster")
 
+        assert "resume it with `hw self-update --node every`" in " ".join(a.hw("status").out.split())
+
         marker.unlink()
+        wheel.unlink()
         system = a.pid("system")
-        assert a.hw(*update, timeout_s=900).good().json["not_updated"] == []
-        wait_for(lambda: running() == ["9.0.0"] * 3, "the new version on all nodes")
+        assert pids(nodes) == before
+        a.hw("node", "drain", "c").good()
+        before = pids(nodes)
+        assert a.hw("self-update", "--node", "every", "--json", timeout_s=900).json["not_updated"] == ["c"]
+        a.hw("node", "drain", "c", "--end").good()  # the skipped node catches up
+        wait_for(lambda: running() == ["9.0.0"] * 3, "the new version on all nodes", timeout_s=900)
+        wait_for(lambda: "the cluster update" not in a.hw("status").out, "the end of the update", timeout_s=900)
         assert a.pid("system") == system and pids(nodes) == before
         assert "headworks-update" not in a.hw("app", "ls").good().out
         wait_for(lambda: a.hw("status").code == 0, "a healthy cluster")

@@ -141,6 +141,8 @@ def test_a_killed_migration_resumes_the_embedded_topics(cluster: Cluster) -> Non
         assert process.stderr is not None
         assert any(b"verifying" in line for line in process.stderr)
         process.kill()
+    assert "resume it with `hw topic migrate kafka`" in " ".join(first.hw("status").out.split())
+    first.hw("topic", "migrate", "kafka", "--abort").good()
     produce(cluster, 2)
     assert_delivered_once(cluster, 2)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import time
@@ -158,8 +159,40 @@ def test_an_upgrade_resumes_after_power_cuts(here: Site) -> None:
         assert "the upgrade of db is unfinished" in here.hw("status").out
         assert here.units()["api"]["wanted"] == "held"
         assert "unfinished" in here.hw("service", "rm", "db", "--old", "--yes").err
+    journal = here.home / "runtime/service-upgrades/db.json"
+    record = json.loads(journal.read_bytes())  # reduce it to the fields of version 0.2.0
+    fields = "service", "old", "new", "method", "timestamp", "clients", "phase"
+    journal.write_text(json.dumps({field: record[field] for field in fields}, separators=(",", ":")))
+    assert "resume it with `hw service upgrade db`" in " ".join(here.hw("status").out.split())
     here.hw("service", "upgrade", "db").good()
     assert_serves(here, "2")
+
+
+def test_an_upgrade_can_be_aborted_and_outlasts_its_terminal(here: Site) -> None:
+    directory, hang = start_notes(here), here.folder / "hang-load"
+    upgrade = HW, "service", "upgrade", "db", "2"
+    hang.touch()
+    with subprocess.Popen(upgrade, env=here.environment()) as command:
+        try:
+            wait_for((directory / "hanging-load").exists, "the load")
+        finally:
+            command.kill()
+    here.hw("service", "upgrade", "db", "--abort").good()
+    assert_serves(here, "1")
+    assert "no service upgrade is unfinished" in here.hw("service", "upgrade", "db", "--abort").err
+
+    hang = hang.rename(here.folder / "hang-dump")
+    terminal, tty = os.openpty()
+    with subprocess.Popen(["setsid", "--ctty", *upgrade], env=here.environment(), stdin=tty, stdout=tty, stderr=tty):
+        try:
+            wait_for((directory / "hanging-dump").exists, "the dump")
+            assert "the upgrade of db is in progress" in here.hw("status").out
+        finally:
+            os.close(tty)
+            os.close(terminal)
+            hang.unlink()
+    assert_serves(here, "2")
+    assert "the upgrade of db" not in here.hw("status").out
 
 
 def test_backups_are_tracked_and_only_rm_deletes_data(here: Site) -> None:

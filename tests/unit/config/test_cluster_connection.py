@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from headworks.cli.drift import files_read
 from headworks.config.cluster_connection import broker_endpoint, connection_of
 from headworks.config.planning import plan
 from headworks.errors import Refused
+from headworks.operations.applied_files import files_read
 from headworks.streams.kafka.connection import ClusterConnection
 from support.config import loaded_from
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from headworks.cli.platform_upgrade.environment import VersionSource
-from headworks.cli.platform_upgrade.packages import extras_of, installed, link_packages, relocate_scripts
 from headworks.errors import Error
+from headworks.operations.self_update.environment import VersionSource
+from headworks.operations.self_update.packages import extras_of, installed, link_packages, relocate_scripts
 
 
 def package(folder: Path, name: str, *requires: str) -> None:

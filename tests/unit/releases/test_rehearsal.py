@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from headworks.cli.platform_upgrade.rehearsal import rehearse
 from headworks.errors import Error
+from headworks.operations.self_update.rehearsal import rehearse
 
 
 @pytest.mark.parametrize(

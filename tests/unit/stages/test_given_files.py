@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from headworks.cli.drift import files_read
 from headworks.config.building.host_checks import Checks
 from headworks.config.loading import load
 from headworks.config.run_environment import RunFacts, expand_unit
 from headworks.errors import Error, Refused
 from headworks.model.specs import UnitSpec
+from headworks.operations.applied_files import files_read
 from headworks.streams.kafka.connection import ClusterConnection
 
 LOGIN = "sasl.mechanism=PLAIN&sasl.username=u&sasl.password=${file:word}"

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from headworks.cli.checks import CheckedPlatform, Problem
-from headworks.cli.drift import layers_of
 from headworks.cli.text import state_phrase
 from headworks.client import name_of
 from headworks.errors import Error, NotFound
@@ -27,6 +26,7 @@ from headworks.host.releases.folders import AppFolder
 from headworks.host.releases.repository import repository_fault
 from headworks.model.proxy import PORT_VARIABLE
 from headworks.names import short, unit_of
+from headworks.operations.applied_files import layers_of
 
 if TYPE_CHECKING:
     from headworks.config import Launch

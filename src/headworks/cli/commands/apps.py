@@ -339,7 +339,8 @@ def rollback(cli: CliContext, /, app: str | None, release: str | None, **options
     """
     body = _release_body(release, options.pop("allow_move"))
     if app == OF_PLATFORM:
-        from headworks.cli.platform_upgrade.upgrade import UpdateOptions, roll_back
+        from headworks.cli.platform_upgrade.upgrade import roll_back
+        from headworks.operations.self_update.environment import UpdateOptions
 
         roll_back(cli, release, UpdateOptions(**options))
         return

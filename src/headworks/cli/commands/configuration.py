@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from headworks.cli.context import CliContext, print_lines, terminal_width
-from headworks.cli.drift import note_files, warn_of_outdated
+from headworks.cli.drift import warn_of_outdated
 from headworks.cli.machine_hints import hints
 from headworks.cli.options import answer_options, move_option
 from headworks.cli.replicated_services import (
@@ -37,6 +37,7 @@ from headworks.errors import Conflict, NotFound, Refused, Unavailable
 from headworks.exit_codes import Exit
 from headworks.home import Layout
 from headworks.names import short
+from headworks.operations.applied_files import note_files
 
 if TYPE_CHECKING:
     from headworks.config import Loaded, Plan

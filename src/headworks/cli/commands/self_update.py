@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import Function, other_node, upgrade_options
+from headworks.cli.text import Display, columns
+from headworks.client import Answer
 from headworks.errors import Refused
 from headworks.host.platform_versions import HEALTHY_FOR_S
+
+if TYPE_CHECKING:
+    from headworks.operations.self_update.environment import UpdateOptions
 
 
 def version_options(function: Function) -> Function:
@@ -30,10 +35,11 @@ def version_options(function: Function) -> Function:
 @click.command("self-update")
 @click.argument("source", required=False, metavar="[VERSION|WHEEL|./CLONE]")
 @other_node
+@click.option("--abort", is_flag=True, help="With --node: give up an unfinished update, and stop updating nodes later.")
 @version_options
 @upgrade_options
 @click.pass_obj
-def self_update(cli: CliContext, /, source: str | None, installed: bool, **options: Any) -> None:
+def self_update(cli: CliContext, /, source: str | None, installed: bool, abort: bool, **options: Any) -> None:
     """Update Headworks itself while units keep running.
 
     Installs a version (`0.2.0`), a wheel (`FILE.whl`) or a source tree (`./CLONE`) for this platform. The default is
@@ -41,19 +47,21 @@ def self_update(cli: CliContext, /, source: str | None, installed: bool, **optio
     status 6.
 
     `--node every` updates all nodes, one at a time, and stops at the first failure. Offline and drained nodes are
-    skipped, in which case the command exits with status 3.
+    skipped, in which case the command exits with status 3; they are updated when they return, as are new nodes. Without
+    a version, it resumes an unfinished update.
 
     `hw releases headworks` lists the installed versions, and `hw rollback headworks` restores the previous one.
     """
     from headworks.cli.platform_upgrade.installed import use_installed
-    from headworks.cli.platform_upgrade.upgrade import UpdateOptions, upgrade
+    from headworks.cli.platform_upgrade.upgrade import upgrade
+    from headworks.operations.self_update.environment import UpdateOptions
 
     if cli.node is not None:
-        from headworks.cli.platform_upgrade.cluster import update_nodes
-
         if installed or options["detach"]:
             raise click.UsageError("--node cannot be combined with --installed or --detach")
-        update_nodes(cli, source or "", UpdateOptions(**options))
+        _update_nodes(cli, source or "", UpdateOptions(**options), abort=abort)
+    elif abort:
+        raise click.UsageError("--abort requires --node; on one node, use `hw rollback headworks`")
     elif not installed:
         upgrade(cli, source or "", UpdateOptions(**options))
     elif source or options["only_plan"] or options["detach"]:
@@ -62,3 +70,27 @@ def self_update(cli: CliContext, /, source: str | None, installed: bool, **optio
         )
     else:
         use_installed(cli)
+
+
+def _update_nodes(cli: CliContext, source: str, options: UpdateOptions, *, abort: bool) -> None:
+    from headworks.operations.self_update.cluster import abort_update, update_nodes
+
+    if abort:
+        if source or options.only_plan:
+            raise click.UsageError("--abort cannot be combined with a version or --plan")
+        abort_update(cli.client(), cli.message)
+        cli.message("the update was aborted; each node keeps its version")
+        return
+    results, code = update_nodes(cli.client(), source, [cli.node or ""], options, cli.message)
+    remaining = [result["name"] for result in results if result["status"] != "updated"]
+    if remaining and not options.only_plan:
+        cli.message(f"not updated: {', '.join(remaining)}; repeat the command to continue", "yellow")
+    response = {"schema": "hw.cluster-update/1", "source": source, "nodes": results, "not_updated": remaining}
+    cli.show(response, _table, lambda shown: [node["name"] for node in shown["nodes"]])
+    if code:
+        raise click.exceptions.Exit(code)
+
+
+def _table(response: Answer, display: Display) -> list[str]:
+    rows = [[node["name"], node["status"], node["reason"]] for node in response["nodes"]]
+    return columns(["NODE", "STATUS", ""], rows, display)

@@ -76,27 +76,29 @@ for database_command in (export_database, import_database, clone_database):
 @service.command()
 @click.argument("name")
 @click.argument("version", default="")
+@click.option("--abort", is_flag=True, help="Roll back an unfinished upgrade.")
 @answer_options
 @click.pass_obj
-def upgrade(cli: CliContext, name: str, version: str) -> None:
+def upgrade(cli: CliContext, name: str, version: str, abort: bool) -> None:
     """Upgrade a service's programs and recipe.
 
     Without VERSION, the service gets its declared `version`, or keeps its major version. For another major
     version, bound units are stopped while the data is moved to a new directory; the old one is kept. A failed upgrade
     is rolled back. After an interruption, run the command again.
     """
-    from headworks.cli.service_upgrade import ServiceUpgrade
     from headworks.config.recipes.service_keys import VERSION
-    from headworks.operations.services.removal import exclusive_change
+    from headworks.operations.services.upgrade import upgrade_service
 
     if version and not VERSION.fullmatch(version):
         raise Refused(f"cannot upgrade {name}: {version!r} is not a version", hint="use a number such as 18 or 18.2")
     if (definition := find_replicated(cli, short(name))) is not None:
+        if abort:
+            raise Refused(f"cannot abort an upgrade of {name}: its members finish it by themselves")
         cli.show(upgrade_replicated(cli, definition, version), _upgraded)
         return
     platform, unit = find_service(cli, name)
-    with exclusive_change(cli.home):
-        cli.show(ServiceUpgrade(cli, platform, unit).run(version), _upgraded)
+    result = upgrade_service(cli.client(), platform, unit, version, cli.message, abort=abort)
+    cli.show(result, (lambda *_: [f"{name} runs its old version with its data"]) if abort else _upgraded)
 
 
 def _upgraded(result: Answer, display: Display) -> list[str]:

@@ -11,7 +11,7 @@ import click
 
 from headworks.cli.commands.history import event_line
 from headworks.cli.context import CliContext, unreachable_servers
-from headworks.cli.drift import edited, older_system, outdated, without_folder
+from headworks.cli.drift import older_system, outdated, without_folder
 from headworks.cli.options import answer_options, unit_name, which_node
 from headworks.cli.text import Display, age, clock, cut, many, wrapped
 from headworks.client import Answer, Client, name_of
@@ -22,6 +22,7 @@ from headworks.durations import span
 from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
 from headworks.names import instance_of, short, short_names, split_node, unit_of
+from headworks.operations.applied_files import edited
 
 EVENTS, LINES = 5, 5
 POOLS_MAX, SKIPPED_MAX, TARGETS_MAX = 3, 3, 3

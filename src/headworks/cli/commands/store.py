@@ -140,7 +140,7 @@ def host(
     if clean and (nodes or engine or port or rebuild):
         raise click.UsageError("--clean cannot be combined with NODES, --engine, --port or --rebuild.")
     if clean:
-        hosting.remove_superseded(cli.client(), cli.message, unfinished=True)
+        hosting.clean_up(cli.client(), cli.message)
         _show_location(cli, cli.client().call("GET", "/v1/nodes/store/server"))
         return
     result = hosting.host_store(cli.client(), nodes, cli.message, engine=engine or "", port=port or 0, rebuild=rebuild)

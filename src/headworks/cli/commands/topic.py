@@ -518,14 +518,30 @@ def import_(cli: CliContext, directory: Path, name: str | None) -> None:
 @topic.command()
 @click.argument("service")
 @click.option("--force", is_flag=True, help="Migrate even if a feature of the embedded broker is in use.")
+@click.option("--abort", is_flag=True, help="Give up an unfinished migration, and keep the embedded topics.")
 @answer_options
 @click.pass_obj
-def migrate(cli: CliContext, service: str, force: bool) -> None:
+def migrate(cli: CliContext, service: str, force: bool, abort: bool) -> None:
     """Move the cluster's topics to a replicated Kafka SERVICE.
 
     Run it on the node that stores the topics. They are unavailable during the copy, and services that use them restart
     afterwards. Offsets and positions are preserved. You can interrupt and repeat the command.
     """
-    from headworks.cli.topics.migrate import Migration, result_lines
+    from headworks.operations.topic_migration import abort_migration, migrate_topics
 
-    cli.show(Migration(cli, service).run(force=force), result_lines, lambda result: [result["service"]])
+    if abort:
+        abort_migration(cli.client(), cli.message)
+        cli.message("the migration was aborted; the topics remain embedded")
+    else:
+        result = migrate_topics(cli.client(), service, cli.message, force=force)
+        cli.show(result, _migrated, lambda result: [result["service"]])
+
+
+def _migrated(result: Answer, _: object) -> list[str]:
+    lines = [f"the cluster's topics are in {result['service']}"]
+    if copied := result["copied"]:
+        counts = ", ".join(f"{name}: {copied[name]:,}" for name in ("topics", "records", "groups"))
+        lines.append(f"copied and verified in {copied['pause_s']:g} s ({counts})")
+    if result["unconfirmed"]:
+        lines.append(f"these nodes switch when they are connected: {', '.join(result['unconfirmed'])}")
+    return lines

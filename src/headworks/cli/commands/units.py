@@ -19,7 +19,7 @@ from typing import Any
 import click
 
 from headworks.cli.context import CliContext, missing_nodes
-from headworks.cli.drift import note_states, warn_of_edits
+from headworks.cli.drift import warn_of_edits
 from headworks.cli.options import answer_options, other_node, selection_options, timeout, unit_names
 from headworks.cli.progress import REQUEST, print_last_output, until_closed
 from headworks.cli.text import Display, scalar
@@ -29,6 +29,7 @@ from headworks.errors import NODE_AWAY, Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.model.selection import Candidates, Selector, targets
 from headworks.names import EVERY, abbreviations, short, unit_of
+from headworks.operations.applied_files import note_states
 
 START = """Start units.
 

@@ -33,7 +33,7 @@ from headworks.cli.commands.configuration import (
     warn_of_abandoned_data,
 )
 from headworks.cli.context import CliContext
-from headworks.cli.drift import note_files, older_system, other_version, warn_of_edits, warn_of_outdated
+from headworks.cli.drift import older_system, other_version, warn_of_edits, warn_of_outdated
 from headworks.cli.options import answer_options, move_option, timeout
 from headworks.cli.platform_start import EarlyBoot, nothing_left, start, start_with, warn_if_outside_service
 from headworks.cli.progress import Progress, print_last_output, print_pending, rest_s
@@ -46,6 +46,7 @@ from headworks.errors import NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.home import Layout
 from headworks.names import short, short_names
+from headworks.operations.applied_files import note_files
 
 if TYPE_CHECKING:
     from headworks.config import Loaded, Plan

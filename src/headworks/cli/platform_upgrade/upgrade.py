@@ -12,16 +12,12 @@ import os
 import sys
 import time
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 import click
 import msgspec
 
 from headworks.cli.context import CliContext
-from headworks.cli.platform_upgrade.environment import VersionSource, make
-from headworks.cli.platform_upgrade.packages import ask_python, installed
-from headworks.cli.platform_upgrade.rehearsal import READY_S, rehearse
 from headworks.client import Answer
 from headworks.client.find_home import not_running
 from headworks.durations import span
@@ -47,6 +43,9 @@ from headworks.host.releases.folders import ReleaseFolder
 from headworks.host.unit_python import is_made_for_us
 from headworks.model.releases import OF_PLATFORM
 from headworks.operations.releases.build_account import check_owner
+from headworks.operations.self_update.environment import UpdateOptions, VersionSource, make
+from headworks.operations.self_update.packages import ask_python, installed
+from headworks.operations.self_update.rehearsal import READY_S, rehearse
 from headworks.store.sqlite.backup import format_of
 from headworks.streams.log.recovery import redo_replay
 
@@ -54,16 +53,6 @@ LOOK_S = 0.2
 FORMAT_S = 30.0  # how long to wait for the format migration after the trial
 LATE_S = 5.0  # extra wait before this command accepts a version that is too old to accept itself
 BACKUP = "run `hw backup FILE` before updating to keep a copy that the old version can read"
-
-
-@dataclass(frozen=True)
-class UpdateOptions:
-    """Options of the commands."""
-
-    only_plan: bool = False
-    detach: bool = False
-    timeout_s: float | None = None
-    healthy_for_s: float = 60.0
 
 
 def upgrade(cli: CliContext, text: str, how: UpdateOptions) -> None:

@@ -1,6 +1,6 @@
 """The record of the directory and files that a home's configuration was applied from.
 
-`cli/drift.py` writes it to `runtime/applied-files`, so that another directory with the same `platform:` cannot replace
+`operations/applied_files.py` writes it, so that another directory with the same `platform:` cannot replace
 this platform by accident (`client/find_home.py`).
 
 The directory is stored as the user typed it, without resolving symlinks. All releases behind a `current` link therefore

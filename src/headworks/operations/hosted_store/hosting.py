@@ -1,6 +1,6 @@
 """Starts an ensemble, moves the cluster store to it, and deletes the ensembles that it supersedes.
 
-Each step is derived from the service definitions and the store's location, so any server can resume the procedure.
+The first step is derived from the service definitions and the store's location, so any server can resume the procedure.
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ from headworks.config.recipes.definitions import read_definitions
 from headworks.config.recipes.replication import address_of_store
 from headworks.config.store_address import missing_client
 from headworks.errors import Refused, Unavailable
+from headworks.host.procedures import Record, journal_file
 from headworks.model.replication import Definition
 from headworks.operations.hosted_store.tenants import move_tenants, tenants
+from headworks.operations.procedures import Procedure
 from headworks.operations.services import replicated
 from headworks.operations.services.replicated import Progress
 
@@ -23,6 +25,7 @@ STORE_PATH = "/v1/nodes/store"
 SIZES = (3, 5, 7)
 MOVE_S = 600.0
 CATCH_UP_S = 30.0  # a member that needs longer is replaced
+PROCEDURE, SUBJECT = "store-host", "`hw store host`"
 FAILED = "cannot host the cluster store"
 
 
@@ -30,38 +33,52 @@ def host_store(
     client: Client, nodes: Sequence[str], progress: Progress, *, engine: str = "", port: int = 0, rebuild: bool = False
 ) -> Answer:
     """Return once the store is on a healthy ensemble. Empty arguments keep the current settings."""
-    location, ensembles = _location(client), _ensembles(client)
-    current = ensembles.get(hosting_service(location["address"]))
-    pending = [ensemble for name, ensemble in ensembles.items() if generation(name) > location["number"]]
-    if previous := current or (pending[-1] if pending else None):
-        nodes, engine = nodes or _nodes(previous), engine or previous.recipe
-    nodes, engine = sorted(nodes), engine or "etcd"
-    _check(client, nodes, engine)
-    candidate = pending[-1] if pending else current
-    if (
-        candidate is None
-        or rebuild
-        or (_nodes(candidate), candidate.recipe) != (nodes, engine)
-        or (candidate is current and not _is_healthy(client, candidate.name))
-    ):
-        number = 1 + max([location["number"], *map(generation, read_definitions(client.home))])
-        ports = dict.fromkeys(PORT_NAMES[engine], port or (min(previous.ports) if previous else PORT))
-        settings = {"use": engine, "nodes": nodes, "vars": {"cluster_store": True, **ports}}
-        progress(f"starting {engine} as store-{number} on {', '.join(nodes)}")
-        candidate = replicated.declare(client, f"store-{number}", settings, managed_by=OWNER)
-    elif candidate is not current:
-        replicated.submit(client, candidate, managed_by=OWNER)  # this shell may have another package source
-    if candidate is not current:
-        _move(client, candidate, progress)
-    remove_superseded(client, progress)
+    with Procedure.open(journal_file(client.home, PROCEDURE), Record, SUBJECT, progress) as procedure:
+        location, ensembles, progress = _location(client), _ensembles(client), procedure.report
+        current = ensembles.get(hosting_service(location["address"]))
+        pending = [ensemble for name, ensemble in ensembles.items() if generation(name) > location["number"]]
+        if previous := current or (pending[-1] if pending else None):
+            nodes, engine = nodes or _nodes(previous), engine or previous.recipe
+        nodes, engine = sorted(nodes), engine or "etcd"
+        _check(client, nodes, engine)
+        candidate = pending[-1] if pending else current
+        name = candidate.name if candidate else ""
+        if (
+            candidate is None
+            or rebuild
+            or (_nodes(candidate), candidate.recipe) != (nodes, engine)
+            or (candidate is current and not _is_healthy(client, name))
+        ):
+            name = f"store-{1 + max([location['number'], *map(generation, read_definitions(client.home))])}"
+
+        def start() -> None:
+            if name in ensembles:  # this shell may have another package source
+                replicated.submit(client, ensembles[name], managed_by=OWNER)
+                return
+            ports = dict.fromkeys(PORT_NAMES[engine], port or (min(previous.ports) if previous else PORT))
+            settings = {"use": engine, "nodes": nodes, "vars": {"cluster_store": True, **ports}}
+            progress(f"starting {engine} as {name} on {', '.join(nodes)}")
+            ensembles[name] = replicated.declare(client, name, settings, managed_by=OWNER)
+
+        resume = f"hw store host {' '.join(nodes)} --engine {engine}" + (f" --port {port}" if port else "")
+        phase = "cleaning up" if current and current.name == name else "starting"
+        procedure.run(
+            Record(phase=phase, title="the move of the cluster store", resume=resume, abort="hw store host --clean"),
+            {
+                "starting": start,
+                "moving": lambda: _move(client, ensembles[name], progress),
+                "cleaning up": lambda: remove_superseded(client, progress),
+            },
+        )
     warning = client.call("GET", f"{STORE_PATH}/server")["warning"]
-    return {
-        "schema": "hw.store-host/1",
-        "service": candidate.name,
-        "engine": engine,
-        "nodes": nodes,
-        "warning": warning,
-    }
+    return {"schema": "hw.store-host/1", "service": name, "engine": engine, "nodes": nodes, "warning": warning}
+
+
+def clean_up(client: Client, progress: Progress) -> None:
+    """Abort an unfinished attempt, even one of another server, and delete all unused ensembles."""
+    with Procedure.open(journal_file(client.home, PROCEDURE), Record, SUBJECT, progress) as procedure:
+        remove_superseded(client, procedure.report, unfinished=True)
+        procedure.finish()
 
 
 def recover_majority(client: Client, progress: Progress, *, confirmed: bool) -> str:

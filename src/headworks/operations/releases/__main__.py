@@ -14,11 +14,13 @@ from headworks.config.reading.diagnostics import render
 from headworks.errors import Error
 from headworks.operations.listener import Listener
 from headworks.operations.releases import deployment, fetching, rebuilding
+from headworks.operations.self_update import cluster
 
 JOBS: dict[str, Callable[..., int]] = {
     "deploy": deployment.deploy_dropped,
     "fetch": fetching.run,
     "rebuild": rebuilding.run,
+    "update": cluster.catch_up,
 }
 
 

@@ -2,35 +2,23 @@
 
 from __future__ import annotations
 
-import fcntl
-import os
 import shutil
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from pathlib import Path
 
 from headworks import files
 from headworks.config.recipes.pins import PREFIX_FILE, PinnedPrograms, read_pins
-from headworks.errors import Conflict, Refused
+from headworks.errors import Refused
 from headworks.home import Layout
 from headworks.host.containers.owned_files import remove_tree
 from headworks.host.data_directories import LOST_AND_FOUND
+from headworks.host.procedures import exclusive
 from headworks.host.service_data import BACKUP_SUFFIX, data_root, old_data, upgrade_file
 
 
-@contextmanager
-def exclusive_change(home: Path) -> Iterator[None]:
+def exclusive_change(home: Path) -> AbstractContextManager[None]:
     """Allow one upgrade or removal at a time. Raises Conflict."""
-    (home / Layout.SERVICE_UPGRADES).mkdir(mode=0o700, exist_ok=True)
-    lock = os.open(home / Layout.SERVICE_UPGRADES, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise Conflict("another `hw service` command is in progress", hint="wait for it to finish") from None
-        yield
-    finally:
-        os.close(lock)
+    return exclusive(home / Layout.SERVICE_UPGRADES, "`hw service` command")
 
 
 def data_paths(home: Path, service: str) -> list[Path]:

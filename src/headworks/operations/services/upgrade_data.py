@@ -1,4 +1,4 @@
-"""The record of a service upgrade, and its changes to the data directory. `cli/service_upgrade.py` orders the steps.
+"""The record of a service upgrade, and its changes to the data directory. `upgrade.py` orders the steps.
 
 The old data is renamed or copied, never modified. A dump is loaded by the same mechanism as after a restore.
 """
@@ -13,14 +13,13 @@ import subprocess
 from pathlib import Path
 from typing import Literal
 
-import msgspec
-
 from headworks import files
 from headworks.config.recipes.pins import Pin
 from headworks.config.recipes.versions import major
-from headworks.errors import Corrupt, Error, Refused
+from headworks.errors import Error, Refused
 from headworks.host.data_directories import DataDirectory
-from headworks.host.service_data import OLD_DATA_INFIX, upgrade_file
+from headworks.host.procedures import Record
+from headworks.host.service_data import OLD_DATA_INFIX
 from headworks.host.volumes.contents import content_bytes
 from headworks.host.volumes.local import APPLY, LocalVolume, volumes_of
 from headworks.model.specs import PlatformSpec
@@ -29,11 +28,10 @@ from headworks.sizes import size
 from headworks.system.runs.data_hooks import published_installation, run_unit_hook
 
 Method = Literal["restart", "dump", "copy"]
-Phase = Literal["preparing", "switching", "reverting", "committed"]
 
 
-class UpgradeRecord(msgspec.Struct):
-    """The content of `runtime/service-upgrades/NAME.json`."""
+class UpgradeRecord(Record):
+    """The content of `runtime/service-upgrades/NAME.json`, which version 0.2.0 also reads and writes."""
 
     service: str
     old: Pin
@@ -41,21 +39,6 @@ class UpgradeRecord(msgspec.Struct):
     method: Method
     timestamp: str
     clients: list[str]  # the instances that the upgrade holds
-    phase: Phase = "preparing"
-
-    @classmethod
-    def read(cls, home: Path, service: str) -> UpgradeRecord | None:
-        """The service's unfinished upgrade. Raises Corrupt."""
-        path = upgrade_file(home, service)
-        try:
-            return msgspec.json.decode(path.read_bytes(), type=cls) if path.exists() else None
-        except msgspec.DecodeError as error:
-            raise Corrupt(f"cannot read {path}: {error}", hint="`hw service ls` shows the old data") from None
-
-    def enter(self, home: Path, phase: Phase) -> None:
-        """Record a phase before its steps run."""
-        self.phase = phase
-        files.replace(upgrade_file(home, self.service), msgspec.json.encode(self), durable=True)
 
 
 def choose_method(data_dir: DataDirectory | None, old: Pin, new: Pin, *, is_running: bool) -> Method:

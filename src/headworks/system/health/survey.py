@@ -17,6 +17,7 @@ from headworks.config.known_secrets import KnownSecrets
 from headworks.errors import Error
 from headworks.host.damage_list import Damage
 from headworks.host.offsite_status import offsite_conditions
+from headworks.host.procedures import procedure_conditions
 from headworks.host.service_data import data_conditions
 from headworks.model.conditions import Condition, Kind
 from headworks.model.notifications import destination_ids
@@ -156,6 +157,7 @@ class ConditionSurvey:
             "backups": lambda: data_conditions(home, units, now),
             "off-site-backups": lambda: offsite_conditions(home, offsite, timeline_of(home).now()) if offsite else (),
             "certificates": lambda: certificate_conditions(home, spec, now),
+            "procedures": lambda: procedure_conditions(home),
             "rollbacks": lambda: rollback_conditions(context.home, state),
         }
         return {name: _polled(name, source) for name, source in sources.items()}

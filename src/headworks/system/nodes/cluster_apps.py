@@ -67,6 +67,7 @@ from headworks.system.nodes.mirror import decode, encode
 from headworks.system.nodes.release_fetch import ReleaseFetch
 from headworks.system.nodes.remote_clients import RemoteClients
 from headworks.system.nodes.unit_leases import UnitLeases
+from headworks.system.nodes.version_convergence import VersionConvergence
 
 COMMIT_S = 60.0
 
@@ -94,6 +95,7 @@ class ClusterApps:
         self.check_ins = CheckIns(node, self.registry, self.share.last_report)
         self.leader = Leader(node, self.registry, self.check_ins)
         self.status = ClusterStatus(node, self.registry)
+        self._versions = VersionConvergence(node)
         self._tree = ProcessTree(node, self.registry, self.share.apps)
         host = ThisHost(node.controller, node.boot, self.share)
         self.leases = UnitLeases(UnitHolder(node.name, f"{boot_id()}:{node.home}"), node.store, host)
@@ -113,11 +115,13 @@ class ClusterApps:
             self.awaited.follow(),
             self.remote_clients.follow(),
             *(() if self._node.edge else (self.leader.run(), self.status.follow(), self._tree.follow())),
+            *(() if self._node.edge else (self._versions.follow(),)),
         ]
 
     def close(self) -> None:
         """Release resources when the node leaves the cluster or the process exits."""
         self.fetch.close()
+        self._versions.jobs.close()
 
     def on_commit(self, state: State, keys: set[str]) -> None:
         """Pass a local commit to the components."""
@@ -134,6 +138,7 @@ class ClusterApps:
         self.edges.members_changed()
         self.fetch.members_changed()
         self.status.changed.set()
+        self._versions.jobs.changed.set()
         self.awaited.members_changed()
 
     def _with_moving(self, app: str, share: AppAssignment | None) -> AppAssignment | None:

@@ -12,84 +12,101 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from functools import partial
 
 import msgspec
 from msgspec.structs import replace
 
-from headworks import files
-from headworks.cli.commands.configuration import applied
-from headworks.cli.context import CliContext, unreachable_servers
-from headworks.cli.drift import edited, note_files
-from headworks.cli.progress import until_closed
-from headworks.client import Answer, name_of
+from headworks.client import AWAY_S, Answer, Client, name_of
 from headworks.config import Checks, Loaded, load, plan
 from headworks.config.reading.applied_from import applied_from
 from headworks.config.recipes.pins import Pin, PinnedPrograms, read_pins, write_pin
 from headworks.config.recipes.provisioning import provision
 from headworks.errors import Error, Refused, Unavailable
+from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
 from headworks.host.service_data import upgrade_file
 from headworks.model.bindings import clients_of
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.names import short
+from headworks.names import EVERY, short
+from headworks.operations.applied_files import edited, note_files
+from headworks.operations.procedures import Procedure, Progress, await_request
 from headworks.operations.services.packages import install_pinned, newest_version
 from headworks.operations.services.removal import uninstall_if_unused
 from headworks.operations.services.upgrade_data import UpgradeData, UpgradeRecord, choose_method
 
 
-class ServiceUpgrade:
-    """The upgrade of one service on this node. The caller holds `exclusive_change`."""
+def upgrade_service(
+    client: Client, platform: PlatformSpec, unit: UnitSpec, version: str, show: Progress, *, abort: bool = False
+) -> Answer:
+    """Start, resume or abort an upgrade, and return `hw.service_upgrade/1`. A failed upgrade is rolled back."""
+    with Procedure.open(upgrade_file(client.home, unit.name), UpgradeRecord, "service upgrade", show) as procedure:
+        upgrade = _Upgrade(client, platform, unit, procedure)
+        return upgrade.abort() if abort else upgrade.run(version)
 
-    def __init__(self, cli: CliContext, platform: PlatformSpec, unit: UnitSpec) -> None:
+
+class _Upgrade:
+    def __init__(
+        self, client: Client, platform: PlatformSpec, unit: UnitSpec, procedure: Procedure[UpgradeRecord]
+    ) -> None:
         assert unit.provides is not None
-        self._cli, self._client, self._home = cli, cli.client(), cli.home.absolute()
+        self._client, self._home, self._procedure = client, client.home.absolute(), procedure
         self._platform, self._unit, self._name, self._provision = platform, unit, unit.name, unit.provides
         self._data_dir = DataDirectory(self._home, unit) if unit.data else None
+        self._report = procedure.report
+        is_clustered = (self._home / Layout.NODE_IDENTITY).exists()
+        self._all_nodes = Client(self._home, away_s=AWAY_S, node=EVERY if is_clustered else None)
 
     def run(self, version: str) -> Answer:
-        """Start or resume the upgrade, and return `hw.service_upgrade/1`. A failed upgrade is rolled back."""
-        record = UpgradeRecord.read(self._home, self._name)
-        if record is None:
+        if (record := self._procedure.record) is None:
             record = self._plan(version)
             if record.old == record.new:
                 return self._result(record)
-            record.enter(self._home, "preparing")
         elif version and not f"{record.new.programs.version}.".startswith(f"{version}."):
             message = f"cannot upgrade {self._name}: its upgrade to {record.new.programs.version} is unfinished"
             raise Refused(message, hint=f"run `hw service upgrade {self._name}` first")
         else:
             self._load()
-            self._cli.message(f"resuming the upgrade of {self._name}")
+            self._report(f"resuming the upgrade of {self._name}")
+        steps = {"preparing": self._prepare, "switching": self._switch, "committed": self._finish}
         try:
             if record.phase == "reverting":
                 raise Error("the previous attempt failed")
-            if record.phase == "preparing":
-                self._prepare(record)
-            if record.phase == "switching":
-                self._switch(record)
+            self._procedure.run(record, {name: partial(step, record) for name, step in steps.items()})
         except (Error, OSError) as error:
-            self._cli.message(f"rolling back: {error}", "yellow")
+            if record.phase in ("", "committed"):
+                raise
+            self._report(f"rolling back: {error}")
             self._revert(record)
             hint = f"it runs the old version with its data; see `hw logs {self._name}`"
             raise Error(f"cannot upgrade {self._name}: {error}", hint=hint) from None
-        self._finish(record)
         uninstall_if_unused(self._home, record.old.programs)
         return self._result(record)
+
+    def abort(self) -> Answer:
+        if (record := self._procedure.record) is not None and record.phase == "committed":
+            message = f"cannot abort the upgrade of {self._name}: clients may have written to the new version"
+            raise Refused(message, hint=f"run `hw service upgrade {self._name}` to finish it")
+        self._load()
+        self._procedure.abort(self._revert)
+        assert record is not None
+        return self._result(replace(record, new=record.old, method="restart"))
 
     def _plan(self, version: str) -> UpgradeRecord:
         """Validate and download while the service keeps running."""
         old = read_pins(self._home).get(self._name)
-        changes = plan(applied(self._client), self._load().spec).changes
+        applied = msgspec.convert(self._client.config()["spec"], PlatformSpec)
+        changes = plan(applied, self._load().spec).changes
         if old is None or any(change.step != "none" and change.unit not in self._provision.units for change in changes):
             raise Refused(f"cannot upgrade {self._name}: the configuration has changed", hint="run `hw apply` first")
         _, new = self._load({self._name: version}).provisioning.services[self._name]
         if new.programs.packages and not new.programs.jars:
             server, *others = new.programs.packages
-            exact = f"{server.partition('=')[0]}={newest_version(self._home, new.programs, self._cli.message)}"
+            exact = f"{server.partition('=')[0]}={newest_version(self._home, new.programs, self._report)}"
             new = replace(new, programs=PinnedPrograms.from_packages([exact, *others], new.programs.apt))
         is_running = any(row["pid"] for row in self._instances() if name_of(row) == self._unit.full_name)
         method = choose_method(self._data_dir, old, new, is_running=is_running)
-        install_pinned(self._home, new.programs, self._cli.message)
+        install_pinned(self._home, new.programs, self._report)
         timestamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         return UpgradeRecord(self._name, old, new, method, timestamp, [] if method == "restart" else self._clients())
 
@@ -97,8 +114,8 @@ class ServiceUpgrade:
         """The bound instances on all nodes, except those that the user holds."""
         bound = {client.unit for client in clients_of(self._platform.units, self._unit.full_name)}
         remote = {client.unit for client in self._provision.remote_clients}
-        response = self._cli.all_nodes().call("GET", "/v1/units") if remote else {"units": []}
-        if unreachable_servers(response):
+        response = self._all_nodes.call("GET", "/v1/units") if remote else {"units": []}
+        if any(not node.get("edge") for node in response.get("unreachable") or ()):
             message = f"cannot upgrade {self._name}: bound units may be running on an unreachable node"
             raise Unavailable(message, hint="see `hw node ls`")
         return [
@@ -114,27 +131,25 @@ class ServiceUpgrade:
             self._put_back(data)
             if data.previous.exists():  # the copy of an interrupted attempt may be out of date
                 record.timestamp += "-2"
-                record.enter(self._home, "preparing")
+                self._procedure.enter(record, "preparing")
                 data = self._data(record)
         if data and record.method == "dump":
             self._start()
-            self._cli.message(f"dumping {self._name}")
+            self._report(f"dumping {self._name}")
             run = next(row["run"] for row in self._instances() if name_of(row) == self._unit.full_name)
             data.dump(self._platform, run)
         self._request("hold", self._provision.services)
         if data:
             data.set_aside()
-        record.enter(self._home, "switching")
 
     def _switch(self, record: UpgradeRecord) -> None:
-        self._cli.message(f"starting {self._name} {record.new.programs.version}")
+        self._report(f"starting {self._name} {record.new.programs.version}")
         self._apply(record.new)
         self._start()
-        record.enter(self._home, "committed")
 
     def _revert(self, record: UpgradeRecord) -> None:
         if record.phase != "preparing":
-            record.enter(self._home, "reverting")
+            self._procedure.enter(record, "reverting")
             self._request("hold", self._provision.services)
         if data := self._data(record):
             self._put_back(data)
@@ -151,13 +166,13 @@ class ServiceUpgrade:
         """End the upgrade before waiting, so that a unit that cannot start does not leave it unfinished."""
         requests = [self._client.ask("unhold", self._provision.services)] if self._provision.services else []
         if record.clients:
-            clients = (self._client, self._cli.all_nodes())
+            clients = (self._client, self._all_nodes)
             existing = {name_of(row) for client in clients for row in client.call("GET", "/v1/units")["units"]}
             if missing := sorted(set(record.clients) - existing):
-                self._cli.message(f"cannot find {', '.join(missing)}; use `hw unhold` if they return", "yellow")
+                self._report(f"cannot find {', '.join(missing)}; use `hw unhold` if they return")
             if names := sorted(existing.intersection(record.clients)):
                 requests.append(self._client.ask("unhold", names))
-        files.remove_durably(upgrade_file(self._home, self._name))
+        self._procedure.finish()
         try:
             for request in requests:
                 self._wait(request)
@@ -171,7 +186,7 @@ class ServiceUpgrade:
             self._request("start", services)
 
     def _apply(self, pin: Pin) -> None:
-        install_pinned(self._home, pin.programs, self._cli.message)
+        install_pinned(self._home, pin.programs, self._report)
         write_pin(self._home, self._name, pin)
         loaded = self._load()
         provision(self._home, loaded.provisioning)
@@ -193,7 +208,7 @@ class ServiceUpgrade:
             self._wait(self._client.ask(verb, targets))
 
     def _wait(self, request: Answer) -> None:
-        request = until_closed(self._cli, self._client, request, timeout_s=None)
+        request = await_request(self._client, request)
         if request["status"] != "done":
             raise Error(request["result"] or f"cannot {request['verb']} {', '.join(map(short, request['targets']))}")
 

@@ -9,23 +9,24 @@ from __future__ import annotations
 import fcntl
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 
 import msgspec
 
-from headworks.cli.context import CliContext
-from headworks.cli.progress import until_closed
-from headworks.client import Answer
+from headworks.client import Answer, Client
 from headworks.config.cluster_connection import broker_endpoint
 from headworks.config.recipes.definitions import read_definitions
 from headworks.config.recipes.pins import admin_secret
 from headworks.config.secrets import read_secret
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.home import Layout
+from headworks.host.procedures import Record, journal_file
 from headworks.model.replication import Definition, ReplicaMember
 from headworks.nodes import topic_location
 from headworks.nodes.topic_location import HostedKafka
+from headworks.operations.procedures import Procedure, Progress, await_request
 from headworks.operations.services import replicated
 from headworks.operations.services.removal import exclusive_change
 from headworks.sizes import size
@@ -37,40 +38,69 @@ from headworks.streams.hosted.migration import TopicCopy, clear_target, private_
 
 PATIENCE_S = 300.0
 POLL_S = 0.5
+PROCEDURE, SUBJECT = "topic-migration", "topic migration"
 
 
-class Migration:
-    """One run of the command."""
+class MigrationRecord(Record):
+    """The journal of a migration."""
 
-    def __init__(self, cli: CliContext, service: str) -> None:
-        self._cli, self._client, self._home, self._service = cli, cli.client(), cli.home, service
-        self._data_dir = cli.home / Layout.VOLUMES / "main" / service
+    service: str
+
+
+def migrate_topics(client: Client, service: str, show: Progress, *, force: bool) -> Answer:
+    """Migrate unless that is done, and wait until the reachable servers use Kafka."""
+    with Procedure.open(journal_file(client.home, PROCEDURE), MigrationRecord, SUBJECT, show) as procedure:
+        return _Migration(client, service, procedure).run(force=force)
+
+
+def abort_migration(client: Client, show: Progress) -> None:
+    """Give up a migration that has not switched. The next attempt deletes the topics that were copied to Kafka."""
+
+    def discard_copies(record: MigrationRecord) -> None:
+        if topic_location.read(client.home).kafka is not None:
+            raise Refused("cannot abort the migration: the topics are in Kafka", hint=f"run `{record.resume}`")
+        shutil.rmtree(client.home / Layout.VOLUMES / "main" / record.service / "import.new", ignore_errors=True)
+
+    with Procedure.open(journal_file(client.home, PROCEDURE), MigrationRecord, SUBJECT, show) as procedure:
+        procedure.abort(discard_copies)
+
+
+class _Migration:
+    def __init__(self, client: Client, service: str, procedure: Procedure[MigrationRecord]) -> None:
+        self._client, self._home, self._service, self._procedure = client, client.home, service, procedure
+        self._data_dir = client.home / Layout.VOLUMES / "main" / service
+        self._copied: Answer | None = None
 
     def run(self, *, force: bool) -> Answer:
-        """Migrate unless that is done, and wait until the reachable servers use Kafka."""
-        copied: Answer | None = None
-        state = self._advance()
-        with exclusive_change(self._home):
-            kafka = topic_location.read(self._home).kafka
-            if kafka is None:
-                copied = self._migrate(*self._check(state, force=force))
-            elif kafka.service != self._service:
-                raise Conflict(f"cannot migrate the topics: they are already in {kafka.service}")
-        state = persist(self._switched, PATIENCE_S, self._report_wait)
+        state, command = self._advance(), f"hw topic migrate {self._service}"
+        steps: dict[str, Callable[[], object]] = {}
+        if (kafka := topic_location.read(self._home).kafka) is None:
+            steps["copying"] = partial(self._copy, *self._check(state, force=force))
+        elif kafka.service != self._service:
+            raise Conflict(f"cannot migrate the topics: they are already in {kafka.service}")
+        steps["switching"] = lambda: state.update(persist(self._switched, PATIENCE_S, self._report_wait))
+        resume, abort = command + " --force" * force, f"{command} --abort"
+        self._procedure.run(
+            MigrationRecord(self._service, title="the topic migration", resume=resume, abort=abort), steps
+        )
         offline = [server["node"] for server in state["servers"] if not server["reachable"]]
         return {
             "schema": "hw.topic-migration/1",
             "service": self._service,
-            "copied": copied,
+            "copied": self._copied,
             "unconfirmed": offline + state["edges"],
         }
+
+    def _copy(self, definition: Definition, member: ReplicaMember) -> None:
+        with exclusive_change(self._home):
+            self._copied = self._migrate(definition, member)
 
     def _advance(self, kafka: HostedKafka | None = None) -> Answer:
         body = {"kafka": msgspec.to_builtins(kafka)}
         return self._client.call("POST", "/v1/nodes/topics/migration", body, timeout_s=PATIENCE_S)
 
     def _report_wait(self, reason: Unavailable) -> None:
-        self._cli.message(f"waiting: {reason.message}")
+        self._procedure.report(f"waiting: {reason.message}")
 
     def _check(self, state: Answer, *, force: bool) -> tuple[Definition, ReplicaMember]:
         definition = read_definitions(self._home).get(self._service)
@@ -99,7 +129,7 @@ class Migration:
             self._service, tuple(each.ports["port"] for each in definition.members), definition.revision
         )
         replicated.set_accounts(self._client, self._service, {*definition.accounts, kafka.account})
-        replicated.wait(self._client, self._service, self._cli.message)
+        replicated.wait(self._client, self._service, self._procedure.report)
         password = read_secret(str(self._home), admin_secret(self._service)) or ""
         with (
             connect(broker_endpoint(self._home, kafka.connection.url()), PATIENCE_S) as target,
@@ -107,14 +137,14 @@ class Migration:
         ):
             with connect(self._client.call("GET", "/v1/topics")["bootstrap"]) as running:
                 clear_target(self._home, target, running.persist(lambda: user_topics(running)))
-            self._cli.message(f"pausing the topics to copy {size(self._check_space())}; Ctrl-C resumes them")
+            self._procedure.report(f"pausing the topics to copy {size(self._check_space())}; Ctrl-C resumes them")
             paused_at = time.monotonic()
             with self._paused() as source:
                 copy = TopicCopy(source, admin, target)
                 self._copy_records(copy, definition, member)
                 groups = copy.copy_groups()
                 self._advance(msgspec.structs.replace(kafka, former_ids=copy.finish()))
-        self._cli.message("switching the nodes to Kafka, which restarts the services and stages that use topics")
+        self._procedure.report("switching the nodes to Kafka, which restarts the services and stages that use topics")
         records = sum(partition.records for partition in copy.copies.values())
         return {
             "topics": len(copy.topics),
@@ -153,16 +183,16 @@ class Migration:
     def _copy_records(self, copy: TopicCopy, definition: Definition, member: ReplicaMember) -> None:
         copy.stage(self._home, member.id, self._data_dir)
         if any(partition.end for partition in copy.copies.values()):
-            self._cli.message(f"restarting {self._service} on {member.node} to load the records")
+            self._procedure.report(f"restarting {self._service} on {member.node} to load the records")
             request = self._client.ask(
                 "restart", [f"{definition.unit}@{member.node}"], force=len(definition.members) < REPLICAS
             )
-            request = until_closed(self._cli, self._client, request, timeout_s=None)
+            request = await_request(self._client, request)
             if request["status"] != "done":
                 raise Error(f"cannot restart {self._service}: {request['result']}")
         else:
             shutil.rmtree(self._data_dir / "import")
-        self._cli.message("verifying and replicating the records")
+        self._procedure.report("verifying and replicating the records")
         copy.verify()
         members = [each.id for each in definition.members]
         copy.replicate(members)
@@ -175,14 +205,3 @@ class Migration:
             hint = "the topics are in Kafka, and the nodes keep trying; see `hw status`"
             raise Unavailable(f"the switch to Kafka is incomplete on {', '.join(pending)}", hint=hint)
         return state
-
-
-def result_lines(result: Answer, _: object) -> list[str]:
-    """The text form of `Migration.run`."""
-    lines = [f"the cluster's topics are in {result['service']}"]
-    if copied := result["copied"]:
-        counts = ", ".join(f"{name}: {copied[name]:,}" for name in ("topics", "records", "groups"))
-        lines.append(f"copied and verified in {copied['pause_s']:g} s ({counts})")
-    if result["unconfirmed"]:
-        lines.append(f"these nodes switch when they are connected: {', '.join(result['unconfirmed'])}")
-    return lines

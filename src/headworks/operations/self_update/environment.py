@@ -4,7 +4,7 @@ It is installed by pip, with the machine's and the user's pip settings, or by uv
 given wheel are used, so a directory with all of them needs no network.
 
 The directory gets its final name once the version is known. Until then it is locked, like that of a release
-(`host/releases/folders.py`). Called by `upgrade.py`.
+(`host/releases/folders.py`). Called by `cli/platform_upgrade/upgrade.py`.
 """
 
 from __future__ import annotations
@@ -16,23 +16,33 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from headworks import files
-from headworks.cli.platform_upgrade.packages import (
-    ask_python,
-    extras_of,
-    installed,
-    link_packages,
-    relocate_scripts,
-)
 from headworks.errors import Error, NotFound, Refused
 from headworks.host.releases.build_commands import BuildContext, BuildLog, run_command
 from headworks.host.releases.folders import AppFolder, ReleaseFolder
 from headworks.host.unit_python import MADE_BY_UPGRADE
 from headworks.model.releases import OF_PLATFORM
 from headworks.operations.releases.build_account import BuildAccount, build_environment
+from headworks.operations.self_update.packages import (
+    ask_python,
+    extras_of,
+    installed,
+    link_packages,
+    relocate_scripts,
+)
 
 LAST_LINES = 6
 VERSION = re.compile(r"[0-9][A-Za-z0-9._+!-]*")
 FILES = (".whl", ".tar.gz", ".zip")
+
+
+@dataclass(frozen=True)
+class UpdateOptions:
+    """Options of the update commands."""
+
+    only_plan: bool = False
+    detach: bool = False
+    timeout_s: float | None = None
+    healthy_for_s: float = 60.0
 
 
 @dataclass(frozen=True)
