@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import sqlite3
 import subprocess
 from collections.abc import Iterator
@@ -11,10 +12,12 @@ from contextlib import closing
 import pytest
 
 from headworks.client import Client
+from headworks.client.boot import pid_of
 from headworks.config.cluster_connection import broker_endpoint
 from headworks.config.recipes.definitions import read_definitions
 from headworks.config.secrets import read_secret
 from headworks.errors import Denied
+from headworks.operations.services.replicated import health
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.hosted.admin import BrokerAdmin
@@ -49,7 +52,7 @@ topics: {{buffer: {{}}}}
 stages:
   uplink: {{from: buffer, to: "shared:readings", node: e, {QUICK}}}
 """
-PORTS = [free_port() for _ in range(10)]  # members take consecutive ones
+PORTS = [free_port() for _ in range(12)]  # members take consecutive ones
 
 
 @pytest.fixture(scope="module")
@@ -66,11 +69,12 @@ def cluster() -> Iterator[Cluster]:
         wait_for(lambda: all(is_reading(nodes["a"], f"trigger.main/count-{name}") for name in "ab"))
         yield nodes
         for node in sites:  # the last member would wait for its grace period
-            power_off(node)
+            if pid_of(node.home):
+                power_off(node)
 
 
 def apply(node: Site, members: str) -> None:
-    variables = {"port": PORTS[0], "controller_port": PORTS[5], "heap": "256m", "java_options": " ".join(QUICK_JAVA)}
+    variables = {"port": PORTS[0], "controller_port": PORTS[6], "heap": "256m", "java_options": " ".join(QUICK_JAVA)}
     kafka = json.dumps({"use": "kafka", "nodes": list(members), "vars": variables})
     node.write(f"services:\n  kafka: {kafka}\n  bound: {{{IDLE}, bind: [kafka]}}\n{PLATFORM}{TRIGGER % 'a'}")
     node.hw("apply", str(node.folder), timeout_s=SLOW_S).good()
@@ -177,23 +181,74 @@ def test_offsets_and_positions_survive_the_migration(cluster: Cluster) -> None:
     wait_for(lambda: first.hw("status").good())
 
 
-@pytest.mark.nightly
-def test_a_cold_start_needs_no_operator(cluster: Cluster) -> None:
+def is_in_sync(node: Site) -> bool:
+    return len(health(Client(node.home), "kafka").synced) == 3
+
+
+def append(node: Site, value: str) -> None:
+    with client_of(node) as client:
+        for partition in range(3):
+            client.producer().append("cuts", [Record(None, value.encode())], partition)
+
+
+@pytest.mark.parametrize("pair", ["ac", *(pytest.param(pair, marks=pytest.mark.nightly) for pair in ("ab", "bc"))])
+def test_any_majority_resumes_after_a_power_cut(cluster: Cluster, pair: str) -> None:
+    """The second node of the pair fails early, so only the first one has all records."""
+    current, stale = (cluster[name] for name in pair)
+    (absent,) = (cluster[name] for name in "abc" if name not in pair)
+    with client_of(current) as client:
+        if "cuts" not in client.topics():
+            client.create_topic("cuts", 3, {})
+    power_off(stale)
+    append(current, pair)
+    power_off(current)
+    power_off(absent)
+    for node in (stale, current):
+        node.hw("up", "-d")
+    append(stale, f"after {pair}")
+    assert [value for value in sorted(values(stale, "cuts")) if pair in value] == sorted([pair, f"after {pair}"] * 3)
+    absent.hw("up", "-d")
+    wait_for(lambda: is_in_sync(current), timeout_s=SLOW_S)
+
+
+def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster) -> None:
+    first, archive = cluster["a"], str(cluster["a"].root / "backup.tar")
+    produce(cluster, 5)
+    assert_delivered_once(cluster, 5)
+    result = first.hw("backup", archive, "--json").good().json
+    assert (result["complete"], result["topics"]) == (True, [])
+    append(first, "too late")
     for name in "abc":
         power_off(cluster[name])
-    produce(cluster, 5)
-    for name in "abc":
-        cluster[name].hw("up", "-d")
-    assert_delivered_once(cluster, 5)
-    wait_for(lambda: replica_sets(cluster["a"]) == {frozenset({1, 2, 3})}, timeout_s=SLOW_S)
+    shutil.rmtree(first.home)
+    first.hw("restore", archive, timeout_s=SLOW_S).good()
+    first.hw("up", "-d")
+    assert "this member of kafka is not" in first.hw("backup", archive, "--overwrite").out
+    first.hw("service", "recover", "kafka", "--yes", timeout_s=SLOW_S).good()
+    assert replica_sets(first) == {frozenset({1})}
+    assert values(first, "gaps") == ["committed", "plain", "new"]
+    assert "too late" not in values(first, "cuts")
+    with client_of(first) as client:
+        assert client.committed("reader") == {("gaps", 0): (5, "note")}
+    cluster["b"].hw("up", "-d")
+    produce(cluster, 6)
+    assert_delivered_once(cluster, 6)
+
+
+@pytest.mark.nightly
+def test_a_recovered_member_is_replicated_again(cluster: Cluster) -> None:
+    cluster["c"].hw("up", "-d")
+    wait_for(lambda: len(read_definitions(cluster["c"].home)["kafka"].members) == 1)
+    apply(cluster["a"], "abc")
+    assert replica_sets(cluster["a"]) == {frozenset({1, 4, 5})}
 
 
 @pytest.mark.nightly
 def test_a_new_node_inherits_the_topics_and_replaces_a_lost_member(cluster: Cluster) -> None:
     first = cluster["a"]
     power_off(cluster["c"])
-    produce(cluster, 6)
-    assert_delivered_once(cluster, 6)
+    produce(cluster, 7)
+    assert_delivered_once(cluster, 7)
     first.hw("node", "rm", "c").good()
     with site() as new:
         new.root.chmod(0o711)
@@ -201,9 +256,9 @@ def test_a_new_node_inherits_the_topics_and_replaces_a_lost_member(cluster: Clus
         new.hw("node", "join", token, "--node", "d", "--address", f"127.0.0.1:{free_port()}").good()
         wait_for(lambda: values(new, "gaps") == ["committed", "plain", "new"])
         apply(first, "abd")
-        assert replica_sets(first) == {frozenset({1, 2, 4})}
+        assert replica_sets(first) == {frozenset({1, 4, 6})}
         first.hw("stop", "kafka@a").good()
-        produce(cluster, 7)
-        assert_delivered_once(cluster, 7)
+        produce(cluster, 8)
+        assert_delivered_once(cluster, 8)
         assert values(new, "gaps") == ["committed", "plain", "new"]
         power_off(new)

@@ -130,7 +130,7 @@ def report_external(home: Path, state: State, exclusions: Exclusions, report: Re
     addresses = {"topics": engines.get("streams", ""), "values": engines.get("values", "")}
     if (home / Layout.NODE_IDENTITY).exists():
         if has_hosted_topics(home, state) and not exclusions.skips("topics"):
-            report.omit("topics", "held by the cluster's hosted Kafka; accept this with `--exclude topics`")
+            _report_hosted_topics(home, state, report)
         reason = "each node holds its own data; run `hw backup` on every node"
         report.omit("other nodes", reason, expected=True)
         try:
@@ -147,6 +147,19 @@ def report_external(home: Path, state: State, exclusions: Exclusions, report: Re
         if address and not address.startswith("embedded"):
             reason = f"held by an external {address.partition(':')[0]} server; back it up with that server's tools"
             report.omit(name, reason, expected=True)
+
+
+def _report_hosted_topics(home: Path, state: State, report: Report) -> None:
+    """The topics are saved only by the snapshot of a member that is in sync."""
+    kafka = topic_location.read(home).kafka
+    assert kafka is not None
+    member = state.unit(f"main/{kafka.service}")
+    if member is None or member.data is None:
+        report.omit("topics", f"held by the members of {kafka.service}; back up one of them", expected=True)
+    elif member.data.snapshot is None:
+        report.omit("topics", f"held by {kafka.service}; run `hw service upgrade {kafka.service}` to include them")
+    elif member.full_name not in report.snapshots:
+        report.omit("topics", f"this member of {kafka.service} is not running or not in sync, so it may lack records")
 
 
 def has_hosted_topics(home: Path, state: State) -> bool:

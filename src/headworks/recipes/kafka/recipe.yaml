@@ -19,12 +19,16 @@ service:
   stop: {grace: 30s}
   success_exit: [143]
   restart: {prevent: [78]}
-  data: {backup: false}
+  data:
+    snapshot:
+      flush: [python, -m, headworks.streams.hosted, complete]
+      exclude: ["*.index", "*.timeindex", "*.deleted"]  # Kafka rebuilds the indexes, which it modifies in place
 replication:
   lists: {servers: "127.0.0.1:{port}"}
   synced: [python, -m, headworks.streams.hosted, synced]
   join: [python, -m, headworks.streams.hosted, join]
   leave: [python, -m, headworks.streams.hosted, leave]
+  recover: [python, -m, headworks.streams.hosted, recover]
 accounts: [python, -m, headworks.streams.hosted, accounts]
 binding:
   KAFKA_BOOTSTRAP_SERVERS: ${servers}

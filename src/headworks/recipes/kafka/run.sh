@@ -88,4 +88,26 @@ if [ -d import ]; then # `hw topic migrate` has staged segments; they replace on
     sync log .
 fi
 
+# Kafka assumes that a crashed broker has lost records, and takes it off the eligible leader replicas (KIP-966). After a
+# power cut, partitions would then wait for the last member. This one syncs every write, so it reports its previous epoch
+# as after a clean shutdown, unless its files are a copy. Kafka reads that file first, and later skips log recovery if it
+# exists. A FIFO that is unlinked once it is open provides the epoch without skipping the recovery.
+marker=log/.kafka_cleanshutdown
+[ ! -p $marker ] || rm $marker
+original=$(stat -c '%i %z' log/meta.properties)
+if [ "$original" = "$(cat original 2>/dev/null)" ] && ! echo "$KAFKA_CONFIG" | grep -q flush; then
+    if epoch=$(python -m headworks.streams.hosted epoch); then
+        report="{\"version\":0,\"brokerEpoch\":$epoch}"
+        if [ -e $marker ]; then
+            echo "$report" >$marker
+        else
+            mkfifo $marker
+            (exec >$marker && rm $marker && echo "$report") &
+        fi
+    fi
+else
+    echo "$original" >original
+    sync original .
+fi
+
 exec "$@" kafka.Kafka server.properties

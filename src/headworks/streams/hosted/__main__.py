@@ -1,4 +1,4 @@
-"""The hooks of the `kafka` recipe: `python -m headworks.streams.hosted synced|join|leave|accounts`.
+"""The hooks of the `kafka` recipe: `python -m headworks.streams.hosted HOOK`.
 
 Homes keep their pinned copy of the recipe, so these arguments and variables must stay compatible.
 """
@@ -7,25 +7,43 @@ from __future__ import annotations
 
 import os
 import sys
+from pathlib import Path
 
+from headworks import files
 from headworks.errors import Error
-from headworks.streams.hosted import accounts, membership
+from headworks.streams.hosted import accounts, membership, metadata_log
 from headworks.streams.hosted.admin import BrokerAdmin
 
 PATIENCE_S = 540.0  # less than the timeout of the tasks, which are retried
+CHECK_PATIENCE_S = 3.0
 
 
 def run_hook(name: str) -> None:
     """Run a hook with the environment of a member."""
     member = int(os.environ["MEMBER_ID"])
     members, former = ([int(row[0]) for row in _rows(variable)] for variable in ("MEMBERS", "FORMER_MEMBERS"))
-    with BrokerAdmin(int(os.environ["KAFKA_PORT"]), os.environ["KAFKA_PASSWORD"], PATIENCE_S) as admin:
+    data_dir, controller_port = Path(os.environ["KAFKA_DATA"]), int(os.environ["KAFKA_CONTROLLER_PORT"])
+    recovering = data_dir / "recovering"  # permits unclean elections until the member leads all partitions
+    if name == "epoch":
+        sys.stdout.write(str(metadata_log.broker_epoch(data_dir / "log", member)))
+        return
+    if name == "recover":
+        metadata_log.become_only_voter(data_dir / "log", member, membership.listener_at(controller_port))
+        files.replace(recovering, b"", durable=True)
+        return
+    patience_s = CHECK_PATIENCE_S if name in ("synced", "complete") else PATIENCE_S
+    with BrokerAdmin(int(os.environ["KAFKA_PORT"]), os.environ["KAFKA_PASSWORD"], patience_s) as admin:
         admin.on_wait = lambda reason: print(reason.message, flush=True)
         if name == "synced":
             membership.check_synced(admin, member)
+        elif name == "complete":
+            admin.persist(lambda: membership.check_complete(admin, member))
         elif name == "join":
-            admin.persist(lambda: membership.join(admin, member, int(os.environ["KAFKA_CONTROLLER_PORT"]), members))
+            admin.persist(lambda: membership.join(admin, member, controller_port, members))
         elif name == "leave":
+            if recovering.exists() and members == [member]:
+                admin.persist(lambda: membership.take_over(admin, member))
+            files.remove_durably(recovering)
             admin.persist(lambda: membership.leave(admin, former, members))
         elif name == "accounts":
             admin.persist(lambda: accounts.update_accounts(admin, {row[0]: row[1] for row in _rows("ACCOUNTS")}))

@@ -20,9 +20,10 @@ from headworks.streams.hosted.quorum import (
     RemoveRaftVoter,
     UnregisterBroker,
 )
-from headworks.streams.protocol.inspection import ListPartitionReassignments
+from headworks.streams.protocol.inspection import ElectLeaders, ListPartitionReassignments
 
 BROKER_NOT_REGISTERED, DUPLICATE_VOTER, VOTER_NOT_FOUND = 102, 126, 127
+UNCLEAN = 1
 
 
 def check_synced(admin: BrokerAdmin, member: int) -> None:
@@ -31,6 +32,25 @@ def check_synced(admin: BrokerAdmin, member: int) -> None:
     _check_voting(admin, [member])
     if lagging := sum(member in state.replicas and member not in state.in_sync for state in partitions):
         raise Unavailable(f"member {member} is catching up on {lagging} partitions")
+
+
+def check_complete(admin: BrokerAdmin, member: int) -> None:
+    """The member has every committed record, so no position in a copy of its files is ahead of the records."""
+    if missing := sum(member not in state.in_sync for state in admin.partitions().values()):
+        raise Unavailable(f"member {member} is not an in-sync replica of {missing} partitions")
+
+
+def listener_at(controller_port: int) -> Listener:
+    """The endpoint of a member's controller."""
+    return Listener(name="CONTROLLER", host=OWN_HOST, port=c_int16(controller_port).value)
+
+
+def take_over(admin: BrokerAdmin, member: int) -> None:
+    """After `hw service recover`, make the only member lead all partitions with the records that it has."""
+    if any(state.leader != member for state in admin.partitions().values()):
+        admin.ask(ElectLeaders, ElectLeaders.Request(kind=UNCLEAN, topics=None))
+    _replicate(admin, [member])
+    check_complete(admin, member)
 
 
 def join(admin: BrokerAdmin, member: int, controller_port: int, members: Sequence[int]) -> None:
@@ -42,8 +62,7 @@ def join(admin: BrokerAdmin, member: int, controller_port: int, members: Sequenc
     if observer is None:
         raise Unavailable(f"member {member} has not fetched the metadata yet")
     _replicate(admin, members)
-    listener = Listener(name="CONTROLLER", host=OWN_HOST, port=c_int16(controller_port).value)
-    request = AddRaftVoter.Request(id=member, directory=observer.directory, listeners=[listener])
+    request = AddRaftVoter.Request(id=member, directory=observer.directory, listeners=[listener_at(controller_port)])
     if (response := admin.ask(AddRaftVoter, request)).error != DUPLICATE_VOTER:
         check(response.error, f"add voter {member}", response.message)
 

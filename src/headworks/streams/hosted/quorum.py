@@ -5,7 +5,7 @@ from __future__ import annotations
 from uuid import UUID
 
 from headworks.streams.protocol.api import Api
-from headworks.streams.protocol.fields import Message, int16, int32, int64, many, text, uuid
+from headworks.streams.protocol.fields import Message, int8, int16, int32, int64, many, text, uuid
 
 
 class Listener(Message):
@@ -14,6 +14,21 @@ class Listener(Message):
     name: str = text()
     host: str = text()
     port: int = int16()
+
+
+class VotersRecord(Message):
+    """The control record that defines the voters."""
+
+    class Voter(Message):
+        id: int = int32()
+        directory: UUID = uuid()
+        listeners: list[Listener] = many(Listener)
+        kraft_version_min: int = int16(default=0)
+        kraft_version_max: int = int16(default=1)
+        kraft_version_tags: int = int8(default=0)  # the versions are a nested structure
+
+    version: int = int16(default=0)
+    voters: list[Voter] = many(Voter)
 
 
 class ReplicaState(Message):

@@ -39,6 +39,7 @@ from headworks.system.processes.broker import Broker
 if TYPE_CHECKING:
     from headworks.streams.client.connect import ClusterAddress, LastingClient
     from headworks.streams.client.interface import KafkaClient
+    from headworks.streams.client.replicas import Topic
 
 AGAIN_S, AGAIN_S_MAX = 0.1, 10.0
 PATIENCE_S = 1.0  # for one attempt to declare topics
@@ -46,11 +47,13 @@ TRIES_QUIET = 8  # about half a minute
 LOOK_S, ASK_S = 2.0, 5.0  # intervals of the check for deleted topics: local, and remote
 LATE_NS = 100_000_000  # a directory modified this recently may change again without a new mtime
 ROUNDS_MAX = 3
+NAMES_MAX = 5
 CHECK_RECORDS = "run `hw doctor records` for a full check and repair advice"
 AWAY_FIX = (
     "start the Kafka cluster, or correct its address, credentials or certificates in `engines: {streams: …}`; "
     "producers block until then"
 )
+HOSTED_FIX = "start its members (`hw service ls`); if most are lost for good, see `hw service recover`"
 PORT_FIX = (
     "stop the program that uses the port, or choose another port: `engines: {streams: 'embedded://127.0.0.1:9092'}`"
 )
@@ -114,6 +117,7 @@ class DeclaredTopics:
         self.faults: dict[str, str] = {}  # by topic: how it differs from its declaration
         self.away = ""  # why an external cluster is unavailable
         self._answered = ""  # the engine that last responded
+        self._leaderless: list[str] = []  # topics of an external cluster
         self._wrong_copies: dict[str, str] = {}  # by topic of an external cluster: its unexpected replica count
         self.single_copies: list[str] = []  # topics that one broker failure could destroy
         self._tries = 0  # consecutive failures
@@ -274,7 +278,7 @@ class DeclaredTopics:
         """Check that the cluster responds, and return the delay before the next check. Blocks."""
         try:
             with self._client().at(address) as cluster:
-                cluster.persist(lambda: cluster.topics([]))
+                self._note_leaders(cluster.persist(lambda: cluster.topics(None if self._is_hosted else [])))
         except Error as error:
             self._note_unreachable(error)
         else:
@@ -288,6 +292,7 @@ class DeclaredTopics:
         topics = cluster.persist(cluster.topics)
         if self._broker.external:
             specs = self.specs.values()
+            self._note_leaders(topics)
             self._wrong_copies = wrong_copies(specs, topics)
             self.single_copies = single_copies(specs, topics, cluster.node_ids)
         return {name: str(topic.id) for name, topic in topics.items()}
@@ -298,8 +303,20 @@ class DeclaredTopics:
         self._clients = self._clients or LastingClient(PATIENCE_S)
         return self._clients
 
+    @property
+    def _is_hosted(self) -> bool:
+        return self._broker.engine == self._broker.topic_place.kafka_url
+
+    def _note_leaders(self, topics: Mapping[str, Topic]) -> None:
+        """The undeclared topics of someone else's cluster are not this platform's concern."""
+        names = topics.keys() if self._is_hosted else topics.keys() & self.specs.keys()
+        self._leaderless = sorted(name for name in names if any(part.leader < 0 for part in topics[name].partitions))
+
     def _note_reachable(self) -> None:
-        self.away, self._answered = "", self._broker.engine
+        names = self._leaderless if self._broker.external else []
+        listed = ", ".join(names[:NAMES_MAX]) + " and more" * (len(names) > NAMES_MAX)
+        self.away = listed and f"the Kafka cluster has partitions without a leader in {listed}"
+        self._answered = self._broker.engine
 
     def _note_unreachable(self, error: Error) -> None:
         if self._broker.external:
@@ -318,7 +335,8 @@ class DeclaredTopics:
     def _failures(self) -> Iterator[Condition]:
         failure = partial(Condition, command="hw topic ls", kind=Kind.TOPICS)
         if self.away:
-            yield failure("topics:cluster", self.away, AWAY_FIX, cluster_wide=True, failed=True, halts=True)
+            fix = HOSTED_FIX if self._is_hosted else AWAY_FIX
+            yield failure("topics:cluster", self.away, fix, cluster_wide=True, failed=True, halts=True)
             return
         if trouble := self._broker.trouble():
             logs = "hw node ls" if self._broker.is_elsewhere else f"tail {self._home}/{Layout.BROKER_LOG}"
