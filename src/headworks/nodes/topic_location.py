@@ -36,6 +36,13 @@ class HostedKafka(msgspec.Struct, frozen=True):
     revision: int = 0
     former_ids: dict[str, str] = {}  # the embedded ids of the cluster and its topics, by their ids in Kafka
     node: str = ""  # that stored them; earlier versions require this field in all entries below `/topics`
+    generation: int = 0  # the number of earlier migrations
+    ended: bool = False  # only in the cluster store: the cluster has returned to embedded topics
+
+    @property
+    def rank(self) -> tuple[int, bool, int]:
+        """The highest one is current."""
+        return self.generation, self.ended, self.revision
 
     def __hash__(self) -> int:
         return hash((self.service, self.revision))
@@ -72,6 +79,7 @@ class TopicLocation(msgspec.Struct, frozen=True):
     stale_runs: tuple[str, ...] = ()
     kafka: HostedKafka | None = None
     kafka_url: str = ""  # set once this node has its password
+    ended_migrations: int = 0
 
     def engine(self, configured: str, *, shared: bool = False) -> str:
         """The effective `engines.streams`. With `shared`, that of the shared topics even if the node has its own."""

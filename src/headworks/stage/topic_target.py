@@ -27,6 +27,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from headworks.errors import Conflict, Error, Refused, Unavailable
+from headworks.model.record_schema import record_schema
 from headworks.model.specs import TopicSpec
 from headworks.stage import notes
 from headworks.stage.chain import ALL, transaction_of
@@ -36,6 +37,7 @@ from headworks.stage.notes import Noted
 from headworks.stage.route import Route
 from headworks.stage.topics import RENEW_S
 from headworks.streams.client import dead_letters
+from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import END, START, KafkaClient, Move, Transactions
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
@@ -185,7 +187,7 @@ class TopicTarget:
             (self._positions_in, number): f"{notes.HERE} {position.note}{first}" for number, position in places.items()
         }
         try:
-            signed = [self._signed(record) for record in records]
+            signed = self._checked(records)
             if signed and self._way.receipts is not None:
                 firsts = writer.append(self._topic, signed)
                 self._way.receipts.note(self._source, self.written, places, Written(self._id, *min(firsts.items())))
@@ -211,7 +213,7 @@ class TopicTarget:
         """See `RefusedWrite`. Bisects with transactions that are always aborted."""
         writer = self._client.transactions(f"{transaction_of(self._group, self._first or 0)}:trial")
         try:
-            writer.append(self._topic, [self._signed(record) for group in groups for record in group])
+            writer.append(self._topic, self._checked([record for group in groups for record in group]))
             return {}
         except Refused as error:
             if len(groups) == 1:
@@ -230,6 +232,15 @@ class TopicTarget:
 
     def flush(self) -> None:
         """A no-op: writes are not buffered."""
+
+    def _checked(self, records: Sequence[Record]) -> list[Record]:
+        """Sign the records, and enforce the schema in place of a cluster that does not."""
+        schema = self._spec.schema if self._spec is not None else None
+        if schema is not None and schema.violation == "refuse" and not isinstance(self._client, EmbeddedClient):
+            for record in records:
+                if fault := record_schema(schema.text).fault(record.value):
+                    raise Refused(f"cannot write to {self._topic}: {fault}", code="invalid_record")
+        return [self._signed(record) for record in records]
 
     def _signed(self, record: Record) -> Record:
         """Replace the source's schema version in a record with the target's."""

@@ -17,6 +17,7 @@ from headworks.config.cluster_connection import broker_endpoint
 from headworks.config.recipes.definitions import read_definitions
 from headworks.config.secrets import read_secret
 from headworks.errors import Denied
+from headworks.nodes import topic_location
 from headworks.operations.services.replicated import health
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END, START, KafkaClient
@@ -199,16 +200,16 @@ def test_any_majority_resumes_after_a_power_cut(cluster: Cluster, pair: str) -> 
     with client_of(current) as client:
         if "cuts" not in client.topics():
             client.create_topic("cuts", 3, {})
+    wait_for(lambda: is_in_sync(current), timeout_s=SLOW_S)
     power_off(stale)
     append(current, pair)
     power_off(current)
     power_off(absent)
     for node in (stale, current):
         node.hw("up", "-d")
-    append(stale, f"after {pair}")
-    assert [value for value in sorted(values(stale, "cuts")) if pair in value] == sorted([pair, f"after {pair}"] * 3)
+    append(stale, f"after-{pair}")
+    assert [value for value in sorted(values(stale, "cuts")) if pair in value] == sorted([pair, f"after-{pair}"] * 3)
     absent.hw("up", "-d")
-    wait_for(lambda: is_in_sync(current), timeout_s=SLOW_S)
 
 
 def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster) -> None:
@@ -217,7 +218,7 @@ def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster)
     assert_delivered_once(cluster, 5)
     result = first.hw("backup", archive, "--json").good().json
     assert (result["complete"], result["topics"]) == (True, [])
-    append(first, "too late")
+    append(first, "too-late")
     for name in "abc":
         power_off(cluster[name])
     shutil.rmtree(first.home)
@@ -227,7 +228,7 @@ def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster)
     first.hw("service", "recover", "kafka", "--yes", timeout_s=SLOW_S).good()
     assert replica_sets(first) == {frozenset({1})}
     assert values(first, "gaps") == ["committed", "plain", "new"]
-    assert "too late" not in values(first, "cuts")
+    assert "too-late" not in values(first, "cuts")
     with client_of(first) as client:
         assert client.committed("reader") == {("gaps", 0): (5, "note")}
     cluster["b"].hw("up", "-d")
@@ -262,3 +263,17 @@ def test_a_new_node_inherits_the_topics_and_replaces_a_lost_member(cluster: Clus
         assert_delivered_once(cluster, 8)
         assert values(new, "gaps") == ["committed", "plain", "new"]
         power_off(new)
+
+
+def test_the_cluster_returns_to_embedded_topics(cluster: Cluster) -> None:
+    first = cluster["a"]
+    assert "holds the cluster's topics" in first.hw("service", "rm", "kafka", "--yes").err
+    assert "would be left behind" in first.hw("node", "topics", "here").err
+    first.hw("node", "topics", "here", "--yes").good()
+    wait_for(lambda: all(topic_location.read(cluster[name].home).kafka is None for name in "be"))
+    last = len(given(first.folder / "counted")) + 1
+    produce(cluster, last)
+    assert_delivered_once(cluster, last)
+    assert json.loads("".join(values(cluster["b"], "readings"))) == {"n": last}
+    assert list(first.home.glob("volumes/main/kafka.*/data/gaps-0"))
+    assert "bound to bound\n" in first.hw("service", "rm", "kafka", "--yes").err

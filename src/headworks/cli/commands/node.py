@@ -456,8 +456,8 @@ def topics(cli: CliContext, use: str | None, yes: bool) -> None:
     """Show or choose which node stores the topics.
 
     One node stores the cluster's embedded topics. `own` gives this node local topics that stay available while it is
-    disconnected. `shared` switches it back to the cluster's topics. `here` makes it store the cluster's topics. Records
-    are never copied or deleted.
+    disconnected. `shared` switches it back to the cluster's topics. `here` makes it store the cluster's topics, also
+    after `hw topic migrate`. Records are never copied or deleted.
     """
     client, path = cli.client(), "/v1/nodes/topics"
     answer = before = client.call("GET", path)

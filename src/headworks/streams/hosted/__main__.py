@@ -29,7 +29,8 @@ def run_hook(name: str) -> None:
         return
     if name == "recover":
         metadata_log.become_only_voter(data_dir / "log", member, membership.listener_at(controller_port))
-        files.replace(recovering, b"", durable=True)
+        if former:
+            files.replace(recovering, b"", durable=True)
         return
     patience_s = CHECK_PATIENCE_S if name in ("synced", "complete") else PATIENCE_S
     with BrokerAdmin(int(os.environ["KAFKA_PORT"]), os.environ["KAFKA_PASSWORD"], patience_s) as admin:

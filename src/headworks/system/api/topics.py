@@ -131,11 +131,14 @@ async def choose(context: ApiContext, http: Http) -> NodeTopicsShape:
     shared, body = _shared(context), await body_of(http, NodeTopicsBody, BODY_BYTES_MAX)
     await shared.update()  # the node may have just joined
     location = context.broker.topic_place
-    if context.broker.is_paused or (location.kafka and body.use == "here"):
+    if context.broker.is_paused:
         raise Refused(
             "cannot choose a node for the topics: they are managed by `hw topic migrate`", hint="nothing was changed"
         )
     if body.use == "here":
+        if location.kafka and not body.yes:
+            left = f"the records and positions in {location.kafka.service} would be left behind"
+            raise _needs_yes(f"cannot store the topics on {location.here}: {left}")
         if location.role != "stores" and location.is_needed and not body.yes:
             text = f"cannot store the topics on {location.here}: the records on {location.node} would be left behind"
             raise _needs_yes(text)

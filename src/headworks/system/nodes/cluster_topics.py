@@ -143,7 +143,8 @@ class ClusterTopics:
         """Whether the migration is in the cluster store, and no service of this node has the old address."""
         location, instances = self._broker.topic_place, self._broker.controller.state.instances.values()
         runs = {instance.run.id for instance in instances if instance.run is not None}
-        return bool(self._published_kafka and location.kafka_url) and runs.isdisjoint(location.stale_runs)
+        is_published = self._published_kafka is not None and not self._published_kafka.ended
+        return is_published and bool(location.kafka_url) and runs.isdisjoint(location.stale_runs)
 
     def _follow(self, store: Store | None) -> None:
         if store is not self._store:
@@ -168,9 +169,9 @@ class ClusterTopics:
             if migrated_to is not None and before.kafka is None:
                 if not (self._broker.is_paused and has_ended):
                     raise Refused("cannot switch to Kafka: the topics are not paused", hint="run `hw topic migrate`")
-                known = replace(known, kafka=replace(migrated_to, node=before.here))
-            elif (kafka := self._published_kafka) and (not known.kafka or known.kafka.revision < kafka.revision):
-                known = replace(known, kafka=kafka)
+                known = replace(known, kafka=replace(migrated_to, node=before.here, generation=known.ended_migrations))
+            elif kafka := self._published_kafka:
+                known = hosted_topics.with_published(known, kafka)
             self._identity, location = await asyncio.to_thread(self._place, known, before)
             is_paused = location.role == "stores" and not location.kafka and hosted_topics.is_migrating(self._home)
             if is_paused != self._broker.is_paused:
@@ -179,7 +180,7 @@ class ClusterTopics:
             self._is_free = has_ended and not self._broker.process.run
             if location != before:
                 self._moved(before, location)
-            is_switch = location.role != "own" and bool(location.kafka_url) and not before.kafka_url
+            is_switch = location.role != "own" and bool(location.kafka_url) != bool(before.kafka_url)
             self._restart_stages(location, is_new=is_switch or location.shared_address != before.shared_address)
             self.process.wake.set()
             self._ask.set()
@@ -193,6 +194,8 @@ class ClusterTopics:
         if identity is None:
             topic_location.remove(self._home)
             return None, TopicLocation()
+        if before.kafka and before.role == "stores" and known.ended_migrations > before.ended_migrations:
+            hosted_topics.set_obsolete_topics_aside(Path(self._home), before.kafka.service)
         node = known.node if known.is_needed else identity.first_node
         chosen = "" if node == identity.name else known.chosen  # the choice did not cover the records it will store
         if identity.edge:  # it must keep working while it is offline
@@ -201,6 +204,7 @@ class ClusterTopics:
         role = role_of(node, identity.name, chosen, has_records=has_records)
         port = known.port or (free_port(Path(self._home)) if role == "own" else 0)
         location = TopicLocation(role, node, identity.name, known.is_needed, chosen, port, known.stale_runs)
+        location = replace(location, ended_migrations=known.ended_migrations)
         if location.shared_address != before.shared_address:
             location = replace(location, stale_runs=tuple(running_stages(self._broker.controller.state)))
         if known.kafka is not None:
@@ -208,7 +212,7 @@ class ClusterTopics:
             location = replace(
                 location, kafka=kafka, kafka_url=hosted_topics.prepare_access(identity, kafka) or known.kafka_url
             )
-        if location.kafka_url and (not before.kafka_url or role != before.role):
+        if bool(location.kafka_url) != bool(before.kafka_url) or (location.kafka_url and role != before.role):
             clients = running_clients(self._broker.controller.state, only_shared=role == before.role == "own")
             location = replace(location, stale_runs=tuple(clients))
         if location != topic_location.read(self._home):
@@ -228,7 +232,8 @@ class ClusterTopics:
         """
         controller = self._broker.controller
         if location.here and (is_new or location.stale_runs) and not controller.state.shutting_down:
-            running = running_clients(controller.state) if location.kafka_url else running_stages(controller.state)
+            was_migrated = location.kafka_url or location.ended_migrations
+            running = running_clients(controller.state) if was_migrated else running_stages(controller.state)
             for run, instance in running.items():
                 if is_new or run in location.stale_runs:
                     name = f"t-{hashlib.blake2b(run.encode(), digest_size=5).hexdigest()}"
@@ -246,7 +251,7 @@ class ClusterTopics:
             key, node = f"{TOPICS}/{PLACE}", location.node if location.node in self._members else location.here
             await store.txn((CreateRev(key, 0),), (Put(key, encode(Named(node))),))
         published, is_server = self._published_kafka, self._identity is not None and not self._identity.edge
-        if is_server and location.kafka and (not published or published.revision < location.kafka.revision):
+        if is_server and location.kafka and (not published or published.rank < location.kafka.rank):
             await store.put(f"{TOPICS}/{KAFKA}", encode(location.kafka))
         is_own, name = location.role == "own" and not self._broker.external, f"{OWN}{location.here}"
         if is_own != (name in mirror.values):
@@ -286,14 +291,17 @@ class ClusterTopics:
         self.changed()
 
     async def store_here(self) -> None:
-        """Make this node store the shared topics. No records are copied."""
+        """Make this node store the shared topics, which ends a migration. No records are copied."""
         require_server(self._identity, "store the topics of the cluster")
         here, store = self._broker.topic_place.here, self._nodes.shared
         assert store is not None
         try:
             async with asyncio.timeout(STORE_S):
-                await store.put(f"{TOPICS}/{PLACE}", encode(Named(here)))
-                while self._broker.topic_place.node != here:
+                changes = [Put(f"{TOPICS}/{PLACE}", encode(Named(here)))]
+                if kafka := self._broker.topic_place.kafka:
+                    changes.append(Put(f"{TOPICS}/{KAFKA}", encode(replace(kafka, ended=True))))
+                await store.txn((), changes)
+                while self._broker.topic_place.node != here or self._broker.topic_place.kafka:
                     await asyncio.sleep(SOON_S / 4)
         except (TimeoutError, Unavailable) as error:
             text = f"cannot make {here} the node that stores the topics: the cluster store is not responding"

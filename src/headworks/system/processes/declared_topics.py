@@ -321,6 +321,10 @@ class DeclaredTopics:
     def _note_unreachable(self, error: Error) -> None:
         if self._broker.external:
             self.away = f"the Kafka cluster is unreachable: {error.message.removeprefix('cannot reach ')}"
+        if (kafka := self._broker.topic_place.kafka) and self._is_hosted:
+            from headworks.system.nodes.hosted_topics import with_node_names
+
+            self.away = with_node_names(self._home, kafka, self.away)
 
     def trouble(self) -> str:
         """Return why topics cannot be used as declared, one line per reason. Reads files."""

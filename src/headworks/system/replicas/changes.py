@@ -16,7 +16,9 @@ from headworks.errors import Conflict, Denied, Refused, Unavailable
 from headworks.host.service_data import data_root
 from headworks.model.replication import Definition, unsafe_change
 from headworks.names import short
+from headworks.nodes import topic_location
 from headworks.nodes.identity import host_and_port
+from headworks.nodes.topic_location import HostedKafka
 from headworks.sockets import is_loopback
 from headworks.system.replicas.catalog import ReplicaCatalog
 
@@ -37,7 +39,11 @@ async def commit_change(catalog: ReplicaCatalog, new: Definition) -> None:
     if any(response.stamps.get(name, (0, ""))[0] >= new.revision for response in responses.values()):
         raise Conflict(f"cannot change {name}: it was changed concurrently", hint="run the command again")
     _check_new_members(catalog, new, responses.keys())
-    if new.removed and (clients := catalog.clients(new)):
+    if new.removed and (kafka := topic_location.read(catalog.context.home).kafka) and kafka.service == name:
+        hint = "return to embedded topics with `hw node topics here` first"
+        raise Refused(f"cannot remove {name}: it holds the cluster's topics", hint=hint)
+    former_account = HostedKafka(name, ()).account
+    if new.removed and (clients := [client for client in catalog.clients(new) if client != former_account]):
         units = ", ".join(short(client.unit) for client in clients)
         raise Refused(f"cannot remove {name}: it is bound to {units}", hint="remove the bindings first")
     is_new = old is None or old.removed
