@@ -188,6 +188,8 @@ def is_in_sync(node: Site) -> bool:
 
 def append(node: Site, value: str) -> None:
     with client_of(node) as client:
+        if "cuts" not in client.topics():
+            client.create_topic("cuts", 3, {})
         for partition in range(3):
             client.producer().append("cuts", [Record(None, value.encode())], partition)
 
@@ -197,9 +199,7 @@ def test_any_majority_resumes_after_a_power_cut(cluster: Cluster, pair: str) -> 
     """The second node of the pair fails early, so only the first one has all records."""
     current, stale = (cluster[name] for name in pair)
     (absent,) = (cluster[name] for name in "abc" if name not in pair)
-    with client_of(current) as client:
-        if "cuts" not in client.topics():
-            client.create_topic("cuts", 3, {})
+    append(current, "before")
     wait_for(lambda: is_in_sync(current), timeout_s=SLOW_S)
     power_off(stale)
     append(current, pair)
@@ -214,6 +214,7 @@ def test_any_majority_resumes_after_a_power_cut(cluster: Cluster, pair: str) -> 
 
 def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster) -> None:
     first, archive = cluster["a"], str(cluster["a"].root / "backup.tar")
+    append(first, "saved")
     produce(cluster, 5)
     assert_delivered_once(cluster, 5)
     result = first.hw("backup", archive, "--json").good().json
@@ -224,11 +225,11 @@ def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster)
     shutil.rmtree(first.home)
     first.hw("restore", archive, timeout_s=SLOW_S).good()
     first.hw("up", "-d")
-    assert "this member of kafka is not" in first.hw("backup", archive, "--overwrite").out
+    assert "this member of kafka is not" in first.hw("backup", archive, "--overwrite").err
     first.hw("service", "recover", "kafka", "--yes", timeout_s=SLOW_S).good()
     assert replica_sets(first) == {frozenset({1})}
     assert values(first, "gaps") == ["committed", "plain", "new"]
-    assert "too-late" not in values(first, "cuts")
+    assert [values(first, "cuts").count(value) for value in ("saved", "too-late")] == [3, 0]
     with client_of(first) as client:
         assert client.committed("reader") == {("gaps", 0): (5, "note")}
     cluster["b"].hw("up", "-d")
@@ -269,6 +270,7 @@ def test_the_cluster_returns_to_embedded_topics(cluster: Cluster) -> None:
     first = cluster["a"]
     assert "holds the cluster's topics" in first.hw("service", "rm", "kafka", "--yes").err
     assert "would be left behind" in first.hw("node", "topics", "here").err
+    first.hw("stop", "kafka", "--force", timeout_s=SLOW_S).good()
     first.hw("node", "topics", "here", "--yes").good()
     wait_for(lambda: all(topic_location.read(cluster[name].home).kafka is None for name in "be"))
     last = len(given(first.folder / "counted")) + 1
@@ -276,4 +278,4 @@ def test_the_cluster_returns_to_embedded_topics(cluster: Cluster) -> None:
     assert_delivered_once(cluster, last)
     assert json.loads("".join(values(cluster["b"], "readings"))) == {"n": last}
     assert list(first.home.glob("volumes/main/kafka.*/data/gaps-0"))
-    assert "bound to bound\n" in first.hw("service", "rm", "kafka", "--yes").err
+    assert "bound to bound.a\n" in first.hw("service", "rm", "kafka", "--yes").err

@@ -6,7 +6,6 @@ The formats are those of `RegisterBrokerRecord.json` and `VotersRecord.json` in 
 from __future__ import annotations
 
 import base64
-import os
 import struct
 import time
 from collections.abc import Iterator
@@ -64,8 +63,7 @@ def become_only_voter(log_dir: Path, member: int, listener: Listener) -> None:
     with segments[-1].open("ab") as file:
         file.truncate(size)  # a torn write
         file.write(batch)
-        file.flush()
-        os.fsync(file.fileno())
+    files.sync(segments[-1])
 
 
 def _batches(path: Path, start: int = 0) -> Iterator[tuple[BatchHeader, bytes]]:
