@@ -130,7 +130,10 @@ class CondaChannel:
         except subprocess.TimeoutExpired:
             raise Unavailable("micromamba timed out", hint="check the network connection") from None
         if result.returncode:
-            raise Unavailable(_explanation(result.stdout, result.stderr), hint="check the package source")
+            problem, hint = _explanation(result.stdout, result.stderr), "check the package source"
+            if re.search("write failed|no space left", problem, re.IGNORECASE):
+                hint = f"the disk of {self._scratch.parent} may be too full to unpack the packages; free some space"
+            raise Unavailable(problem, hint=hint)
         return result.stdout
 
     def _download(self, records: list[PackageRecord], directory: Path) -> None:

@@ -35,7 +35,9 @@ async def recover_store(shared: ClusterStore, state: State, servers: list[str]) 
     async with shared.moving:
         lost = shared.place
         if not (service := hosting_service(lost.address)):
-            raise Refused(f"{FAILED}: it is not hosted by `hw store host`", hint=f"start or restore {lost}")
+            is_here = not lost.address and lost.node == shared.identity.name
+            hint = "the store is on this node and needs no recovery" if is_here else f"start or restore {lost}"
+            raise Refused(f"{FAILED}: it is not hosted by `hw store host`", hint=hint)
         await _check_lost(shared, lost, servers)
         copy = (await _snapshot(shared, state, service)).find(shared.known.store_id)
         if copy is None:
