@@ -175,3 +175,16 @@ def test_the_pool_follows_the_primary(cluster: Cluster) -> None:
     ).good()
     wait_for(lambda: primary(node) != leader)
     check_rows(node, log)
+
+
+@pytest.mark.nightly
+def test_a_recovered_standby_gets_new_members(cluster: Cluster) -> None:
+    node, port = cluster["c"], free_ports(24)
+    apply(node, port, "nodes: [a, c]")
+    query(node, "CREATE TABLE kept AS SELECT 1", "postgres")
+    node.hw("stop", "db@a", "db@c", "--force", timeout_s=SLOW_S).good()
+    node.hw("service", "recover", "db", "c", "--yes", timeout_s=SLOW_S).good()
+    query(node, "INSERT INTO kept VALUES (2)", "postgres")
+    apply(node, port, "nodes: [a, b, c]")
+    query(node, "INSERT INTO kept VALUES (3)", "postgres")
+    assert query(cluster["a"], "TABLE kept", "postgres") == ["1", "2", "3"]

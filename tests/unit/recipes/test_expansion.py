@@ -160,3 +160,31 @@ def test_invalid_declarations_give_one_error(tmp_path: Path, text: str, expected
     with pytest.raises(ConfigError) as raised:
         load(tmp_path, text)
     assert [expected in error.message for error in raised.value.errors] == [True], raised.value.render()
+
+
+def test_a_url_with_several_servers_has_no_host_field(tmp_path: Path) -> None:
+    source = RECIPE.replace("127.0.0.1:${port}/0", "127.0.0.1:${port},127.0.0.1:1/0")
+    client = DB + "  api: {command: [sleep, '1'], bind: [db], env: {X: '${db.%s}'}}\n"
+    assert load(tmp_path, client % "database", source).spec.units["main/api"].env["X"] == "0"
+    with pytest.raises(ConfigError) as refused:
+        load(tmp_path, client % "host", source)
+    assert "has no field `host`" in refused.value.errors[0].message
+
+
+def test_several_members_need_the_hosted_store(tmp_path: Path) -> None:
+    source, text = RECIPE + "replication: {store: true}\n", "services: {db: {use: ./kv, nodes: [%s]}}"
+    assert load(tmp_path, text % "a", source, machine=True).provisioning.replicated["db"].store == ""
+    with pytest.raises(ConfigError) as refused:
+        load(tmp_path, text % "a, b", source, machine=True)
+    assert "needs the cluster store on etcd" in refused.value.errors[0].message
+
+
+def test_a_conversion_starts_from_the_node_with_the_data(tmp_path: Path) -> None:
+    source, text = RECIPE + "replication: {converts: true}\n", "services: {db: {use: ./kv, nodes: [%s]}}"
+    provision(tmp_path / "home", load(tmp_path, DB, source).provisioning)
+    (tmp_path / "home/volumes/main/db/data").mkdir(parents=True)
+    definition = load(tmp_path, text % "a, local", source).provisioning.replicated["db"]
+    assert [member.node for member in definition.members if definition.is_origin(member)] == ["local"]
+    with pytest.raises(ConfigError) as refused:
+        load(tmp_path, text % "a, b", source)
+    assert "has data on local" in refused.value.errors[0].message

@@ -101,7 +101,7 @@ def _register(store: Any, options: tuple[str, ...]) -> None:
         sys.exit(status)
     password = secrets.token_hex(24)
     script = (
-        f"DO $$ BEGIN CREATE ROLE {ROLE}; EXCEPTION WHEN duplicate_object THEN END $$\n"
+        f"DO $$ BEGIN IF to_regrole('{ROLE}') IS NULL THEN CREATE ROLE {ROLE}; END IF; END $$\n"
         f"ALTER ROLE {ROLE} LOGIN SUPERUSER REPLICATION PASSWORD '{password}'\n"
     )
     single = ["postgres", "--single", "--exit_on_error=on", "--log_min_error_statement=panic", "postgres"]
@@ -117,17 +117,24 @@ def _register(store: Any, options: tuple[str, ...]) -> None:
 def _join(store: Any, options: tuple[str, ...]) -> str:
     """Wait until the service is in the store, and return the password of Patroni's role."""
     key, client, is_reported = store.client_path("password"), store._client, False
+
+    def read(path: str) -> list[dict[str, str]]:
+        return list(client.prefix(path).get("kvs", ()))
+
     origin = PGDATA.parent / "unpublished"  # exists from the registration until the others can join
-    if MEMBERS[0] == OWN and not JOINED.exists() and (PGDATA.exists() or not client.prefix(key).get("kvs")):
+    if MEMBERS[0] == OWN and not JOINED.exists() and (PGDATA.exists() or not read(key)):
         origin.touch()
         subprocess.run(["sync", origin.parent], check=True)
         _register(store, options)
     if origin.exists() and JOINED.exists():
         client.put(key, JOINED.read_text())
         origin.unlink()
-    while not (found := client.prefix(key).get("kvs")):
+    # A new member waits for a leader, because the password may remain from before a recovery.
+    while not (PGDATA.exists() or read(store.leader_path)) or not (found := read(key)):
         if not is_reported:
-            hint = "if the store was lost, run `hw service recover`" if JOINED.exists() else "its first member adds it"
+            hint = (
+                "if the store was lost, run `hw service recover`" if JOINED.exists() else "a new member needs a primary"
+            )
             sys.stderr.write(f"waiting for the service to appear in the store; {hint}\n")
         is_reported = True
         time.sleep(POLL_S)
