@@ -188,7 +188,7 @@ def is_in_sync(node: Site) -> bool:
 
 def append(node: Site, value: str) -> None:
     with client_of(node) as client:
-        if "cuts" not in client.topics():
+        if "cuts" not in client.persist(client.topics):
             client.create_topic("cuts", 3, {})
         for partition in range(3):
             client.producer().append("cuts", [Record(None, value.encode())], partition)
