@@ -32,6 +32,7 @@ from headworks.model.field_types import FieldTypes
 from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_aggregates import original_name
+from headworks.streams.sql_functions import connect
 from headworks.streams.sql_results import ResultPlan
 from headworks.streams.sql_rows import SHAPES_MAX, Layout, RowReader
 from headworks.streams.sql_statements import missing_columns, statement_for
@@ -66,7 +67,7 @@ class RecordQuery:
         self.unknown: set[str] = set()
         self.warnings = self._reader.warnings
         self._seen: set[str] = set()
-        self._database = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
+        self._database = connect()
         self._database.set_progress_handler(self._is_late, _STEPS)
         self._aggregates = self._reader.aggregates
         self._aggregates.register(self._database.create_function)
@@ -90,7 +91,9 @@ class RecordQuery:
             else:
                 rows = self._cursor.execute(prepared.statement, parameters).fetchall()
         except (sqlite3.Error, OverflowError, ValueError) as error:
-            reason = f"timed out after {QUERY_S_MAX:.0f} s" if str(error) == "interrupted" else str(error)
+            reason = (
+                f"timed out after {QUERY_S_MAX:.0f} s" if str(error) == "interrupted" else self._database.reason(error)
+            )
             raise Refused(f"cannot run the query: {reason}", code="sql") from error
         if not rows or self._reader.is_filter:
             return [record] * len(rows)

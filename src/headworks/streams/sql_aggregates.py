@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 
 from headworks.model.device_values import NUMERIC, example, is_placeholder, number_or_text
 from headworks.model.field_types import TEXT, FieldTypes
+from headworks.streams.sql_functions import NUMERIC_AGGREGATES
 
 _TOKEN = re.compile(
     r"""'(?:[^']|'')*'|`(?:[^`]|``)*`|\[[^\]]*\]|[\d.]+e[-+]\d+|[\w$.]+|->>?(?:\s*-)?|\S""", re.IGNORECASE
@@ -145,8 +146,10 @@ def _aggregated(nodes: list[_Node]) -> Iterator[tuple[list[_Node], str]]:
         argument = (
             node.children[1:] if node.children and node.children[0].word in ("distinct", "all") else node.children
         )
+        if before == "percentile":
+            argument = argument[: [*(child.word for child in argument), ","].index(",")]
         is_single = argument and not {",", "order"} & {child.word for child in argument}
-        if before in ("sum", "avg", "total", "min", "max") and is_single:
+        if before in ("sum", "avg", "total", "min", "max", *NUMERIC_AGGREGATES) and is_single:
             yield from _operands(argument, "extreme" if before in ("min", "max") else "number")
         yield from _aggregated(node.children)
 

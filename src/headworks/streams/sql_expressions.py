@@ -16,6 +16,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple, TypeAlias
 
 from headworks.model.field_types import BOOLEAN, FLOAT64, FRACTIONAL, INT64, TEXT, FieldType, decimal_type, fits
+from headworks.streams.sql_functions import NUMERIC_AGGREGATES
 from headworks.streams.sql_timestamps import TimeOperand, miscompares_datetime, time_operands
 
 SUM_PRECISION = 38
@@ -26,16 +27,18 @@ _TOKEN = re.compile(
 )
 _ARITHMETIC = {"+", "-", "*", "/", "%"}
 _COMPARISONS = {"=", "==", "!=", "<>", "<", "<=", ">", ">=", "between", "in"}
-_PREDICATES = {*_COMPARISONS, "and", "or", "not", "is", "like", "glob", "exists", "isnull", "notnull"}
+_PREDICATES = {*_COMPARISONS, "and", "or", "not", "is", "like", "glob", "regexp", "exists", "isnull", "notnull"}
 _OPERATORS = {*_ARITHMETIC, *_PREDICATES, "||", "->", "->>", "&", "|", "<<", ">>", "~", ".", "collate", "over"}
 _COMPOUNDS = {"union", "intersect", "except"}
 _CLAUSES = {"from", "where", "group", "order", "limit"}
 _CASTS = {"boolean": BOOLEAN, "bool": BOOLEAN, "text": TEXT, "varchar": TEXT}
 _CASTS |= dict.fromkeys(("int", "integer", "bigint"), INT64) | dict.fromkeys(("real", "double", "float"), FLOAT64)
 _RETURN_TYPES = {"count": INT64, "avg": FLOAT64, "total": FLOAT64, "round": FLOAT64}
+_RETURN_TYPES |= dict.fromkeys(NUMERIC_AGGREGATES, FLOAT64)
 _RETURNED_ARGUMENTS = {  # functions that return one of these arguments unchanged
     **dict.fromkeys(("coalesce", "ifnull", "min", "max"), slice(None)),
     **dict.fromkeys(("nullif", "first_value", "last_value", "nth_value", "lag", "lead"), slice(None, None, 2)),
+    **dict.fromkeys(("first", "last"), slice(1)),
     "iif": slice(1, None),
 }
 

@@ -10,6 +10,7 @@ import sqlite3
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing, suppress
 
+from headworks.streams.sql_functions import connect
 from headworks.streams.sql_text import normalized, quoting_problem
 
 OWN = ("key", "time", "headers")  # the columns that are not fields of the value
@@ -36,7 +37,7 @@ def query_problem(sql: str, fields: Collection[str] | None = None) -> tuple[str,
     """
     if problem := quoting_problem(sql) if normalized(sql) else "the query is empty":
         return problem, None
-    database = sqlite3.connect(":memory:")
+    database = connect()
     sql, names = normalized(sql), [*OWN, *columns_of(fields or ())]
     try:
         while True:
@@ -82,7 +83,7 @@ def unknown_column(database: sqlite3.Connection, sql: str, names: Sequence[str])
 def missing_columns(sql: str, names: Sequence[str]) -> list[str]:
     """The columns that a query needs in addition to these. Other errors are left to its execution."""
     missing: list[str] = []
-    with closing(sqlite3.connect(":memory:")) as database, suppress(sqlite3.Error, ValueError):
+    with closing(connect()) as database, suppress(sqlite3.Error, ValueError):
         while len(missing) < UNKNOWN_MAX:
             column = unknown_column(database, sql, (*names, *missing))
             if column is None or column in missing:

@@ -18,6 +18,7 @@ from headworks.errors import Refused, Unavailable
 from headworks.model.field_types import JSON, JSON_NULL, FieldType
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_aggregates import original_name
+from headworks.streams.sql_functions import connect
 from headworks.streams.sql_results import window_records
 from headworks.streams.sql_rows import FIELDS_MAX, Layout, RowReader
 from headworks.streams.sql_statements import OWN, missing_columns
@@ -35,7 +36,7 @@ class WindowQuery:
     def __init__(self, sql: str) -> None:
         self._sql, self._reader = normalized(sql), RowReader(sql)
         self._required = missing_columns(self._sql, OWN)
-        self._database = sqlite3.connect("", isolation_level=None, check_same_thread=False)
+        self._database = connect("")
         self._database.execute(f"pragma cache_size = -{CACHE_KB}")
         self._reader.aggregates.register(self._database.create_function)
         self._columns: dict[str, str] = {}  # by case-folded name
@@ -148,7 +149,7 @@ class WindowQuery:
         except sqlite3.Error as error:
             if getattr(error, "sqlite_errorcode", 0) & 0xFF in _STORAGE_ERRORS:
                 raise
-            raise Refused(f"cannot run the query: {error}", code="sql") from error
+            raise Refused(f"cannot run the query: {self._database.reason(error)}", code="sql") from error
         columns = [original_name(column[0]) for column in cursor.description]
         return window_records(self._sql, columns, rows, Layout(tuple(self._columns.values()), {}, types), time_ms)
 
