@@ -76,6 +76,7 @@ EXAMPLES = {
     "webstack": Example("Django, Celery, PostgreSQL, Redis and a Node.js app", "python3-venv, npm"),
     "depot": Example("an app with model, scripts, lib and processes directories"),
     "monitoring": Example("metrics for Prometheus, alert rules, a Grafana dashboard", "prometheus, grafana"),
+    "patroni": Example("replicated PostgreSQL on three nodes", "patroni"),
     "reference": Example("every key of platform.yaml"),
 }
 
