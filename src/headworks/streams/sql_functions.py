@@ -31,8 +31,9 @@ class QueryDatabase(sqlite3.Connection):
 def connect(file: str = ":memory:") -> QueryDatabase:
     """Open a database for queries. An empty name is a temporary file."""
     database = QueryDatabase(file, isolation_level=None, check_same_thread=False)
+    weak: Any = proxy(database)  # a cycle would keep the connection open
     for (name, arguments), function in _SCALARS.items():
-        database.create_function(name, arguments, partial(_call, proxy(database), name, function), deterministic=True)
+        database.create_function(name, arguments, partial(_call, weak, name, function), deterministic=True)
     for (name, arguments), aggregate in _AGGREGATES.items():
         database.create_aggregate(name, arguments, aggregate)
     return database

@@ -15,6 +15,7 @@ from headworks.errors import Corrupt
 from headworks.home import Layout
 from headworks.host.offsite_status import BackupStatus, DrillStatus, KitStatus, offsite_conditions, write_status
 from headworks.model.offsite import OffsiteSettings, offsite_settings
+from headworks.model.specs import UnitSpec
 from headworks.operations.backup.scratch import scratch_directory
 from headworks.operations.offsite.catalog import Catalog, Cut
 from headworks.operations.offsite.cut_archive import covering_paths
@@ -89,7 +90,10 @@ def test_a_kit_survives_editors_and_damage_is_an_error(tmp_path: Path, encoding:
 def test_conditions(tmp_path: Path) -> None:
     (tmp_path / Layout.SERVICE_PINS).mkdir(parents=True)
     (tmp_path / Layout.SERVICE_PINS / "backup.json").touch()
-    start, settings = time.time(), OffsiteSettings(None, 60, 30 * DAY, 7 * DAY, "", [])
+    start, settings = (
+        time.time(),
+        OffsiteSettings(UnitSpec("main", "backup", "task", ("hw",), "/"), 60, 30 * DAY, 7 * DAY, "", []),
+    )
 
     def after(seconds: float) -> list[str]:
         return [item.id for item in offsite_conditions(tmp_path, settings, Moment.at(start + seconds))]
