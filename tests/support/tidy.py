@@ -29,6 +29,7 @@ DRIVERS: dict[str, str | tuple[str, ...]] = {
         "src/headworks/streams/record_sql.py",
         "src/headworks/streams/sql_statements.py",
         "src/headworks/streams/window_sql.py",
+        "src/headworks/streams/sql_functions.py",
         "src/headworks/stage/sqlite",
         "src/headworks/stage/window_buffer.py",
     ),

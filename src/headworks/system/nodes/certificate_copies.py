@@ -24,6 +24,7 @@ def link_current(directory: Path, name: str, copy: str) -> str:
     link = directory / f"{Path(certificate_secret(name)).stem}{CURRENT}"
     if not link.is_symlink() or link.readlink().name != copy:
         files.link(link, copy)
+        files.sync(directory)
     return link.name
 
 
