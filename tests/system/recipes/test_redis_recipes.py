@@ -35,7 +35,7 @@ def test_clients_accounts_and_data(recipe: str) -> None:
         with redis.from_url(url) as api, redis.from_url(worker_url) as worker:
             assert (api.info()["maxmemory"], api.info()["maxclients"]) == (64 << 20, 99)
             # Only the wrapper may run: the bare client would connect to the default port.
-            script = f'[ "$(command -v {recipe}-cli)" -ef bin/{recipe}-cli ] && {recipe}-cli config get maxclients'
+            script = f"command -v {recipe}-cli | grep -q /runtime/recipes/ && {recipe}-cli config get maxclients"
             assert "99" in here.hw("service", "exec", "server", "sh", "-c", script, before=("env",)).good().out
             assert_celery_works(url)
             here.hw("values", "set", "level", "7").good()

@@ -163,9 +163,7 @@ def test_the_remote_of_another_app(here: Site, clone: Clone) -> None:
     path.write_text(path.read_text().replace("app: shop", "app: web"))
     clone.git("commit", "--quiet", "-am", "web")
     done = clone.git("push", "--force", "plant", "main")
-    assert (
-        done.returncode != 0 and "its app.yaml declares `app: web`, but the destination is the app shop" in done.stderr
-    )
+    assert done.returncode != 0 and "cannot deploy web as shop" in done.stderr
 
 
 def test_the_command_shows_how_to_push(here: Site) -> None:

@@ -154,7 +154,8 @@ def test_pruning_keeps_the_files_that_old_releases_saved_late(here: Site) -> Non
     for release in "123":
         deploy(here, release, f"# {release}", "shared: [a.txt, b.txt]")
     (app.data / "a.txt").write_text("in place")
-    saves = "cd ..; rm 1/a.txt 2/b.txt; echo late | tee 1/a.txt 2/b.txt; touch -d @0 1/a.txt; echo saved; sleep 86400"
+    saves = "cd ..; echo late | tee 1/new 2/new; touch -d @0 1/new; mv 1/new 1/a.txt; mv 2/new 2/b.txt"
+    saves += "; echo saved; sleep 86400"
     late = f"  late: {{command: [sh, -c, '{saves}'], ready: {{log: saved}}, upgrade: {{healthy_for: 100ms}}}}\n"
     deploy(here, "4", "# 4", f"{late}shared: [a.txt, b.txt]\nkeep: 2")
     wait_for(lambda: not (app.versions / "2").exists(), "the pruning")

@@ -59,6 +59,8 @@ def exec_in_unit(
     variables = {**terminal, **settings["env"], **(env or {})}
     podman = Podman(str(cli.home.absolute()))
     _enter(settings, user_of(cli.home), keeps_directory=keeps_directory)
+    if keeps_directory and not settings.get("container"):
+        command = [_own_file(word, settings["directory"]) for word in command]
     if run := settings.get("container"):
         options = ["--interactive", *(f"--env={name}" for name in variables)]
         options += ["--tty"] if os.isatty(0) and os.isatty(1) else []
@@ -78,6 +80,12 @@ def exec_in_unit(
         raise Error(f"cannot run `{command[0]}`: program not found", hint=hint, exit_code=NOT_FOUND) from None
     except OSError as error:
         raise Error(f"cannot run `{command[0]}`: {str(error.strerror).lower()}", exit_code=NOT_EXECUTABLE) from None
+
+
+def _own_file(word: str, directory: str) -> str:
+    """Let a relative name reach a file of the unit, such as a recipe's script, if the current directory has none."""
+    path = os.path.join(directory, word)
+    return path if os.path.isfile(path) and not os.path.lexists(word) else word
 
 
 def _enter(settings: Answer, owner: pwd.struct_passwd | None, *, keeps_directory: bool) -> None:

@@ -60,6 +60,7 @@ class Kit(msgspec.Struct, frozen=True):
             if node is not None:
                 raise Refused("cannot use --from: the kit is not that of a cluster", hint="remove the option")
             return self
+        node = self.nodes[0] if node is None and len(self.nodes) == 1 else node
         if node is None or not NAME.fullmatch(node):
             hint = f"choose one with --from; when the kit was printed, they were {', '.join(self.nodes)}"
             raise Refused("each node of the cluster has its own backups", hint=hint)
