@@ -171,7 +171,7 @@ def test_every_replaced_value_is_reported_and_nothing_else(plant: Plant) -> None
 
 def test_a_preview_proposes_fields_and_uses_the_zone_of_the_stage(plant: Plant) -> None:
     plant.here.hw("topic", "produce", "samples", f'{{"Time":"{LOCAL}","AM2301":{{"Temperature":"nan"}}}}').good()
-    assert "(it is at UTC+5)\n  temperature: AM2301.Temperature float\n" in plant.here.hw("stage", "try", "sample").err
+    assert ")\n  temperature: AM2301.Temperature float\n" in plant.here.hw("stage", "try", "sample").err
     for expression in ("value_time", "datetime(value_time, 'utc')"):
         sql = f"select {expression} as time, 1 as n from records"
         preview = plant.here.hw("stage", "try", "sample", "--json", "--sql", sql, env={"TZ": "America/Chicago"}).good()

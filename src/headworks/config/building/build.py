@@ -60,7 +60,7 @@ def build_unit(declared: Declared) -> UnitSpec:
         directory=_directory(declared),
         env=checked_env(declared, "env", declared.settings.env),
         env_file=tuple(_env_files(declared)),
-        version="",  # of the release, unlike the key of that name
+        version="0",  # of the release, unlike the key of that name
         vars={},  # already substituted
         depends_on={declared.full(name): dependency.condition for name, dependency in settings.depends_on.items()},
         follows=_follows(declared),
