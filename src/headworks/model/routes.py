@@ -44,7 +44,7 @@ class Route(NamedTuple):
 
     @property
     def claim(self) -> str:
-        """What a conflicting route cannot have, for messages."""
+        """The port, host name and path, for conflict messages."""
         return f"port {self.port}" + (f" for {self.name}{self.path}" if self.name else "")
 
 

@@ -72,7 +72,7 @@ class ModbusUnit:
         return [request]
 
     def _registers(self, request: ReadRequest) -> list[int]:
-        """An outage is told from an ignored request by reading a part of it first."""
+        """After a timeout, probe part of the block to distinguish an outage from a request that the device ignores."""
         runs = plan_requests(request.fields, ADDRESSES, 0) if request == self._failed else []
         if len(runs) > 1:
             with suppress(Refused):
