@@ -8,8 +8,8 @@ from contextlib import suppress
 
 import pytest
 
-from headworks.cli.topics.csv_import.layout import CsvOptions
-from headworks.cli.topics.csv_import.records import CsvTable
+from headworks.cli.topics.csv_import import CsvTable
+from headworks.connectors.csv_files.layout import CsvOptions
 from headworks.errors import Refused
 
 

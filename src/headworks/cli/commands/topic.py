@@ -265,9 +265,9 @@ def produce(cli: CliContext, /, name: str, values: tuple[str, ...], **choice: An
     Each of VALUES becomes one record. Without VALUES, reads one record per line from stdin. With --csv, each row
     becomes a JSON object, and nothing is written unless the whole file is valid.
     """
-    from headworks.cli.topics.csv_import.layout import CsvOptions
-    from headworks.cli.topics.csv_import.records import import_csv
+    from headworks.cli.topics.csv_import import import_csv
     from headworks.cli.topics.records import write_records
+    from headworks.connectors.csv_files.layout import CsvOptions
 
     options = CsvOptions(**{option: choice[option] for option in CsvOptions._fields})
     if not choice["csv_file"] and options != CsvOptions():

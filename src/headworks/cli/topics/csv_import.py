@@ -19,11 +19,11 @@ from typing import IO, Any
 from headworks.cli.applied_spec import applied_spec
 from headworks.cli.context import CliContext
 from headworks.cli.text import many
-from headworks.cli.topics.csv_import.columns import Column, resolve_types
-from headworks.cli.topics.csv_import.decoding import FALLBACK, detect_encoding
-from headworks.cli.topics.csv_import.layout import CsvOptions, detect_layout
 from headworks.cli.topics.records import parse_headers, writable_topic
 from headworks.client import Answer
+from headworks.connectors.csv_files.columns import Column, resolve_types
+from headworks.connectors.csv_files.decoding import FALLBACK, detect_encoding
+from headworks.connectors.csv_files.layout import CsvOptions, detect_layout
 from headworks.connectors.fields import TIMESTAMPTZ
 from headworks.control_characters import spelled
 from headworks.errors import Refused

@@ -1,7 +1,6 @@
-"""`hw topic produce --csv`. The whole file is validated before the first record is written.
+"""Reads CSV files as spreadsheets and data loggers write them, for `hw topic produce --csv` and for lookups.
 
 decoding.py    detects the encoding
 layout.py      finds the delimiter and the header, and reads rows
 columns.py     infers column types and converts cells
-records.py     builds and writes the records
 """

@@ -1,6 +1,6 @@
 """Infers the type of each CSV column from all of its cells, and converts cells to JSON values.
 
-A type applies to a whole column, so `10115` stays a string next to `01067`. Read next: `records.py`.
+A type applies to a whole column, so `10115` stays a string next to `01067`.
 """
 
 from __future__ import annotations
