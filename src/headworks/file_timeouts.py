@@ -3,7 +3,7 @@
 Such an operation blocks its thread in the kernel and cannot be interrupted, so the thread is abandoned and the caller
 continues without the result.
 
-Used by `config/building/host_checks.py` and `cli/checks/`.
+Used by `config/building/host_checks.py` and `operations/doctor/`.
 """
 
 from __future__ import annotations

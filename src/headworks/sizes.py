@@ -1,4 +1,4 @@
-"""Formatting of byte counts and percentages, and batching by size. Pure."""
+"""Formatting of counts, sizes and percentages, and batching by size. Pure."""
 
 from __future__ import annotations
 
@@ -38,3 +38,8 @@ def batches(items: Iterable[T], size_of: Callable[[T], int], bytes_max: int, cou
         batch_bytes += item_bytes
     if batch:
         yield batch
+
+
+def many(count: int, word: str) -> str:
+    """`1 unit`, `2 units`."""
+    return f"{count} {word}" + ("" if count == 1 else "s")

@@ -20,11 +20,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from headworks.cli.checks import CheckedPlatform
-from headworks.cli.checks.catalog import all_checks
-from headworks.cli.commands.doctor import examine
 from headworks.client import Client
 from headworks.client.boot import pid_of
+from headworks.operations.doctor import CheckedPlatform
+from headworks.operations.doctor.catalog import all_checks, examine
 from support import conda, warm_hw
 from support.ports import own_folder
 from support.processes import alive, end, end_tree, with_environment

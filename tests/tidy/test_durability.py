@@ -24,15 +24,15 @@ WRITE = re.compile(
 REMOVAL = re.compile(r".*\.(unlink|rmdir|rmtree)|(os|files)\.remove")
 SYNC = re.compile(r"\b(fsync|fdatasync|sync|sync_tree|sync_folder|sync_file_system|remove_durably)\b")
 WRITE_MODE = re.compile(r"'([wax][bt+]*|rb?\+b?|w:\w+)'|.*O_CREAT.*")
-USER_REQUESTS = ("cli/commands/", "system/api/")
+USER_REQUESTS = ("operations/plugin_packages.py", "operations/machine/", "cli/commands/", "system/api/")
 
 # Patterns of `module:function`, by reason.
 UNSYNCED = {
     "kernel interfaces": ("host/cgroups/*", "stage/worker_threads.py:enter"),
     "temporary files and probes": (
         "nodes/bootstrap.py:main", "disk_space.py:is_full",
-        "cli/checks/homes.py:home_writable", "cli/commands/plugin.py:_own_constraint",
-        "cli/platform_start.py:_see_that_there_is_room", "operations/self_update/rehearsal.py:*",
+        "operations/doctor/homes.py:home_writable", "operations/plugin_packages.py:_own_constraint",
+        "operations/platform_start.py:_see_that_there_is_room", "operations/self_update/rehearsal.py:*",
         "config/importers/__init__.py:_check", "host/releases/signatures.py:*",
         "operations/backup/archive.py:add_dump", "operations/releases/fetching.py:_check_signature",
         "operations/backup/exclusions.py:exclude_unused_builds", "store/sqlite/live_copy.py:*",
@@ -46,14 +46,15 @@ UNSYNCED = {
         "operations/releases/git_hooks.py:_one_at_a_time", "sockets.py:listen", "stage/parquet.py:open",
         "stage/positions/parquet_slots.py:swap_claim",
         "streams/log/journal.py:_take_folder", "streams/log/log.py:open", "*/redo_replay.py:recover",
-        "system/api/sockets.py:close", "operations/topic_migration.py:_paused", "operations/offsite/shipping.py:locked",
+        "system/api/sockets.py:close", "operations/topics/migration.py:_paused",
+        "operations/offsite/shipping.py:locked",
     ),
     "logs and histories, which may lose their newest lines": (
         "cli/session_prompt.py:prompt", "host/output/files.py:prepare", "host/releases/build_commands.py:*",
         "system/cleanup/housekeeping.py:rotate_logs", "system/proxy/traffic.py:read",
     ),
     "the caller syncs the finished file or tree": (
-        "cli/commands/plugin.py:_install", "operations/self_update/environment.py:_install",
+        "operations/plugin_packages.py:_install", "operations/self_update/environment.py:_install",
         "operations/self_update/packages.py:_link", "files.py:_rename_without_replacing", "files.py:link",
         "host/boot_process.py:_copy_file", "host/releases/build_records.py:copy_release", "host/releases/folders.py:*",
         "host/releases/sources.py:*", "operations/backup/restoring.py:_write", "operations/offsite/fetching.py:_move",

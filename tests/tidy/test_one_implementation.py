@@ -61,7 +61,7 @@ CONCERNS = {
     ),
     "connecting to boot": Concern(  # the second has errors for people; the others only look at the file
         r"Layout\.BOOT_SOCKET",
-        ("host/boot_protocol.py", "client/boot.py", "cli/checks/homes.py", "operations/backup/selection.py"),
+        ("host/boot_protocol.py", "client/boot.py", "operations/doctor/homes.py", "operations/backup/selection.py"),
     ),
     "routes of the API": Concern(  # the console is another server
         r"starlette\.(routing|applications)|\.add_(websocket_)?route\(",

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from headworks.cli.text import Display, age, clock, cut, wrapped
+from headworks.cli.text import Display, age, cut, wrapped
 from headworks.client import Answer
 from headworks.control_characters import without_controls
 from headworks.names import short, short_names
+from headworks.operations.times import clock
 
 OUTPUT_LINES = 3
 

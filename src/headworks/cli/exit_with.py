@@ -23,7 +23,6 @@ from headworks.cli.commands.configuration import spec_in
 from headworks.cli.commands.down import stop_platform
 from headworks.cli.commands.logs import Printer
 from headworks.cli.context import CliContext
-from headworks.cli.text import state_phrase
 from headworks.client import Answer, Client, name_of
 from headworks.client.boot import pid_of
 from headworks.client.store_file import stored_units
@@ -37,6 +36,7 @@ from headworks.host.output.reader import LogQuery, read_logs
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.triggers import After, Manual, OnStart
 from headworks.names import resolve_all, short, short_names, unit_of
+from headworks.operations.listener import state_phrase
 
 LOOK_S, UNITS_S = 0.2, 2.0  # polling intervals for the event history and for unit states
 BOOT_S = 2.0  # a signal may arrive after boot has started but before it has written its PID

@@ -16,7 +16,7 @@ from functools import partial
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.text import cut, state_phrase
+from headworks.cli.text import cut
 from headworks.client import Answer, Client, name_of
 from headworks.client.waiting import check_writable, retry_unavailable
 from headworks.control_characters import one_line
@@ -24,7 +24,7 @@ from headworks.durations import span
 from headworks.errors import Error
 from headworks.exit_codes import Exit
 from headworks.names import instance_of, short
-from headworks.operations.listener import WORD_MAX, Listener, print_output_of
+from headworks.operations.listener import WORD_MAX, Listener, print_output_of, state_phrase
 
 REQUEST = "hw.request/1"  # one request, as `hw.requests/1` lists many
 SETTLED = ("ready", "done", "inactive")

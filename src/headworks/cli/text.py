@@ -10,7 +10,6 @@ import json
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Any
 
 from headworks.control_characters import (
@@ -19,6 +18,7 @@ from headworks.control_characters import (
 )
 from headworks.durations import span
 from headworks.regexes import regex
+from headworks.sizes import many
 
 CELL_MIN, LAST_MIN = 20, 30  # minimum column widths on a narrow terminal
 _COLOURS = {"red": 31, "green": 32, "yellow": 33, "blue": 34, "magenta": 35, "cyan": 36, "dim": 2, "bold": 1}
@@ -153,31 +153,9 @@ def age(at: float | None, display: Display) -> str:
     return "-" if at is None else span(max(1.0, display.now - at))
 
 
-def clock(at: float | None, *, now: float | None = None) -> str:
-    """Format an instant in local time, with the date unless it is today."""
-    if at is None:
-        return "-"
-    moment = datetime.fromtimestamp(at)
-    same_day = now is not None and datetime.fromtimestamp(now).date() == moment.date()
-    return moment.strftime("%H:%M:%S" if same_day else "%Y-%m-%d %H:%M:%S")
-
-
 def times(count: int | None) -> str:
     """Format a count as `none`, `1 time` or `3 times`. A bare number next to a PID would look like one."""
     return "-" if count is None else many(count, "time") if count else "none"
-
-
-def state_phrase(state: str) -> str:
-    """Return the predicate for a unit's state, as in `web failed` or `web is ready`.
-
-    Unlike `Status.phrase`, this is cheap to import and accepts states from other versions.
-    """
-    return {"failed": "failed", "backoff": "is in backoff"}.get(state, f"is {state}")
-
-
-def many(count: int, word: str) -> str:
-    """`1 unit`, `2 units`."""
-    return f"{count} {word}" + ("" if count == 1 else "s")
 
 
 def scalar(text: str) -> Any:

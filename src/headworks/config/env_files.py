@@ -1,7 +1,7 @@
 """Reads the `env_file:` of a unit, both when a run starts and in advance, for validation and redaction.
 
 The syntax is in `reading/env_file_syntax.py`. Called by `run_environment.py`, `building/host_checks.py`, `hw bundle`,
-and `cli/drift.py`, which reports changed files.
+and `operations/drift.py`, which reports changed files.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Finds installed Python files that lost their content in a power cut.
 
-Some files are empty by design, so sizes are compared with each package's RECORD. Used by `cli/checks/installation.py`,
-and by `hw self-update`, which must not reuse a damaged package.
+Some files are empty by design, so sizes are compared with each package's RECORD. Used by
+`operations/doctor/installation.py`, and by `hw self-update`, which must not reuse a damaged package.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ After an update of Headworks, existing processes keep running the old code. The 
 because it is constant between releases. Each process therefore has a `code` file with a digest of the modules that it
 can load, and the name of the run or process. A process without the file predates this mechanism.
 
-Used by system/processes/own_process.py (replaces outdated processes), system/__main__.py and cli/drift.py.
+Used by system/processes/own_process.py (replaces outdated processes), system/__main__.py and operations/drift.py.
 """
 
 from __future__ import annotations

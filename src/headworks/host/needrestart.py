@@ -3,7 +3,7 @@
 A restart would stop all units or drop the connections through port 443. The exceptions are written even if needrestart
 is not installed yet. It still lists the services as needing a restart.
 
-Used by `cli/commands/install_service.py` and `cli/commands/install_nginx.py`, as root.
+Used by `operations/machine/systemd_service.py` and `operations/machine/nginx_service.py`, as root.
 """
 
 from __future__ import annotations

@@ -5,7 +5,8 @@ A boot process launched directly belongs to the login session, and systemd does 
 Root switches to the platform's user before touching its files, and that user cannot start system services. Root
 therefore first spawns a privileged helper that can do only that (`keep_right_to_start`).
 
-Used by `cli/platform_start.py`; `cli/checks/processes.py` reports a platform that runs outside its service.
+Used by `operations/platform_start.py`; `operations/doctor/processes.py` reports a platform that runs outside its
+service.
 """
 
 from __future__ import annotations

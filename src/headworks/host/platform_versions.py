@@ -10,7 +10,7 @@ The home's `modules/headworks` contains:
 The version from before the first upgrade stays where it was installed: `python` is its absolute path. Without
 `versions.json` boot starts the installation whose `hw up` started the platform.
 
-Updates preserve unknown fields. Used by `cli/platform_upgrade/`,
+Updates preserve unknown fields. Used by `operations/self_update/`,
 `system/startup/version_trial.py`, `system/api/apps.py`.
 """
 

@@ -3,7 +3,7 @@
 The effective settings come from sshd itself, not from parsing its files. With socket activation, as on Ubuntu, the
 socket unit takes precedence.
 
-Used by `cli/commands/install_nginx.py`, as root, and by `hw doctor`.
+Used by `operations/machine/nginx_service.py`, as root, and by `hw doctor`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Unit directories and systemctl calls. Root uses the system manager, and other users their own.
 
-Used by `platform_service.py`, `cli/commands/install_service.py` and `cli/commands/install_nginx.py`.
+Used by `platform_service.py`, `operations/machine/systemd_service.py` and `operations/machine/nginx_service.py`.
 """
 
 from __future__ import annotations

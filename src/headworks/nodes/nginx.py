@@ -10,7 +10,7 @@ It routes on the first bytes of a connection and passes TLS through to the proce
 It runs as a separate service with a static configuration, so restarting or updating the platform interrupts no other
 connections, and SSH works while the platform is down.
 
-Used by `cli/commands/install_nginx.py`, which also installs the service.
+Used by `operations/machine/nginx_service.py`, which also installs the service.
 """
 
 from __future__ import annotations

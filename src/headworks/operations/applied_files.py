@@ -1,4 +1,4 @@
-"""Records the files that a configuration was applied from, and detects later edits. Read next: `cli/drift.py`."""
+"""Records the files that a configuration was applied from, and detects later edits. Read next: `drift.py`."""
 
 from __future__ import annotations
 

@@ -3,13 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Protocol
 
 from headworks.client import Answer, Client
-from headworks.control_characters import one_line
+from headworks.control_characters import (
+    one_line,
+)
 from headworks.names import instance_of, short, split_node
 
 WORDS_MAX = 5  # output lines shown for a failed run
 WORD_MAX = 500  # characters per line
+
+
+class Reporter(Protocol):
+    """Shows a progress message or a warning to the user."""
+
+    def __call__(self, text: str, colour: str = "", /) -> None: ...
 
 
 class Listener:
@@ -43,3 +52,11 @@ def print_output_of(listener: Listener, client: Client, run: str, redact: Callab
         listener.step(f"recent output of {short(run)}:")
     for text in lines:
         listener.step(f"  {one_line(redact(text)[:WORD_MAX])}")
+
+
+def state_phrase(state: str) -> str:
+    """Return the predicate for a unit's state, as in `web failed` or `web is ready`.
+
+    Unlike `Status.phrase`, this is cheap to import and accepts states from other versions.
+    """
+    return {"failed": "failed", "backoff": "is in backoff"}.get(state, f"is {state}")

@@ -12,8 +12,8 @@ from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from headworks.cli.context import CliContext
-from headworks.cli.topics.export_import import Compacted, read_batches, read_files, write_files
 from headworks.errors import Conflict
+from headworks.operations.topics.export_import import Compacted, read_batches, read_files, write_files
 from headworks.streams.client import topics
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END, START, KafkaClient
@@ -43,7 +43,7 @@ def export(cluster: KafkaClient, name: str, tmp_path: Path) -> Path:
         for partition in range(2):
             writer.append(name, [Record(b"k", b"%d" % number), Record(b"l", b"x" * number)], partition)
     folder = tmp_path / "whole"
-    write_files(CliContext(), cluster, name, folder)
+    write_files(CliContext().message, cluster, name, folder)
     for path, own in zip(sorted(folder.glob("*/*.log")), records(folder), strict=True):  # one batch from a cluster
         path.write_bytes(b"".join(seal(pack(own[at : at + 2]), at) for at in range(0, len(own), 2)))
     return folder
@@ -78,32 +78,32 @@ def values(cluster: KafkaClient, topic: str) -> list[bytes | None]:
 def test_an_import_goes_on_wherever_it_ended(cluster: KafkaClient, export: Path, name: str) -> None:
     for number, left in enumerate([(0, 0), (1, 0), (3, 0), (BATCHES, 0), (BATCHES, 2), (BATCHES, BATCHES)]):
         copy = f"{name}-{number}"
-        read_files(CliContext(), cluster, cut(export, left), topic=copy)
-        read_files(CliContext(), cluster, export, topic=copy)
-        write_files(CliContext(), cluster, copy, export.with_name(copy))
+        read_files(CliContext().message, cluster, cut(export, left), topic=copy)
+        read_files(CliContext().message, cluster, export, topic=copy)
+        write_files(CliContext().message, cluster, copy, export.with_name(copy))
         assert records(export.with_name(copy)) == records(export) != [], left
 
 
 def test_the_topic_that_was_exported_has_all_of_it_already(cluster: KafkaClient, export: Path, name: str) -> None:
     before = values(cluster, name)
-    read_files(CliContext(), cluster, export)
+    read_files(CliContext().message, cluster, export)
     assert values(cluster, name) == before != []
     cluster.producer().append(name, [Record(b"k", b"later")], 0)
     with pytest.raises(Conflict, match="already contains other records"):
-        read_files(CliContext(), cluster, export)
+        read_files(CliContext().message, cluster, export)
 
 
 def test_an_import_goes_on_though_the_oldest_records_had_their_time(
     cluster: KafkaClient, export: Path, name: str, address: str
 ) -> None:
     copy = f"{name}-copy"
-    read_files(CliContext(), cluster, cut(export, (3, 1)), topic=copy)
+    read_files(CliContext().message, cluster, cut(export, (3, 1)), topic=copy)
     forget(address, (copy, 0), 2)
-    read_files(CliContext(), cluster, export, topic=copy)
+    read_files(CliContext().message, cluster, export, topic=copy)
     assert values(cluster, copy) == [b"1", b"x", b"2", b"xx", b"3", b"xxx"]
     forget(address, (copy, 0), 3)
     with pytest.raises(Conflict):  # in the middle of a batch: another client wrote that
-        read_files(CliContext(), cluster, export, topic=copy)
+        read_files(CliContext().message, cluster, export, topic=copy)
 
 
 def forget(address: str, place: tuple[str, int], offset: int) -> None:
@@ -119,14 +119,14 @@ def test_a_topic_with_other_records_stays_as_it_is_until_it_is_emptied(
     topics.create(cluster, copy, 2, {"retention.ms": "-1"})
     cluster.producer().append(copy, [Record(b"k", b"other")], 1)
     with pytest.raises(Conflict, match="already contains other records") as refused:
-        read_files(CliContext(), cluster, export, topic=copy)
+        read_files(CliContext().message, cluster, export, topic=copy)
     assert f"hw topic empty {copy} --yes" in refused.value.hint
     assert values(cluster, copy) == [], "nothing was written to the partition that is empty"
     topics.empty(cluster, copy)
     assert cluster.offsets([(copy, 1)], START) == cluster.offsets([(copy, 1)], END) == {(copy, 1): 1}
     assert cluster.topic_configs(copy)["retention.ms"] == "-1"
     for _ in range(2):  # the second time everything is there
-        read_files(CliContext(), cluster, export, topic=copy)
+        read_files(CliContext().message, cluster, export, topic=copy)
         assert values(cluster, copy) == values(cluster, name)
 
 
@@ -139,9 +139,9 @@ def test_an_import_goes_on_in_a_topic_that_was_compacted_meanwhile(broker: Runni
     settings = {"cleanup.policy": "compact", "segment.bytes": "4096"}
     (tmp_path / "whole/topic.json").write_text(json.dumps({"name": name, "partitions": 1, "settings": settings}))
     with connect(broker.address, TIMEOUT_S) as cluster:
-        read_files(CliContext(), cluster, cut(tmp_path / "whole", (200,)), embedded=True)
+        read_files(CliContext().message, cluster, cut(tmp_path / "whole", (200,)), embedded=True)
         wait_for(lambda: len(values(cluster, name)) < 300, "a compaction")
-        read_files(CliContext(), cluster, tmp_path / "whole", embedded=True)
+        read_files(CliContext().message, cluster, tmp_path / "whole", embedded=True)
         assert cluster.offsets([(name, 0)], END) == {(name, 0): 900}
         assert {record.value for record in records[-7:]} <= set(values(cluster, name))
 
@@ -171,5 +171,5 @@ def test_what_compaction_has_left_can_be_imported(cluster: KafkaClient, name: st
     (tmp_path / "0/00000000000000000000.log").write_bytes(b"".join(parts))
     (tmp_path / "topic.json").write_text(json.dumps({"name": name, "partitions": 1, "settings": KEPT}))
     for _ in range(2):
-        read_files(CliContext(), cluster, tmp_path)
+        read_files(CliContext().message, cluster, tmp_path)
         assert values(cluster, name) == [b"0", b"3", b"0", b"1", b"2", b"3"]

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from headworks.cli.topics.redrive import RedriveOptions, redrive_records
 from headworks.errors import Refused
 from headworks.model.specs import TopicSpec
 from headworks.model.stages import StageSpec
+from headworks.operations.topics.redrive import RedriveOptions, redrive_records
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.delivery import Delivery
 from headworks.streams.client.connect import connect

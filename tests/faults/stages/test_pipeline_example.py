@@ -31,7 +31,7 @@ import yaml
 from paho.mqtt.client import Client
 from paho.mqtt.enums import CallbackAPIVersion
 
-from headworks.cli.topics.records import newest_records
+from headworks.operations.topics.records import newest_records
 from headworks.streams.client.connect import connect
 from support.cli import Site
 from support.docs import ROOT

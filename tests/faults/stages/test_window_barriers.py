@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from headworks.cli.topics.redrive import RedriveOptions, redrive_records
 from headworks.connectors.table import parse_address
 from headworks.errors import Conflict, Refused
 from headworks.model.stages import StageSpec, group_of, is_topic
+from headworks.operations.topics.redrive import RedriveOptions, redrive_records
 from headworks.stage import assemble, upstream, window_delivery
 from headworks.stage.chain_state import id_of
 from headworks.stage.window_delivery import WindowDelivery

@@ -7,10 +7,10 @@ import subprocess
 
 import pytest
 
-from headworks.cli import platform_start
 from headworks.client import Client
 from headworks.client.boot import pid_of
 from headworks.errors import Unavailable
+from headworks.operations import platform_start
 from support.cli import HW, SLEEPER, Site, site
 from support.disks import fill, mounted
 

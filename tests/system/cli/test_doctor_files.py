@@ -16,9 +16,9 @@ from pathlib import Path
 import google_crc32c
 import pytest
 
-from headworks.cli.checks.catalog import all_checks
 from headworks.model.specs import Publish
 from headworks.nodes.published import Ports, configuration
+from headworks.operations.doctor.catalog import all_checks
 from headworks.streams import address
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record

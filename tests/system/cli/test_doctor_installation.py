@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from headworks.cli.commands import install_nginx
 from headworks.home import Layout
 from headworks.host import sshd
 from headworks.host.boot_process import install_boot
 from headworks.host.platform_versions import Version, create
+from headworks.operations.machine import nginx_service
 from support.cli import site, troubles
 from support.waiting import wait_for
 
@@ -86,7 +86,7 @@ def test_ssh_penalties(monkeypatch: pytest.MonkeyPatch, penalties: str, exempt: 
         program.write_text(f"#!/bin/sh\necho 'persourcepenalties {penalties}\npersourcepenaltyexemptlist {exempt}'")
         program.chmod(0o755)
         monkeypatch.setattr(sshd, "PROGRAM_PATH", str(here.root))
-        monkeypatch.setattr(install_nginx, "CONFIGURATION", configuration)
+        monkeypatch.setattr(nginx_service, "CONFIGURATION", configuration)
         assert troubles(here, "ssh-penalties") == []
         configuration.write_text("listen unix:/run/ssh proxy_protocol;\n proxy_pass 127.0.0.1:22;")
         assert len(troubles(here, "ssh-penalties")) == problems

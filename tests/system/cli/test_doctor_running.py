@@ -17,9 +17,9 @@ from pathlib import Path
 import pytest
 from msgspec import structs
 
-from headworks.cli.checks import CheckedPlatform, units
 from headworks.client import Client
 from headworks.nodes import identity
+from headworks.operations.doctor import CheckedPlatform, units
 from headworks.streams.client.embedded import EmbeddedClient
 from support.broker_server import Wire, running
 from support.broker_talk import create

@@ -16,9 +16,9 @@ from pathlib import Path
 
 import pytest
 
-from headworks.cli.commands.install_service import unit_name
 from headworks.errors import NotFound
 from headworks.host.systemd import SYSTEM_UNITS
+from headworks.operations.machine.systemd_service import unit_name
 from support.cli import HW, Site, site
 from support.ports import own_folder
 from support.processes import alive
@@ -126,14 +126,14 @@ def test_systemd_finds_nothing_wrong_with_the_unit_file() -> None:
 
 AFTER_SU = """
 import os, sys
-from headworks.cli.commands import install_service
+from headworks.operations.machine import systemd_service
 from headworks.cli.context import CliContext
 os.setgroups([])
 os.setuid(int(sys.argv[1]))
 os.environ.update(HOME=sys.argv[2], XDG_RUNTIME_DIR="/run/user/0")
 cli = CliContext()
 cli.home_given = sys.argv[2]
-install_service._enable(cli, "plant.service")
+systemd_service._enable(cli.message, cli.home, "plant.service")
 """
 
 

@@ -11,17 +11,17 @@ from urllib.parse import quote
 
 import pytest
 
-from headworks.cli.commands.install_service import next_steps, quoted, unit_file, unit_name
 from headworks.cli.commands.status import _unmet
 from headworks.cli.commands.up import WaitForFailing, counted, verdict
 from headworks.cli.context import CliContext, format_answer
 from headworks.cli.progress import Progress, pending
 from headworks.cli.text import Display
-from headworks.cli.times import instant
 from headworks.cli.topics.tables import list_view
 from headworks.errors import Refused
 from headworks.host.output.levels import LevelPattern
 from headworks.host.systemd import units_folder
+from headworks.operations.machine.systemd_service import next_steps, quoted, unit_file, unit_name
+from headworks.operations.times import instant
 from headworks.redact import MARK, Redactor
 
 NOW = datetime(2026, 5, 4, 12, 0).timestamp()

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from headworks.cli import import_sources, local_zone
 from headworks.config.importers import ForeignFile, convert_files
+from headworks.operations import import_sources, local_zone
 
 
 def program(path: Path, text: str) -> None:

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from headworks.cli.checks import CheckedPlatform, machine
 from headworks.cli.commands.configuration import explain
-from headworks.cli.machine_hints import hints
 from headworks.model.triggers import any_case
+from headworks.operations.doctor import CheckedPlatform, machine
+from headworks.operations.machine_hints import hints
 from support.config import loaded_from
 
 WAITS = """version: 1

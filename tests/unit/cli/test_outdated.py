@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from headworks.cli.drift import sentences
 from headworks.config import load
 from headworks.config.reading.applied_from import AppliedFrom, state_of
 from headworks.operations.applied_files import files_read
+from headworks.operations.drift import sentences
 from support.waiting import wait_for
 
 

@@ -9,8 +9,8 @@ from click.testing import CliRunner
 
 from headworks.cli.commands.schedules import backfill
 from headworks.cli.context import CliContext
-from headworks.cli.times import ahead, end, instant
 from headworks.errors import Refused
+from headworks.operations.times import ahead, end, instant
 
 
 def at(text: str) -> float:

@@ -11,15 +11,15 @@ from typing import Any
 
 import pytest
 
-from headworks.cli.checks import CheckedPlatform
-from headworks.cli.checks.homes import secret_modes
-from headworks.cli.checks.processes import strangers
-from headworks.cli.commands.bundle import _tree
 from headworks.cli.context import CliContext
 from headworks.cli.progress import print_last_output
 from headworks.host.output.files import folder_of, prepare
 from headworks.host.output.reader import LogQuery, read_logs
 from headworks.host.output.written import all_taken_over
+from headworks.operations.doctor import CheckedPlatform
+from headworks.operations.doctor.homes import secret_modes
+from headworks.operations.doctor.processes import strangers
+from headworks.operations.support_bundle import _tree
 from headworks.streams.log.log import Log
 from headworks.streams.log.recovery import damage_search
 from support.processes import started

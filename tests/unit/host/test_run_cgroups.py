@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from headworks.cli.commands.install_service import unit_file
 from headworks.core.health.unit_limits import OOM_ALERT_S, oom_faults, saturation_faults
 from headworks.errors import Refused
 from headworks.host import port_owners
@@ -19,6 +18,7 @@ from headworks.host.cgroups.run_group import usage_of, with_group_kill
 from headworks.model.resource_limits import CgroupUsage, ResourceLimits
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Exit, Instance, Now, Run, State
+from headworks.operations.machine.systemd_service import unit_file
 from headworks.system.boot.messages import ended
 from headworks.system.requests.validate import check_config
 from headworks.system.runs.hooks.cgroup import check_enforceable

@@ -12,10 +12,10 @@ from zoneinfo import ZoneInfo
 import pytest
 import yaml
 
-from headworks.cli.topics.field_proposal import proposal
 from headworks.connectors.fields import parse_rule
 from headworks.errors import Refused
 from headworks.model.field_types import fits
+from headworks.operations.topics.field_proposal import proposal
 from headworks.stage import notices
 from headworks.stage.fields import Interpreted
 from headworks.stage.json_bodies import FORM, records_in

@@ -12,11 +12,11 @@ import msgspec
 import pytest
 
 from headworks import files
-from headworks.cli import platform_start
 from headworks.client import Client
 from headworks.home import Layout
 from headworks.model.events import BootSeen
 from headworks.model.specs import PlatformSpec
+from headworks.operations import platform_start
 from headworks.system.assemble import assemble
 from headworks.system.loop.loop import run
 from headworks.system.startup.next_config import wait_for_next_config

@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from headworks.cli.topics.export_import import without_producer
 from headworks.errors import Conflict, NotFound, Refused, Unavailable
 from headworks.model.specs import TopicSchema, TopicSpec
+from headworks.operations.topics.export_import import without_producer
 from headworks.streams.client import dead_letters
 from headworks.streams.client.consumer import assign_ranges
 from headworks.streams.client.embedded_cluster import address_of

@@ -3,7 +3,7 @@
 `hw deploy` creates releases. An upgrade prints its plan and waits for the result, but does not depend on this command
 to finish. Exit status 6 means that the new release failed and was rolled back.
 
-The app `headworks` is the platform itself; see `cli/platform_upgrade/`.
+The app `headworks` is the platform itself; see `operations/self_update/`.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ import click
 import headworks
 from headworks.cli.commands.app_variables import set_variables
 from headworks.cli.commands.rebuild import rebuild, with_rebuild
-from headworks.cli.commands.self_update import self_update, version_options
+from headworks.cli.commands.self_update import self_update, show_update, version_options
 from headworks.cli.context import CliContext
 from headworks.cli.options import allow_move, answer_options, timeout, upgrade_options
-from headworks.cli.text import Display, clock, columns
+from headworks.cli.text import Display, columns
 from headworks.client import CHANGE_S, Answer, Client
 from headworks.control_characters import without_controls
 from headworks.errors import Error, NotFound, Refused
@@ -35,6 +35,7 @@ from headworks.host.platform_versions import note, versions_of
 from headworks.model.limits import NAME
 from headworks.model.releases import OF_PLATFORM, source_label
 from headworks.names import short_names, without_app
+from headworks.operations.times import clock
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 APP_OR_VERSION = "[APP|VERSION|WHEEL]"
@@ -339,10 +340,10 @@ def rollback(cli: CliContext, /, app: str | None, release: str | None, **options
     """
     body = _release_body(release, options.pop("allow_move"))
     if app == OF_PLATFORM:
-        from headworks.cli.platform_upgrade.upgrade import roll_back
         from headworks.operations.self_update.environment import UpdateOptions
+        from headworks.operations.self_update.upgrade import roll_back
 
-        roll_back(cli, release, UpdateOptions(**options))
+        show_update(cli, roll_back(cli.message, cli.home, release, UpdateOptions(**options)))
         return
     _change(cli, app or "main", "rollback", body, options)
 

@@ -17,8 +17,7 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
-from headworks.cli.text import Display, clock, columns, many
-from headworks.cli.times import seconds_of
+from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.find_home import not_running, shown_name
 from headworks.errors import Refused
@@ -27,7 +26,8 @@ from headworks.home import Layout
 from headworks.model.escaping import escape
 from headworks.names import short
 from headworks.operations.backup.progress import Progress
-from headworks.sizes import size
+from headworks.operations.times import clock, seconds_of
+from headworks.sizes import many, size
 
 LISTED_MAX = 20
 ARCHIVE_OPTIONS = ("overwrite", "keep", "keep_for", "exclude")

@@ -16,8 +16,6 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from headworks.cli.context import CliContext, print_lines, terminal_width
-from headworks.cli.drift import warn_of_outdated
-from headworks.cli.machine_hints import hints
 from headworks.cli.options import answer_options, move_option
 from headworks.cli.replicated_services import (
     await_conversions,
@@ -27,8 +25,7 @@ from headworks.cli.replicated_services import (
     submit_replicas,
     with_replica_token,
 )
-from headworks.cli.service_programs import download_lines, install_programs, planned_downloads
-from headworks.cli.text import Display, columns, many, wrapped
+from headworks.cli.text import Display, columns, wrapped
 from headworks.client import Answer, Client, find_home
 from headworks.config.reading.applied_from import as_typed
 from headworks.config.reading.locate import file_in, file_of
@@ -38,6 +35,10 @@ from headworks.exit_codes import Exit
 from headworks.home import Layout
 from headworks.names import short
 from headworks.operations.applied_files import note_files
+from headworks.operations.drift import warn_of_outdated
+from headworks.operations.machine_hints import hints
+from headworks.operations.services.downloads import download_lines, install_programs, planned_downloads
+from headworks.sizes import many
 
 if TYPE_CHECKING:
     from headworks.config import Loaded, Plan
@@ -232,7 +233,7 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     footer = [*download_lines(downloads), "", f"run `{step}` to apply this plan"] if has_changes else []
     cli.show(answer, lambda _, display: [*plan_lines(planned, display, replicas), *footer], lambda _: [planned.token])
     if not _is_new(cli):
-        warn_of_outdated(cli, cli.client(), planned.restarted)
+        warn_of_outdated(cli.message, cli.client(), planned.restarted)
     if detailed_exitcode and has_changes:
         raise click.exceptions.Exit(Exit.CHANGES)
 
@@ -277,14 +278,14 @@ def apply(cli: CliContext, path: str | None, more: tuple[str, ...], token: str |
         lambda _, display: plan_lines(planned, display, replicas),
         lambda _: [planned.token],
     )
-    warn_of_outdated(cli, client, planned.restarted)
+    warn_of_outdated(cli.message, client, planned.restarted)
 
 
 def prepare_home(cli: CliContext, loaded: Loaded) -> None:
     """Install the programs, pin the recipes and generate the secrets of a configuration that is about to be applied."""
     from headworks.config.recipes.provisioning import provision
 
-    install_programs(cli, loaded)
+    install_programs(cli.message, cli.home, loaded)
     provision(cli.home, loaded.provisioning)
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -11,12 +10,7 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
 from headworks.cli.text import columns
-from headworks.client import Answer
-from headworks.client.boot import connect_to_boot
-from headworks.host.boot_client_blocking import BootConnection
-
-REPLACED_S = 60.0
-LOOK_S = 0.02
+from headworks.operations.system_process import change_system
 
 
 @click.group()
@@ -42,28 +36,8 @@ def system(cli: CliContext, action: str) -> None:
     Units keep running. `restart` waits until the new process responds. After updating the package, use `hw self-update
     --installed` instead.
     """
-    answer = {"schema": "hw.system/1", **change_system(cli, action)}
+    answer = {"schema": "hw.system/1", **change_system(cli.home, action)}
     cli.show(answer, lambda shown, display: columns(["NAME", "VALUE"], flat(shown), display))
-
-
-def change_system(cli: CliContext, action: str) -> Answer:
-    """Ask boot to apply an action to the system process, and return the resulting status."""
-    with connect_to_boot(cli.home) as boot:
-        old = boot.call("hello")["system"]
-        status: Answer = boot.call("system", action="stop" if action == "hold" else action)["system"]
-        return _wait_for_replacement(boot, old) if action == "restart" else status
-
-
-def _wait_for_replacement(boot: BootConnection, old: Answer) -> Answer:
-    """Return the system process's status once its replacement is up or has failed to start."""
-    deadline = time.monotonic() + REPLACED_S
-    while True:
-        status: Answer = boot.call("hello")["system"]
-        is_new = status["state"] == "up" and status["pid"] != old["pid"]
-        has_failed = status["state"] == "waiting" and status["restarts"] > old["restarts"] + 1
-        if is_new or has_failed or status["state"] == "held" or time.monotonic() > deadline:
-            return status
-        time.sleep(LOOK_S)
 
 
 def flat(value: Any, path: str = "") -> Iterator[tuple[str, str]]:

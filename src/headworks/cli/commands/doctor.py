@@ -1,25 +1,23 @@
-"""`hw doctor`: runs the checks in `checks/`, and suggests a fix for each problem."""
+"""`hw doctor`: runs the checks in `operations/doctor/`, and suggests a fix for each problem."""
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 
 import click
 
-from headworks.cli.checks import Check, CheckedPlatform, Problem, Remark, machine
-from headworks.cli.checks.catalog import all_checks
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
-from headworks.cli.text import Display, many
+from headworks.cli.text import Display
 from headworks.client import Answer
 from headworks.client.find_home import known_homes, not_running
 from headworks.errors import NotFound, Refused
 from headworks.exit_codes import Exit
-from headworks.file_timeouts import in_time
+from headworks.operations.doctor import CheckedPlatform, machine
+from headworks.operations.doctor.catalog import all_checks, examine
+from headworks.sizes import many
 
 NOWHERE = Path("/nowhere")
-CHECK_S_MAX = 20.0  # timeout of a check that was not requested by name
 
 
 @click.command()
@@ -65,28 +63,6 @@ def _home(cli: CliContext) -> Path | None:
             raise
         return None
     return home if home.is_dir() else None
-
-
-def examine(place: CheckedPlatform, checks: dict[str, Check]) -> Answer:
-    """Run the checks and return their results as `hw.doctor/1`."""
-    results = []
-    for name, check in checks.items():
-        remarks = []
-        try:
-            findings = list(check(place)) if place.thorough else in_time(partial(list, check(place)), CHECK_S_MAX)
-            troubles = [finding._asdict() for finding in findings if isinstance(finding, Problem)]
-            remarks = [finding.text for finding in findings if isinstance(finding, Remark)]
-        except Exception as error:  # report the failure as a problem and continue with the other checks
-            troubles = [
-                Problem(
-                    f"cannot run this check ({type(error).__name__}: {error})",
-                    "fix the reported error and run the check again",
-                )._asdict()
-            ]
-        place.reported.extend(trouble["text"] for trouble in troubles)
-        title = (check.__doc__ or name).strip().splitlines()[0]
-        results.append({"name": name, "title": title, "ok": not troubles, "troubles": troubles, "remarks": remarks})
-    return {"schema": "hw.doctor/1", "home": str(place.home), "checks": results}
 
 
 def view(answer: Answer, display: Display, verbose: bool = False) -> list[str]:

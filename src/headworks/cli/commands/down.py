@@ -13,7 +13,6 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import of_platform, timeout
 from headworks.cli.replicated_services import check_shutdown
-from headworks.cli.text import many
 from headworks.client import Client
 from headworks.client.boot import connect_to_boot, pid_of, wait_gone
 from headworks.client.find_home import not_running
@@ -22,6 +21,7 @@ from headworks.errors import Error, Unavailable
 from headworks.exit_codes import Exit
 from headworks.home import Layout
 from headworks.names import short
+from headworks.sizes import many
 
 LONGEST_S = 3600.0
 SLOW_S = 2.0

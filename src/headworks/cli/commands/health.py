@@ -10,13 +10,14 @@ import click
 
 from headworks.cli.context import CliContext, unreachable_servers
 from headworks.cli.options import answer_options, which_node
-from headworks.cli.text import Display, age, clock, many, wrapped
-from headworks.cli.times import instant, is_time
+from headworks.cli.text import Display, age, wrapped
 from headworks.client import Answer
 from headworks.control_characters import without_controls
 from headworks.errors import Refused
 from headworks.exit_codes import Exit
 from headworks.names import short, short_names, split_node
+from headworks.operations.times import clock, instant, is_time
+from headworks.sizes import many
 
 PROBLEMS_MAX = 10  # per group
 

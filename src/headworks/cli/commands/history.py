@@ -14,12 +14,12 @@ import click
 
 from headworks.cli.context import CliContext, format_answer, print_lines
 from headworks.cli.options import answer_options, unit_name, which_node
-from headworks.cli.text import Display, clock, columns
-from headworks.cli.times import instant
+from headworks.cli.text import Display, columns
 from headworks.client import Answer, Client
 from headworks.control_characters import without_controls
 from headworks.errors import Error, Refused
 from headworks.names import instance_of, number_of, on_node, short, short_names, spellings, split_node, unit_of
+from headworks.operations.times import clock, instant
 
 KIND_COLOURS = (
     ("Fail", "red"),

@@ -14,9 +14,10 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
-from headworks.cli.text import Display, many
+from headworks.cli.text import Display
 from headworks.errors import Conflict
 from headworks.files import sync_tree
+from headworks.sizes import many
 
 WRITTEN = "platform.yaml"
 SCRIPTS = (".js", ".cjs", ".mjs")
@@ -61,9 +62,9 @@ def import_file(
     hw import crontab supervisord.conf --write
     hw import --from-system nginx.service /etc/supervisord.conf --write
     """
-    from headworks.cli.import_sources import crontabs, evaluated, is_file, systemd_units
-    from headworks.cli.local_zone import local_zone
     from headworks.config.importers import convert_files, read_file
+    from headworks.operations.import_sources import crontabs, evaluated, is_file, systemd_units
+    from headworks.operations.local_zone import local_zone
 
     if not files and not from_system:
         raise click.UsageError("specify a file or --from-system")

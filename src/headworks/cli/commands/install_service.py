@@ -1,49 +1,19 @@
 """`hw install-service`: installs a systemd service that starts the platform at boot.
 
-The settings in the unit file:
-
-* `Type=notify`: systemd waits until boot is serving, and boot extends the timeout during an orderly shutdown.
-* `KillMode=process`: if boot dies, its children must survive so that the next boot process can adopt them.
-* `Delegate=yes`: the platform manages its cgroup subtree.
-* `Restart=always`, without a start limit, except after an orderly shutdown (`hw down`, exit status 0).
-* `OOMPolicy=continue`: the platform handles an OOM kill of a child; the other units keep running.
-* `TasksMax=infinity`: systemd's limit would apply to the processes and threads of all units combined.
-* `User=`: root can install another user's platform as a system service that runs as that user.
-* `Slice=`, with `User=`: shared with the service that holds the cgroups of runs (`host/cgroups/delegation.py`).
-* `After=` with databases: at shutdown, units can write their last records before these stop. systemd ignores unknown
-  names.
-* `After=time-sync.target` without `Wants=`: it waits for NTP only on machines that are set up to wait at boot.
-* No sandboxing: all children would inherit it.
+Read next: `operations/machine/systemd_service.py`.
 """
 
 from __future__ import annotations
 
-import os
-import pwd
-import re
-from collections.abc import Iterator
-from pathlib import Path
-
 import click
 
-from headworks import files
 from headworks.cli.context import CliContext, print_lines
 from headworks.cli.options import of_platform
-from headworks.cli.platform_start import system_argv
-from headworks.client.find_home import command, not_running, shown_name
-from headworks.errors import NotFound, Refused
-from headworks.home import Layout
-from headworks.host import needrestart, systemd
-from headworks.host.accounts import acting_as, closed_code, login_name, user_of
-from headworks.host.cgroups.delegation import holder_name, holder_unit_file, slice_name
-from headworks.host.containers.support import prepare_user
-from headworks.host.platform_versions import launcher_argv
-from headworks.host.systemd import by_hand, missing_variable, systemctl, units_folder
-
-# These start before the platform and stop after it.
-DATABASES = ("postgresql", "pgbouncer", "mariadb", "mysql", "redis-server")
-STOP_S = 90  # boot extends this while units are stopping
-SYSTEM_UID_MAX = 999  # logind leaves the shared memory of these users alone
+from headworks.operations.machine.systemd_service import (
+    install,
+    uninstall,
+    unit_file_of,
+)
 
 
 @click.command("install-service")
@@ -60,160 +30,9 @@ def install_service(cli: CliContext, only_print: bool, remove: bool) -> None:
         raise click.UsageError("--print and --remove are mutually exclusive")
     cli.stays_root = True
     home = cli.home.absolute()
-    path = units_folder() / f"{unit_name(home.name)}.service"
     if remove:
-        _remove(cli, path)
-        return
-    from headworks.host.boot_process import boot_argv, install_boot, preserved_environment, saved_env
-
-    if not home.exists() and not only_print:
-        raise Refused(f"cannot install a service: no platform exists in {home}", hint=not_running(home).hint)
-    user = user_of(home, new=True) if os.geteuid() == 0 else None
-    if user is not None and (unreadable := closed_code(user)):
-        hint = "install Headworks where all users can read it, such as /opt"
-        raise Refused(f"cannot run {home} as {user.pw_name}: that user cannot read {unreadable}", hint=hint)
-    if not only_print:
-        with acting_as(user):
-            env = saved_env(home) or preserved_environment()
-            install_boot(home, system_argv(home), env, keep_code=bool(launcher_argv(home)))
-    argv = boot_argv(home) if (home / Layout.BOOT_SETTINGS).exists() else _expected_argv(home)
-    text = unit_file(shown_name(home), argv, root=os.geteuid() == 0, user=user.pw_name if user else "", home=home)
-    if only_print:
-        print_lines(text.splitlines())
-        return
-    _write(cli, path, text)
-    if user is not None:
-        _write(cli, path.with_name(holder_name(home)), holder_unit_file(home, user.pw_name))
-        if warning := prepare_user(home, user):
-            cli.message(warning, "yellow")
-    _enable(cli, path.name)
-    if os.geteuid() == 0:
-        needrestart.write_exceptions()
-        cli.message(f"wrote {needrestart.EXCEPTIONS}; restart the service manually after library updates")
-    if user is not None and (warning := linger_warning(user)):
-        cli.message(warning, "yellow")
-
-
-def _write(cli: CliContext, path: Path, text: str) -> None:
-    if path.is_char_device():  # a link to /dev/null
-        raise Refused(f"cannot install {path.name}: the unit is masked", hint=by_hand("unmask", path.name))
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        files.replace(path.resolve(), text.encode(), durable=True, mode=0o644)
-    except OSError as error:
-        raise Refused(f"cannot write {path}: {(error.strerror or 'it failed').lower()}") from error
-    cli.message(f"wrote {path}")
-
-
-def linger_warning(user: pwd.struct_passwd) -> str:
-    """A warning if logging out would delete the shared memory of this user's units (RemoveIPC); otherwise empty."""
-    if user.pw_uid <= SYSTEM_UID_MAX or systemd.lingers(user.pw_name):
-        return ""
-    return (
-        f"when {user.pw_name} logs out, systemd deletes the shared memory and semaphores of running units; "
-        f"to prevent that: sudo loginctl enable-linger {user.pw_name}"
-    )
-
-
-def _expected_argv(home: Path) -> list[str]:
-    """The value that `boot_argv` will return once the home is installed."""
-    import sys
-
-    interpreter = getattr(sys, "_base_executable", None) or sys.executable
-    return [interpreter, "-I", "-S", "-X", "utf8", str(home / Layout.BOOT_CODE), str(home)]
-
-
-def unit_name(platform: str) -> str:
-    """`headworks-plant-7`, or `headworks` for the home of that name."""
-    name = re.sub(r"[^A-Za-z0-9_.-]", "-", platform)
-    return name if name == "headworks" else f"headworks-{name}"
-
-
-def unit_file(platform: str, argv: list[str], *, root: bool, user: str = "", home: Path | None = None) -> str:
-    """The text of the unit file. `user` is the account to run as, if it differs from the manager's. Pure."""
-    program = " ".join(quoted(word) for word in argv)
-    after = " ".join(
-        ["network-online.target", "time-set.target", "time-sync.target", *(f"{name}.service" for name in DATABASES)]
-    )
-    order = f"After={after}\nWants=network-online.target\n" if root else ""
-    identity = f"User={user}\n" if user else ""
-    if user and home is not None:
-        order += f"After={holder_name(home)}\nWants={holder_name(home)}\n"
-        identity += f"Slice={slice_name(home)}\n"
-    return f"""\
-# Written by `hw install-service`; calling it again writes it again.
-[Unit]
-Description=Headworks platform {platform.replace("%", "%%")}
-{order}StartLimitIntervalSec=0
-
-[Service]
-Type=notify
-NotifyAccess=main
-{identity}ExecStart={program}
-KillMode=process
-Delegate=yes
-Restart=always
-RestartSec=100ms
-RestartPreventExitStatus=0
-OOMPolicy=continue
-TasksMax=infinity
-TimeoutStopSec={STOP_S}
-
-[Install]
-WantedBy={"multi-user.target" if root else "default.target"}
-"""
-
-
-def quoted(word: str) -> str:
-    """Quote a command-line argument for systemd."""
-    word = word.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%").replace("$", "$$")
-    return f'"{word}"' if re.search(r"""[\s'"\\;]""", word) else word
-
-
-def _remove(cli: CliContext, path: Path) -> None:
-    """Uninstall the service. systemd can disable a unit only while its file exists."""
-    if not path.exists():
-        raise NotFound(
-            f"cannot remove {path}: no such file", hint="select a platform with --home NAME; `hw ls` lists them"
-        )
-    has_systemd = systemd.is_running()
-    if has_systemd:
-        systemd.set_enabled(path.name, enabled=False)
-    try:
-        files.remove_durably(path.with_name(holder_name(cli.home)))
-        files.remove_durably(path)
-    except OSError as error:
-        raise Refused(f"cannot remove {path}: {(error.strerror or 'it failed').lower()}") from error
-    if has_systemd:
-        systemctl("daemon-reload")
-    cli.message(f"removed {path}; the platform no longer starts at boot")
-    if os.geteuid() == 0:
-        needrestart.write_exceptions()
-
-
-def _enable(cli: CliContext, unit: str) -> None:
-    enable = by_hand("enable", "--now", unit)
-    if not systemd.is_running():
-        cli.message(f"systemd is not running; once it is, run: {enable}")
-        return
-    try:
-        systemctl("daemon-reload")
-        systemd.set_enabled(unit, enabled=True)
-    except Refused as error:
-        hint = f"enable the service manually: {enable}"
-        if (variable := missing_variable()) and not os.path.isdir(variable["XDG_RUNTIME_DIR"]):
-            start = f"sudo loginctl enable-linger {login_name()}"
-            hint = f"start this user's systemd manager with `{start}`, then rerun `hw install-service`"
-        raise Refused(error.message, hint=hint) from None
-    cli.message(f"{unit} is enabled and starts at boot")
-    for step in next_steps(cli.home, unit):
-        cli.message(step)
-
-
-def next_steps(home: Path, unit: str) -> Iterator[str]:
-    """Suggested commands to run after the installation."""
-    start = by_hand("start", unit)
-    yield f"to move a running platform under systemd: {command(home)} down; {start}"
-    if systemd.scope():
-        by_root = f"sudo loginctl enable-linger {login_name()}"
-        yield f"to keep the platform running after logout: loginctl enable-linger; if that is denied: {by_root}"
+        uninstall(cli.message, home)
+    elif only_print:
+        print_lines(unit_file_of(home).splitlines())
+    else:
+        install(cli.message, home)

@@ -23,7 +23,7 @@ from headworks.cli.broken_pipe import until_output_closes
 from headworks.cli.context import CliContext, format_answer, print_lines
 from headworks.cli.node_logs import OtherNodes, remote_query
 from headworks.cli.options import NO_UNIT, answer_options, fitting, selection_options, unit_names, which_node
-from headworks.cli.text import Display, clock
+from headworks.cli.text import Display
 from headworks.client import Client, name_of
 from headworks.client.boot import pid_of
 from headworks.client.find_home import not_running
@@ -44,6 +44,7 @@ from headworks.names import (
     split_run,
     unit_of,
 )
+from headworks.operations.times import clock
 
 if TYPE_CHECKING:
     from headworks.client.node_output import AllFollower
@@ -265,8 +266,8 @@ def entry(line: Line, here: str | None = None) -> dict[str, object]:
 
 def _wanted(run: str | None, options: dict[str, Any], *, all_of_it: bool) -> LogQuery:
     """Build the query from the command's options."""
-    from headworks.cli.times import instant
     from headworks.host.output.reader import LogQuery
+    from headworks.operations.times import instant
 
     since, until, tail, grep, level = (options[name] for name in ("since", "until", "tail", "grep", "level"))
     try:

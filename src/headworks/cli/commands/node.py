@@ -17,12 +17,14 @@ import click
 
 from headworks.cli.context import CliContext, print_lines
 from headworks.cli.options import answer_options, timeout
-from headworks.cli.platform_start import EarlyBoot, nothing_left, start, warn_if_outside_service
-from headworks.cli.text import Display, clock, columns, many
+from headworks.cli.text import Display, columns
 from headworks.client import ANY_BYTES, Answer, Client, find_home
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import Conflict, Denied, NotFound, Unavailable
 from headworks.exit_codes import Exit
+from headworks.operations.platform_start import EarlyBoot, nothing_left, start, warn_if_outside_service
+from headworks.operations.times import clock
+from headworks.sizes import many
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 JOIN_S = 120.0
@@ -99,7 +101,7 @@ def invite(cli: CliContext, /, cloud_init: bool, setup: Path | None, edge: bool,
     """
     options |= {"edge": True} if edge else {}  # an older system process rejects the field
     if cloud_init:
-        from headworks.cli.cloud_init import invite_with_user_data
+        from headworks.operations.machine.cloud_init import invite_with_user_data
 
         answer = invite_with_user_data(cli.client(), options, setup, JOIN_S)
     elif setup:
@@ -138,8 +140,8 @@ def add(cli: CliContext, /, host: str, **given: Any) -> None:
     machine is set up the same way, using sudo; otherwise Headworks must already be installed there. The join token
     never appears on a command line. The options apply to the new node.
     """
-    from headworks.cli.new_machine import NewMachine
     from headworks.nodes.setup_files import own_setup, setup_files
+    from headworks.operations.machine.new_machine import NewMachine
 
     if given["hw"] and given["setup"]:
         raise click.UsageError("--hw and --setup are mutually exclusive; use --hw if Headworks is already installed")
@@ -218,7 +220,7 @@ def join(cli: CliContext, /, word: str, **options: Any) -> None:
     if cli.is_person:
         hw = find_home.command(cli.home)
         cli.message(f"{name} joined {invited.platform}; list units with `{hw} ps`, stop the node with `{hw} down`")
-    warn_if_outside_service(cli)
+    warn_if_outside_service(cli.message, cli.home)
     if answer["warning"]:
         cli.message(f"the node is not yet visible to the cluster: {answer['warning']}; retrying", "yellow")
 

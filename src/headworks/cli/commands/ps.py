@@ -9,13 +9,14 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import NO_UNIT, answer_options, fitting, selection_options, unit_names, which_node
-from headworks.cli.text import Display, age, clock, columns, many, times
+from headworks.cli.text import Display, age, columns, times
 from headworks.client import Answer, Client, name_of
 from headworks.durations import span
 from headworks.errors import Error
 from headworks.model.selection import Selector
 from headworks.names import resolve_all, short, unit_of
-from headworks.sizes import size
+from headworks.operations.times import clock
+from headworks.sizes import many, size
 
 SPARE = ("CPU", "MEMORY", "RESTARTS", "PID")  # columns dropped to make room for INFO
 STARTS_MAX = 1000  # with more instances, next starts are not fetched

@@ -11,9 +11,9 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
-from headworks.cli.times import instant
 from headworks.errors import Refused
 from headworks.extras import install_command, is_installed
+from headworks.operations.times import instant
 
 
 @click.command()

@@ -1,6 +1,6 @@
 """`hw restore`: recreates a platform from an archive or a recovery kit.
 
-Read next: `operations/backup/restoring.py` and `new_machine.py`, `operations/offsite/fetching.py`.
+Read next: `operations/backup/restoring.py` and `operations/machine/new_machine.py`, `operations/offsite/fetching.py`.
 """
 
 from __future__ import annotations
@@ -20,9 +20,7 @@ import msgspec
 from headworks.cli.commands.backup import content, exact_time, print_gaps, show_backups
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
-from headworks.cli.service_programs import reinstall_nginx
-from headworks.cli.text import Display, clock
-from headworks.cli.times import instant, last_moment
+from headworks.cli.text import Display
 from headworks.client import Answer
 from headworks.client.boot import pid_of
 from headworks.client.find_home import command, home_named, home_of, not_running, platforms_folder
@@ -41,6 +39,8 @@ from headworks.operations.offsite import fetching
 from headworks.operations.offsite.catalog import SHORT, Catalog, Cut
 from headworks.operations.offsite.drill import scratch_home
 from headworks.operations.offsite.kit import Kit, read_kit, restic_for
+from headworks.operations.services.downloads import reinstall_nginx
+from headworks.operations.times import clock, instant, last_moment
 
 CLUSTER_STEPS = (
     "this server was not started; if it had members of a hosted store or of replicated services, start it only if the "
@@ -149,9 +149,9 @@ def _restore_one(cli: CliContext, file: Path, kit: Kit | None, options: dict[str
                     restored = fetching.restore_cut(restic, archive, copy, progress, subject.needs)
         is_complete = subject.check(msgspec.convert(restored, Report))
         if subject.kind == "topic":
-            from headworks.cli.topics.restored_topic import import_topic
+            from headworks.operations.topics.restored_topic import import_topic
 
-            note = import_topic(cli, copy, subject.name, new_name)
+            note = import_topic(cli.message, cli.client(), copy, subject.name, new_name)
         else:
             steps = {"service": extraction.place_service, "volume": extraction.place_volume}
             note = steps.get(subject.kind, extraction.import_database)(home, copy, subject, new_name)
@@ -191,7 +191,7 @@ def _finish(
     """Adapt the home to this machine, and print the result. Returns the arguments that `hw up` needs."""
     report, changed = msgspec.convert(answer, Report), {}
     if home.stat().st_uid == os.geteuid():  # otherwise `hw up` installs them as the owner
-        reinstall_nginx(cli, home)
+        reinstall_nginx(cli.message, home)
         changed = new_machine.find_programs(home, report, cli.message)
     fallbacks = new_machine.choose_fallbacks(home, report, changed, always=options["dumps"])
     new_machine.use_fallbacks(home, report, fallbacks, fetch)

@@ -13,17 +13,16 @@ import click
 from headworks.cli.commands.logs import Printer
 from headworks.cli.commands.units import answer, ask, is_about_this_node
 from headworks.cli.context import CliContext
-from headworks.cli.drift import refuse_first_version, warn_of_edits
 from headworks.cli.node_logs import follower_of
 from headworks.cli.options import answer_options, other_node, timeout, unit_name
 from headworks.cli.progress import REQUEST, print_output_of_cause
-from headworks.cli.text import clock
-from headworks.cli.times import ahead
 from headworks.client import Answer, Client, name_of
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
 from headworks.names import instance_of, run_number, short, short_names
+from headworks.operations.drift import refuse_first_version, warn_of_edits
+from headworks.operations.times import ahead, clock
 
 LOOK_AGAIN_S = 2.0  # polling interval while a run is queued
 OUTPUT_S = 30.0  # on a busy disk, a run's last lines can arrive this long after it ends
@@ -82,7 +81,7 @@ def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **
     """
     client = cli.client(node=cli.node)
     if is_about_this_node(cli, [name]):
-        warn_of_edits(cli, client)
+        warn_of_edits(cli.message, client)
     at, again = options["at"], options["again"]
     if at is not None and again is not None:
         raise click.UsageError("`--again` cannot be combined with `--at`")

@@ -12,7 +12,6 @@ import click
 
 from headworks.cli.commands.units import answer, ask, nothing_selected, select
 from headworks.cli.context import CliContext
-from headworks.cli.drift import refuse_first_version
 from headworks.cli.options import (
     answer_options,
     other_node,
@@ -23,13 +22,14 @@ from headworks.cli.options import (
     which_node,
 )
 from headworks.cli.progress import until_closed
-from headworks.cli.text import Display, clock, columns
-from headworks.cli.times import ahead, end, instant, is_time, last_moment
+from headworks.cli.text import Display, columns
 from headworks.client import Answer, Client
 from headworks.durations import span
 from headworks.errors import Error, NotFound, Refused
 from headworks.model.selection import Selector
 from headworks.names import short, unit_of
+from headworks.operations.drift import refuse_first_version
+from headworks.operations.times import ahead, clock, end, instant, is_time, last_moment
 
 FIRINGS, UNITS_MAX = 10, 1000
 
@@ -198,7 +198,7 @@ def next(cli: CliContext, /, name: str | None, count: int | None, **options: Any
 def _print_zones(cli: CliContext, client: Client) -> None:
     """Point out schedules in other time zones, since the table shows this machine's local time."""
     from headworks.cli.commands.configuration import applied
-    from headworks.cli.machine_hints import other_zones
+    from headworks.operations.machine_hints import other_zones
 
     with suppress(Error):
         spec = applied(client.at_once())

@@ -25,12 +25,12 @@ def schema_registry(cli: CliContext, listen: str, topic: str) -> None:
     """
     from headworks import unit
     from headworks.cli.commands.metrics import address
-    from headworks.cli.commands.topic import connected
+    from headworks.operations.topics.connection import connected
     from headworks.schema_registry.server import RegistryServer
     from headworks.schema_registry.topic import StoredRegistry
 
     listen_address = address(listen)
-    with connected(cli) as (cluster, _):
+    with connected(cli.client()) as (cluster, _):
         stored = StoredRegistry(cluster, topic)
         stored.open()
         try:

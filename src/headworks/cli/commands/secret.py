@@ -12,7 +12,6 @@ import msgspec
 from headworks.cli.commands.units import request_lines
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, of_platform, timeout
-from headworks.cli.platform_start import home_mode
 from headworks.cli.progress import until_closed
 from headworks.cli.text import Display, columns
 from headworks.client import CHANGE_S, Answer
@@ -26,6 +25,7 @@ from headworks.model.limits import NODE_NAME
 from headworks.model.secrets import RESTART_PHASES, SecretChange, next_version, status_of
 from headworks.names import EVERY
 from headworks.operations.applied_files import note_states
+from headworks.operations.platform_start import home_mode
 
 TERMINAL_LINE_BYTES_MAX = 4095  # Linux discards the rest of a longer line
 _local = click.option("--local", is_flag=True, help="Change only this node's copy, and do not share it.")

@@ -1,4 +1,4 @@
-"""`hw self-update`: switch a platform to another version of Headworks. The procedure is in `cli/platform_upgrade/`."""
+"""`hw self-update`: switch a platform to another version of Headworks. See `operations/self_update/`."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from headworks.cli.options import Function, other_node, upgrade_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.errors import Refused
+from headworks.exit_codes import Exit
 from headworks.host.platform_versions import HEALTHY_FOR_S
 
 if TYPE_CHECKING:
@@ -52,9 +53,9 @@ def self_update(cli: CliContext, /, source: str | None, installed: bool, abort: 
 
     `hw releases headworks` lists the installed versions, and `hw rollback headworks` restores the previous one.
     """
-    from headworks.cli.platform_upgrade.installed import use_installed
-    from headworks.cli.platform_upgrade.upgrade import upgrade
     from headworks.operations.self_update.environment import UpdateOptions
+    from headworks.operations.self_update.installed import use_installed
+    from headworks.operations.self_update.upgrade import upgrade
 
     if cli.node is not None:
         if installed or options["detach"]:
@@ -63,13 +64,26 @@ def self_update(cli: CliContext, /, source: str | None, installed: bool, abort: 
     elif abort:
         raise click.UsageError("--abort requires --node; on one node, use `hw rollback headworks`")
     elif not installed:
-        upgrade(cli, source or "", UpdateOptions(**options))
+        show_update(cli, upgrade(cli.message, cli.home, source or "", UpdateOptions(**options), explain=cli.is_person))
     elif source or options["only_plan"] or options["detach"]:
         raise Refused(
             "cannot combine `--installed` with these arguments", hint="run `hw self-update --installed` alone"
         )
     else:
-        use_installed(cli)
+        status = use_installed(cli.message, cli.home)
+        version = cli.client().platform()["version"]
+        message = f"{cli.platform} now runs the installed Headworks {version}; units kept running"
+        cli.show({"schema": "hw.system/1", **status}, lambda *_: [message])
+
+
+def show_update(cli: CliContext, update: Answer) -> None:
+    """Print the plan or the result of an update. Exits with status 6 after a rollback, and 124 after a timeout."""
+    from headworks.operations.self_update.upgrade import plan_lines
+
+    lines = [update["result"]] if "result" in update else plan_lines(update)
+    cli.show(update, lambda *_: lines, lambda shown: [shown["to"]])
+    if code := {"failed": Exit.ROLLED_BACK, "open": Exit.TIMEOUT}.get(update.get("status", "")):
+        raise click.exceptions.Exit(code)
 
 
 def _update_nodes(cli: CliContext, source: str, options: UpdateOptions, *, abort: bool) -> None:

@@ -6,7 +6,9 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
-from headworks.cli.text import many
+from headworks.cli.text import Display, columns
+from headworks.client import Answer
+from headworks.sizes import many
 
 
 @click.group()
@@ -69,6 +71,14 @@ def replay_stage(cli: CliContext, name: str, start: str, target: str | None, yes
 
     The stage is stopped while its position is reset. Records already delivered to its targets are not removed.
     """
-    from headworks.cli.topics.stage_replay import replay
+    from headworks.operations.topics.stage_replay import move_positions
 
-    replay(cli, name, start, target, confirmed=yes)
+    cli.show(move_positions(cli.client(), name, start, target, confirmed=yes, report=cli.message), _positions_table)
+    if not yes:
+        cli.message("nothing was changed; add --yes to move the positions")
+
+
+def _positions_table(answer: Answer, display: Display) -> list[str]:
+    fields = ("target", "partition", "from", "to")
+    rows = [["-" if move[field] is None else str(move[field]) for field in fields] for move in answer["positions"]]
+    return columns([field.upper() for field in fields], rows, display)

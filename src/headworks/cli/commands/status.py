@@ -11,9 +11,8 @@ import click
 
 from headworks.cli.commands.history import event_line
 from headworks.cli.context import CliContext, unreachable_servers
-from headworks.cli.drift import older_system, outdated, without_folder
 from headworks.cli.options import answer_options, unit_name, which_node
-from headworks.cli.text import Display, age, clock, cut, many, wrapped
+from headworks.cli.text import Display, age, cut, wrapped
 from headworks.client import Answer, Client, name_of
 from headworks.client.find_home import label
 from headworks.client.waiting import trouble_of
@@ -23,6 +22,9 @@ from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
 from headworks.names import instance_of, short, short_names, split_node, unit_of
 from headworks.operations.applied_files import edited
+from headworks.operations.drift import older_system, outdated, without_folder
+from headworks.operations.times import clock
+from headworks.sizes import many
 
 EVENTS, LINES = 5, 5
 POOLS_MAX, SKIPPED_MAX, TARGETS_MAX = 3, 3, 3

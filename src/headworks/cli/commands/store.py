@@ -16,11 +16,12 @@ import click
 from headworks.cli.broken_pipe import until_output_closes
 from headworks.cli.context import CliContext, format_answer, print_lines
 from headworks.cli.options import ValueCommand, answer_options, of_platform
-from headworks.cli.text import Display, clock, columns
+from headworks.cli.text import Display, columns
 from headworks.client import ANY_BYTES, Answer
 from headworks.client.waiting import retry_unavailable
 from headworks.config.hosted_store import ADDRESSES, PORT
 from headworks.errors import from_dict
+from headworks.operations.times import clock
 from headworks.sizes import size
 
 SECONDS_MAX = 60.0

@@ -6,7 +6,6 @@ command starts the embedded broker. The implementation is in `cli/topics/`, whic
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -16,73 +15,28 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, of_platform
-from headworks.cli.text import many
 from headworks.client import Answer
-from headworks.errors import Error, NotFound, Refused, Unavailable
-from headworks.home import Layout
+from headworks.errors import Error, NotFound, Refused
+from headworks.operations.topics.connection import (
+    connected,
+    shared_topics_node,
+)
+from headworks.sizes import many
 
 if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient
-
-START_S = 60.0  # for the broker's first start on a busy machine
-CONNECT_S = 5.0
-PATIENCE_S = 10.0
-
-
-@contextmanager
-def connected(cli: CliContext, *, shared: bool = False) -> Iterator[tuple[KafkaClient, Answer]]:
-    """Connect to the broker, and yield the client with the platform's `hw.topics/1`.
-
-    With `shared`, connect to the cluster's topics even if this node has its own.
-    """
-    from headworks.config.cluster_connection import connection_of
-    from headworks.streams.client.connect import connect
-
-    try:
-        about = cli.client().at_once().call("POST", "/v1/topics", timeout_s=START_S)
-    except Unavailable as error:
-        if error.code == "no_broker":
-            raise
-        from headworks.nodes import topic_location
-        from headworks.streams.address import read
-
-        address = read(cli.home)  # the broker outlives the system process
-        if address is not None and _is_listening(address.host, address.port):
-            location = topic_location.read(cli.home)
-            about = {"bootstrap": str(address), "engine": "embedded", "topics": {}, "faults": {}}
-            about["node"] = location.node if location.role == "uses" else ""
-        else:
-            about = cli.client().call("POST", "/v1/topics", timeout_s=START_S)
-    local_bootstrap = about["bootstrap"]
-    if shared or _is_in_moving_unit(cli):
-        about = _about_shared(cli, about)
-    connection = connection_of(cli.home, about["engine"]) or about["bootstrap"]
-    node = about.get("node")  # if set, this home's broker files do not apply; the link's directory has none
-    try:
-        with connect(connection, PATIENCE_S, cli.home / Layout.LINK_FOLDER if node else cli.home) as cluster:
-            if about["bootstrap"] != local_bootstrap:
-                _wait_for_link(cluster, about)
-            yield cluster, about
-    except Error as error:
-        if node and error.code == "no_such_topic" and _is_journal(error.message.rpartition(" ")[2]):
-            hint = f"internal topics are available only on {node}; use `hw logs` or `hw events` for all nodes"
-            raise NotFound(error.message, hint=hint, code=error.code) from error
-        if node and error.code == "broker_away":
-            text, hint = f"cannot reach the topics on {node}: connection lost", "run `hw status` for details"
-            raise Unavailable(text, hint=hint, code=error.code) from error
-        raise
 
 
 @contextmanager
 def _connected_for(cli: CliContext, name: str) -> Iterator[tuple[KafkaClient, Answer, str]]:
     """Like `connected`, for a name that may be `shared:TOPIC`. Also yields the name without the prefix."""
     shared = _shared_name(name)
-    with connected(cli, shared=shared is not None) as (cluster, about):
+    with connected(cli.client(), shared=shared is not None) as (cluster, about):
         try:
             yield cluster, about, shared or name
         except NotFound as error:
             is_own = not shared and about["engine"].startswith("embedded")
-            if error.code == "no_such_topic" and is_own and (node := _shared_topics_node(cli)):
+            if error.code == "no_such_topic" and is_own and (node := shared_topics_node(cli.home)):
                 error.hint = (
                     f"{error.hint}\nthis node has its own topics; use `shared:NAME` for a topic on {node}".lstrip()
                 )
@@ -102,69 +56,16 @@ def _shared_name(name: str) -> str | None:
 def _own_name(cli: CliContext, name: str) -> str:
     """Strip `shared:` for commands that use only this node's topics. Refuses it if those are not the shared ones."""
     shared = _shared_name(name)
-    if shared and (node := _shared_topics_node(cli)):
+    if shared and (node := shared_topics_node(cli.home)):
         hint = f"run this command on {node}; nothing was changed"
         raise Refused(f"cannot use {name} with this command: this node has its own local topics", hint=hint)
     return shared or name
-
-
-def _shared_topics_node(cli: CliContext) -> str:
-    """The node with the shared topics, if unprefixed names refer to this node's own topics; otherwise empty."""
-    from headworks.nodes import topic_location
-
-    location = topic_location.read(cli.home)
-    return (location.node or "another node") if location.shared_address and not _is_in_moving_unit(cli) else ""
-
-
-def _is_in_moving_unit(cli: CliContext) -> bool:
-    """Whether the caller is a unit that uses the shared topics on a node that has its own."""
-    shared, home = os.environ.get("HEADWORKS_SHARED_BOOTSTRAP"), os.environ.get("HEADWORKS_HOME", "")
-    return bool(shared) and shared == os.environ.get("HEADWORKS_BOOTSTRAP") and Path(home) == cli.home
-
-
-def _about_shared(cli: CliContext, about: Answer) -> Answer:
-    """Adapt `hw.topics/1` to the shared topics, to which this node's declarations do not normally apply."""
-    from headworks.nodes import topic_location
-
-    location = topic_location.read(cli.home)
-    if not location.shared_address or not about["engine"].startswith("embedded"):
-        return about
-    declared = about["topics"] if _is_in_moving_unit(cli) else {}
-    remote = {"bootstrap": location.shared_address, "broker": "external", "node": location.node}
-    if location.kafka_url:
-        remote |= {"engine": location.kafka_url, "node": ""}
-    return {**about, **remote, "topics": declared, "faults": {}}
-
-
-def _wait_for_link(cluster: KafkaClient, about: Answer) -> None:
-    """Wait for the link and the remote broker. The system process has waited only for this node's broker."""
-    try:
-        cluster.persist(lambda: cluster.topics([]))
-    except Unavailable as error:
-        text = f"cannot reach the topics on {about['node'] or 'another node'}"
-        raise Unavailable(text, hint="check the node with `hw node ls`; nothing was written") from error
-
-
-def _is_journal(name: str) -> bool:
-    from headworks.streams.broker.journal_topics import is_reserved
-
-    return is_reserved(name)
 
 
 def _require_local_broker(about: Answer, action: str) -> None:
     """Refuse an action that needs the broker's files if they are on another node."""
     if node := about.get("node"):
         raise Refused(f"cannot {action} here: {node} stores the topics", hint=f"run this command on {node}")
-
-
-def _is_listening(host: str, port: int) -> bool:
-    import socket
-
-    try:
-        with socket.create_connection((host, port), CONNECT_S):
-            return True
-    except OSError:
-        return False
 
 
 @click.group()
@@ -180,7 +81,7 @@ def ls(cli: CliContext, all_of_them: bool) -> None:
     """List topics."""
     from headworks.cli.topics import tables
 
-    with connected(cli) as (cluster, about):
+    with connected(cli.client()) as (cluster, about):
         answer = tables.list_topics(cluster, about, all_of_them)
     cli.show(
         answer,
@@ -265,9 +166,9 @@ def produce(cli: CliContext, /, name: str, values: tuple[str, ...], **choice: An
     Each of VALUES becomes one record. Without VALUES, reads one record per line from stdin. With --csv, each row
     becomes a JSON object, and nothing is written unless the whole file is valid.
     """
-    from headworks.cli.topics.csv_import import import_csv
     from headworks.cli.topics.records import write_records
     from headworks.connectors.csv_files.layout import CsvOptions
+    from headworks.operations.topics.csv_import import import_csv
 
     options = CsvOptions(**{option: choice[option] for option in CsvOptions._fields})
     if not choice["csv_file"] and options != CsvOptions():
@@ -278,7 +179,7 @@ def produce(cli: CliContext, /, name: str, values: tuple[str, ...], **choice: An
         raise Refused("cannot combine --key with --key-column", hint="omit one of them")
     with _connected_for(cli, name) as (cluster, about, topic_name):
         if choice["csv_file"]:
-            import_csv(cli, cluster, topic_name, options, choice, about=about)
+            import_csv(cli.client(), cluster, topic_name, options, choice, about=about, report=cli.message)
         else:
             write_records(cli, cluster, topic_name, values, choice, about=about)
 
@@ -305,7 +206,7 @@ def lag(cli: CliContext, groups: tuple[str, ...], name: str | None, over_s: floa
     from headworks.cli.topics import tables
 
     name = name and _own_name(cli, name)
-    with connected(cli) as (cluster, _):
+    with connected(cli.client()) as (cluster, _):
         answer = tables.lag_of_groups(cluster, groups, name, over_s)
     answer["stages"] = []
     with suppress(Error):  # the broker responds even while the system process is unavailable
@@ -321,7 +222,7 @@ def limits(cli: CliContext) -> None:
     """Show usage of the embedded broker's limits and quotas."""
     from headworks.cli.topics.limits import limits_view, used
 
-    with connected(cli) as (_, about):
+    with connected(cli.client()) as (_, about):
         _require_local_broker(about, "show the limits of the broker")
         cli.show(used(cli.home, about), limits_view)
 
@@ -353,7 +254,7 @@ def forget(cli: CliContext, group: str, name: str, yes: bool) -> None:
     from headworks.cli.topics.manage import forget_group
 
     name = _own_name(cli, name)
-    with connected(cli) as (cluster, _):
+    with connected(cli.client()) as (cluster, _):
         cli.message(forget_group(cluster, group, name, do=yes))
 
 
@@ -374,7 +275,7 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
     from headworks.cli.topics.manage import reset_group, reset_view
 
     name = _own_name(cli, name)
-    with connected(cli) as (cluster, _):
+    with connected(cli.client()) as (cluster, _):
         answer = reset_group(cluster, target, cli.client() if yes else None, group=group, name=name)
     cli.show(answer, reset_view)
     if all(partition["from"] is None for partition in answer["partitions"]):
@@ -407,10 +308,10 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
 @click.pass_obj
 def redrive(cli: CliContext, /, name: str, **options: Any) -> None:
     """Send dead-letter records back to their source topic."""
-    from headworks.cli.topics.redrive import RedriveOptions, redrive_records
+    from headworks.operations.topics.redrive import RedriveOptions, redrive_records
 
     name = _own_name(cli, name)
-    with connected(cli) as (cluster, _):
+    with connected(cli.client()) as (cluster, _):
         cli.message(redrive_records(cluster, name, RedriveOptions(**options)))
 
 
@@ -427,7 +328,7 @@ def rm(cli: CliContext, name: str, yes: bool) -> None:
     from headworks.cli.topics.manage import remove
 
     name = _own_name(cli, name)
-    with connected(cli) as (cluster, about):
+    with connected(cli.client()) as (cluster, about):
         cli.message(remove(cluster, about, name, do=yes))
 
 
@@ -444,7 +345,7 @@ def empty(cli: CliContext, name: str, yes: bool) -> None:
     from headworks.cli.topics.manage import empty_topic
 
     name = _own_name(cli, name)
-    with connected(cli) as (cluster, _):
+    with connected(cli.client()) as (cluster, _):
         cli.message(empty_topic(cluster, name, do=yes))
 
 
@@ -461,7 +362,7 @@ def repair(cli: CliContext, name: str, yes: bool) -> None:
     from headworks.cli.topics.manage import repair_topic
 
     name = _own_name(cli, name)
-    with connected(cli) as (cluster, about):
+    with connected(cli.client()) as (cluster, about):
         _require_local_broker(about, f"repair {name}")
         repair_topic(cli, cluster, name, do=yes)
 
@@ -480,7 +381,7 @@ def replicas(cli: CliContext, name: str, copies: int | None) -> None:
     from headworks.cli.topics.replicas import print_plan
 
     name = _own_name(cli, name)
-    with connected(cli) as (cluster, about):
+    with connected(cli.client()) as (cluster, about):
         print_plan(cli, cluster, about, name=name, copies=copies)
 
 
@@ -491,10 +392,10 @@ def replicas(cli: CliContext, name: str, copies: int | None) -> None:
 @click.pass_obj
 def export(cli: CliContext, name: str, directory: Path) -> None:
     """Export a topic to DIRECTORY in Kafka's log format."""
-    from headworks.cli.topics.export_import import write_files
+    from headworks.operations.topics.export_import import write_files
 
     with _connected_for(cli, name) as (cluster, _, topic_name):
-        write_files(cli, cluster, topic_name, directory)
+        write_files(cli.message, cluster, topic_name, directory)
 
 
 @topic.command("import")
@@ -508,11 +409,11 @@ def import_(cli: CliContext, directory: Path, name: str | None) -> None:
     Writes to the original topic, or to NAME, and creates it if necessary. The topic must not contain other records. To
     resume an interrupted import, run the command again.
     """
-    from headworks.cli.topics.export_import import read_files
+    from headworks.operations.topics.export_import import read_files
 
     name = name and _own_name(cli, name)
-    with connected(cli) as (cluster, about):
-        read_files(cli, cluster, directory, topic=name, embedded=not about["engine"].startswith("kafka"))
+    with connected(cli.client()) as (cluster, about):
+        read_files(cli.message, cluster, directory, topic=name, embedded=not about["engine"].startswith("kafka"))
 
 
 @topic.command()
@@ -527,7 +428,7 @@ def migrate(cli: CliContext, service: str, force: bool, abort: bool) -> None:
     Run it on the node that stores the topics. They are unavailable during the copy, and services that use them restart
     afterwards. Offsets and positions are preserved. You can interrupt and repeat the command.
     """
-    from headworks.operations.topic_migration import abort_migration, migrate_topics
+    from headworks.operations.topics.migration import abort_migration, migrate_topics
 
     if abort:
         abort_migration(cli.client(), cli.message)

@@ -19,7 +19,6 @@ from typing import Any
 import click
 
 from headworks.cli.context import CliContext, missing_nodes
-from headworks.cli.drift import warn_of_edits
 from headworks.cli.options import answer_options, other_node, selection_options, timeout, unit_names
 from headworks.cli.progress import REQUEST, print_last_output, until_closed
 from headworks.cli.text import Display, scalar
@@ -30,6 +29,7 @@ from headworks.exit_codes import Exit
 from headworks.model.selection import Candidates, Selector, targets
 from headworks.names import EVERY, abbreviations, short, unit_of
 from headworks.operations.applied_files import note_states
+from headworks.operations.drift import warn_of_edits
 
 START = """Start units.
 
@@ -94,7 +94,7 @@ def _verb(name: str, text: str) -> click.Command:
         client, typed = cli.client(node=cli.node), words(names, everything, selector)
         args = {"force": True} if options.get("force") else {}
         if name in LOOKED_AT and is_about_this_node(cli, names):
-            warn_of_edits(cli, client)
+            warn_of_edits(cli.message, client)
         if cli.node is None and (everything or any(selector)):
             names = tuple(select(name, client, () if everything else names, selector))
             if not names:

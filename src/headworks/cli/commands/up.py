@@ -4,7 +4,7 @@ An invalid file must change nothing, so the order is: load and validate the file
 process, apply the differences. Every step is idempotent. The live view then runs until the user leaves. Boot has its
 own session, so closing the terminal, losing the connection or killing `hw` stops nothing.
 
-Read next: `cli/platform_start.py`, `top.py` (the view).
+Read next: `operations/platform_start.py`, `top.py` (the view).
 """
 
 from __future__ import annotations
@@ -33,13 +33,9 @@ from headworks.cli.commands.configuration import (
     warn_of_abandoned_data,
 )
 from headworks.cli.context import CliContext
-from headworks.cli.drift import older_system, other_version, warn_of_edits, warn_of_outdated
 from headworks.cli.options import answer_options, move_option, timeout
-from headworks.cli.platform_start import EarlyBoot, nothing_left, start, start_with, warn_if_outside_service
 from headworks.cli.progress import Progress, print_last_output, print_pending, rest_s
 from headworks.cli.replicated_services import await_replicas, replica_lines, submit_replicas
-from headworks.cli.service_programs import reinstall_programs
-from headworks.cli.text import many, state_phrase
 from headworks.client import Answer, Client, find_home, name_of
 from headworks.client.waiting import check_writable, retry_unavailable
 from headworks.errors import NotFound, Refused
@@ -47,6 +43,11 @@ from headworks.exit_codes import Exit
 from headworks.home import Layout
 from headworks.names import short, short_names
 from headworks.operations.applied_files import note_files
+from headworks.operations.drift import older_system, other_version, warn_of_edits, warn_of_outdated
+from headworks.operations.listener import state_phrase
+from headworks.operations.platform_start import EarlyBoot, nothing_left, start, start_with, warn_if_outside_service
+from headworks.operations.services.downloads import reinstall_programs
+from headworks.sizes import many
 
 if TYPE_CHECKING:
     from headworks.config import Loaded, Plan
@@ -147,20 +148,20 @@ def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyB
             cli.message(line)
         await_replicas(cli, [change["service"] for change in replicas])  # a cold start must not wait for other nodes
         if options.has_run:
-            warn_of_outdated(cli, client, planned.restarted)
+            warn_of_outdated(cli.message, client, planned.restarted)
     else:
-        reinstall_programs(cli, client.home)
+        reinstall_programs(cli.message, client.home)
         start(client)
-        warn_of_edits(cli, client)
+        warn_of_edits(cli.message, client)
         if options.has_run:
-            warn_of_outdated(cli, client)
+            warn_of_outdated(cli.message, client)
 
 
 def _after_apply(cli: CliContext, client: Client, timeout_s: float | None, *, wait: bool, detach: bool) -> None:
     """Wait for readiness, show the live view, or report that the platform is up."""
     platform = client.platform()
     _print_stopped(cli, platform)
-    warn_if_outside_service(cli)
+    warn_if_outside_service(cli.message, cli.home)
     if older := older_system(client.home, platform.get("system_pid")) or other_version(client.home):
         cli.message(older, "yellow")
     if wait:

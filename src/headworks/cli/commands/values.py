@@ -22,7 +22,7 @@ import click
 from headworks.cli.broken_pipe import until_output_closes
 from headworks.cli.context import CliContext, format_answer, print_lines
 from headworks.cli.options import ValueCommand, answer_options
-from headworks.cli.text import Display, age, clock, columns, cut, scalar
+from headworks.cli.text import Display, age, columns, cut, scalar
 from headworks.client import Answer, Client
 from headworks.client.calls import stream
 from headworks.client.waiting import retry_unavailable
@@ -30,6 +30,7 @@ from headworks.control_characters import without_controls
 from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.home import Layout
 from headworks.http_client import with_query
+from headworks.operations.times import clock
 
 PAGE = 10_000
 DRAW_EVERY_S = 0.25

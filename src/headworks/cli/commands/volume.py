@@ -81,7 +81,7 @@ def apply(
     Without arguments, this applies the sizes that the units on this node declare. Use arguments to allocate an app's
     volumes before its first deployment. If any volume cannot be allocated, none is created.
     """
-    from headworks.cli.commands.install_service import unit_name
+    from headworks.operations.machine.systemd_service import unit_name
     from headworks.operations.volumes import VolumeChanges
 
     if block and not requests:

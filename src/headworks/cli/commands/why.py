@@ -6,13 +6,13 @@ import click
 
 from headworks.cli.commands.history import event_line
 from headworks.cli.context import CliContext
-from headworks.cli.drift import missed_files, without_folder
 from headworks.cli.options import answer_options, unit_name, which_node
 from headworks.cli.text import Display, age, cut, wrapped
 from headworks.client import Answer, Client
 from headworks.control_characters import without_controls
 from headworks.errors import NotFound
 from headworks.names import EVERY, short, short_names, spellings, split_node, unit_of
+from headworks.operations.drift import missed_files, without_folder
 
 CONDITIONS_MAX = 10
 EVENTS = 5  # more would push the reason off the screen; `hw events NAME` has the rest

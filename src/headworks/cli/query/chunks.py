@@ -15,8 +15,8 @@ from collections.abc import Iterator
 
 import msgspec
 
-from headworks.cli.topics.tables import partitions_of
 from headworks.errors import Unavailable
+from headworks.operations.topics.records import partitions_of
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch, TopicPartition
 from headworks.streams.log.record_batch import Record
 

@@ -27,11 +27,11 @@ import pyarrow.parquet as pq
 from headworks.cli.query.cache import QueryCache
 from headworks.cli.query.chunks import CHUNK_OFFSETS, Chunk
 from headworks.cli.query.scan import ALL_TIME
-from headworks.cli.topics.as_read import TopicReader
 from headworks.errors import Refused
 from headworks.host import installed_code
 from headworks.model.field_types import FieldType
 from headworks.model.specs import TopicSchema
+from headworks.operations.topics.as_read import TopicReader
 from headworks.stage.decoding import avro_decoder, with_schema_types
 from headworks.stage.parquet_columns import Columns, ColumnState
 from headworks.streams.log.record_batch import Record

@@ -13,22 +13,22 @@ import msgspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from headworks.cli.applied_spec import applied_spec
-from headworks.cli.commands.topic import connected
 from headworks.cli.context import CliContext
 from headworks.cli.query.cache import QueryCache
 from headworks.cli.query.chunks import chunks_of
 from headworks.cli.query.conversion import TopicConversion
 from headworks.cli.query.scan import Scan
-from headworks.cli.text import many
-from headworks.cli.topics.as_read import TopicReader
-from headworks.cli.topics.records import newest_records
 from headworks.connectors.table import TARGETS, connectors_of
 from headworks.errors import Corrupt, NotFound, Refused
 from headworks.extras import install_command, is_installed
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stages import Address, StageSpec, group_of
 from headworks.names import short, split_app
+from headworks.operations.applied_spec import applied_spec
+from headworks.operations.topics.as_read import TopicReader
+from headworks.operations.topics.connection import connected
+from headworks.operations.topics.records import newest_records
+from headworks.sizes import many
 from headworks.stage.parquet import file_prefix
 from headworks.stage.positions.claims import TAG
 from headworks.streams.client.interface import KafkaClient
@@ -68,10 +68,10 @@ class Catalog:
         if schema not in ("", "shared", *FILE_KINDS):
             raise NotFound(f"cannot find the table {schema}.{name}", hint=f'quote a name with dots: "{schema}.{name}"')
         if schema not in FILE_KINDS:
-            with connected(self._cli, shared=schema == "shared") as (cluster, about):
+            with connected(self._cli.client(), shared=schema == "shared") as (cluster, about):
                 topics = [topic for topic in cluster.topics() if not topic.startswith("__")]
                 if name in topics or name in about["topics"] or schema:
-                    return [self._topic(cluster, name, TopicReader(self._cli, name, about), directory)]
+                    return [self._topic(cluster, name, TopicReader(self._cli.client(), name, about), directory)]
         platform = applied_spec(self._cli.client())
         stages = {
             short(key): unit for key, unit in platform.units.items() if unit.stage and _targets(unit.stage, schema)

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from headworks.cli.text import many
 from headworks.cli.top.model import PlatformState, UnitAction
 from headworks.client import Answer
 from headworks.names import short, unit_of
+from headworks.sizes import many
 
 EFFECTS = {
     "start": "The unit runs until you stop it.",

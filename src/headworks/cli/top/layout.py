@@ -9,9 +9,10 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from headworks.cli.context import cannot_write
-from headworks.cli.text import clock, wrapped
+from headworks.cli.text import wrapped
 from headworks.cli.top import actions
 from headworks.cli.top.model import FULL, LIST, Scene
+from headworks.operations.times import clock
 
 SMALL_LINES = 9  # with fewer lines between title and key hints, there is no lower pane
 LOWER_SHARE = 3  # the pane gets at least a third of those lines

@@ -12,13 +12,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from headworks.cli.commands.ps import info
-from headworks.cli.text import Display, many
+from headworks.cli.text import Display
 from headworks.cli.top.changes import keeps_failing
 from headworks.cli.top.model import Choice, PlatformState, Row
 from headworks.client import Answer
 from headworks.control_characters import one_line
 from headworks.durations import span
 from headworks.names import app_of, number_of, short, short_names, unit_of
+from headworks.sizes import many
 
 TROUBLED = ("failed", "retrying", "backoff", "unknown", "degraded", "skipped")  # the worst first
 WAITING_MAX = 3  # waiting units that are listed by name

@@ -10,12 +10,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
-from headworks.cli.text import Display, cells, clock, cut
+from headworks.cli.text import Display, cells, cut
 from headworks.cli.top.layout import divide
 from headworks.cli.top.model import FULL, HEALTH, LIST, OUTPUT, OutputLine, Scene
 from headworks.client import Answer
 from headworks.control_characters import plain
 from headworks.names import instance_of, short, short_names
+from headworks.operations.times import clock
 
 NAME_MAX = 14
 TIMES_FROM = 60  # minimum width for showing timestamps

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from headworks.cli.text import STATE_COLOURS, Display, cells, clock, cut, many, shortened
+from headworks.cli.text import STATE_COLOURS, Display, cells, cut, shortened
 from headworks.cli.top.layout import Text, divide
 from headworks.cli.top.listing import about
 from headworks.cli.top.model import FULL, LIST, PANE, Choice, PlatformState, Row, Scene
@@ -17,7 +17,8 @@ from headworks.client import Answer
 from headworks.control_characters import one_line, plain
 from headworks.durations import span
 from headworks.names import short
-from headworks.sizes import size
+from headworks.operations.times import clock
+from headworks.sizes import many, size
 
 WIDE, NARROW, TINY = 100, 56, 34  # minimum widths for showing usage, times and reasons
 NAME_MIN, NAME_SHARE = 12, 3

@@ -7,11 +7,14 @@ from collections.abc import Mapping, Sequence
 from urllib.parse import quote
 
 from headworks.cli.context import CliContext
-from headworks.cli.text import Display, columns, many
-from headworks.cli.topics.tables import count_records, parse_position, partitions_of
+from headworks.cli.text import Display, columns
+from headworks.cli.topics.tables import count_records
 from headworks.client import ANY_BYTES, Answer, Client
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.home import Layout
+from headworks.operations.topics.positions import parse_position
+from headworks.operations.topics.records import partitions_of
+from headworks.sizes import many
 from headworks.streams.client import group_offsets, groups, topics
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import KafkaClient, TopicPartition

@@ -5,35 +5,42 @@ from __future__ import annotations
 import codecs
 import json
 import sys
-from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from io import BufferedReader
-from itertools import chain, islice
+from itertools import islice
 from typing import Any, cast
-
-import msgspec
 
 from headworks.cli.broken_pipe import check_output, until_output_closes
 from headworks.cli.context import CliContext, print_lines
-from headworks.cli.text import Display, clock, cut, many
-from headworks.cli.topics.as_read import TopicReader
-from headworks.cli.topics.tables import parse_position, partitions_of
+from headworks.cli.text import Display, cut
 from headworks.client import Answer
 from headworks.control_characters import spelled, spelled_json
-from headworks.errors import NotFound, Refused, Unavailable
+from headworks.errors import NotFound, Refused
 from headworks.model.predicate import parse
-from headworks.model.specs import TopicSpec
+from headworks.operations.times import clock
+from headworks.operations.topics.as_read import TopicReader
+from headworks.operations.topics.positions import parse_position
+from headworks.operations.topics.records import (
+    WAIT_MS,
+    follow_records,
+    last_records,
+    newest,
+    parse_headers,
+    partitions_of,
+    writable_topic,
+)
+from headworks.sizes import many
 from headworks.stage.dead_letters import DeadLetters
 from headworks.streams.client import dead_letters, group_offsets
 from headworks.streams.client.consumer import instance_of_run
 from headworks.streams.client.conversion import ReadRecords
-from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.log.record_batch import BATCH_BYTES_MAX, Record
 from headworks.streams.record_fields import RecordFields
 
-NEWEST, WAIT_MS, READ_BYTES_MAX = 10, 1000, 1 << 16
+NEWEST, READ_BYTES_MAX = 10, 1 << 16
 ONE_A_LINE = "each line becomes a record; use `jq -c '.[]'` to print one array element per line"
 Test = Callable[[int, Record], bool]
 
@@ -76,33 +83,6 @@ class RecordFilter:
         return test
 
 
-def parse_headers(texts: Iterable[str]) -> tuple[tuple[str, bytes], ...]:
-    headers = []
-    for text in texts:
-        name, equals, value = text.partition("=")
-        if not equals or not name:
-            raise Refused(f"cannot parse the header {text!r}", hint="use NAME=VALUE")
-        headers.append((name, value.encode("utf-8", "surrogateescape")))
-    return tuple(headers)
-
-
-def follow_records(
-    cluster: KafkaClient, places: dict[TopicPartition, int], ends: Mapping[TopicPartition, int] | None
-) -> Iterator[tuple[int, Record]]:
-    """Yield records from `places`, which is advanced in place, up to `ends` or indefinitely."""
-    while ends is None or any(places[partition] < ends[partition] for partition in places):
-        wanted = places if ends is None else {partition: at for partition, at in places.items() if at < ends[partition]}
-        batches = cluster.persist(lambda wanted=wanted: list(cluster.fetch(wanted, WAIT_MS)))  # type: ignore[misc]
-        for batch in batches:
-            partition = (batch.topic, batch.partition)
-            for record in batch.records:
-                if record.offset >= places[partition] and (ends is None or record.offset < ends[partition]):
-                    yield batch.partition, record
-            places[partition] = batch.following
-        if ends is not None and not batches:
-            return
-
-
 def show_records(cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, about: Answer) -> None:
     """Print the selected records, and then new ones if `follow` is set."""
     if choice.until is not None and (choice.follow or choice.group):
@@ -128,7 +108,7 @@ def show_records(cli: CliContext, cluster: KafkaClient, name: str, choice: Recor
     else:
         starts = cluster.offsets(partitions, START)
 
-    reader = TopicReader(cli, name, about) if choice.converted else None
+    reader = TopicReader(cli.client(), name, about) if choice.converted else None
 
     def chosen(selected: Iterable[tuple[int, Record]]) -> Iterator[tuple[int, Record]]:
         if reader is not None:
@@ -137,8 +117,8 @@ def show_records(cli: CliContext, cluster: KafkaClient, name: str, choice: Recor
 
     if choice.start is None:
         count = choice.limit or NEWEST
-        read = follow_records(cluster, starts, ends) if test else _last_records(cluster, ends, count)
-        selected: Iterable[tuple[int, Record]] = _newest(chosen(read), count)
+        read = follow_records(cluster, starts, ends) if test else last_records(cluster, ends, count)
+        selected: Iterable[tuple[int, Record]] = newest(chosen(read), count)
     else:
         selected = islice(chosen(follow_records(cluster, starts, None if choice.follow else ends)), choice.limit)
     if cli.form == "json" and not choice.follow:
@@ -151,38 +131,6 @@ def show_records(cli: CliContext, cluster: KafkaClient, name: str, choice: Recor
             print_records(cli, name, chosen(follow_records(cluster, dict(ends), None)), choice.raw)
 
 
-def _last_records(cluster: KafkaClient, ends: Mapping[TopicPartition, int], count: int) -> list[tuple[int, Record]]:
-    """Read at least the last `count` records of each partition, if it has that many.
-
-    Transactions and compaction leave gaps in the offsets, so this reads progressively further back.
-    """
-    starts, until, span = cluster.offsets(list(ends), START), dict(ends), count
-    records, counts = list[tuple[int, Record]](), Counter[int]()
-    while until := {key: at for key, at in until.items() if at > starts[key] and counts[key[1]] < count}:
-        positions = {key: max(starts[key], at - span) for key, at in until.items()}
-        earlier = list(follow_records(cluster, dict(positions), until))
-        counts.update(partition for partition, _ in earlier)
-        records, until, span = earlier + records, positions, 2 * span
-    return records
-
-
-def _newest(records: Iterable[tuple[int, Record]], count: int) -> list[tuple[int, Record]]:
-    """The newest `count` among the last records of each partition, in timestamp order."""
-    last = defaultdict[int, deque[tuple[int, Record]]](lambda: deque(maxlen=count))
-    for item in records:
-        last[item[0]].append(item)
-    return sorted(chain(*last.values()), key=_time_order)[-count:]
-
-
-def newest_records(cluster: KafkaClient, name: str, count: int) -> list[tuple[int, Record]]:
-    """The newest records of a topic with their partitions, in timestamp order."""
-    return _newest(_last_records(cluster, cluster.offsets(partitions_of(cluster, name), END), count), count)
-
-
-def _time_order(item: tuple[int, Record]) -> tuple[int, int]:
-    return item[1].timestamp_ms, item[1].offset
-
-
 def _read_as_member(cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, about: Answer) -> None:
     """Print the group's unread records. Offsets are committed only for records that have been handled."""
     group = str(choice.group)
@@ -192,7 +140,7 @@ def _read_as_member(cli: CliContext, cluster: KafkaClient, name: str, choice: Re
         )
     partitions_of(cluster, name)
     test, left = choice.test, choice.limit or sys.maxsize
-    reader, dead = TopicReader(cli, name, about), DeadLetters(cluster, group)
+    reader, dead = TopicReader(cli.client(), name, about), DeadLetters(cluster, group)
     with cluster.consumer(group, [name], START, instance_of_run(group)) as member:
         while left:
             received = False
@@ -247,23 +195,6 @@ def _data_text(data: bytes, display: Display) -> str:
 
 
 # --- writing
-
-
-def writable_topic(cluster: KafkaClient, name: str, about: Answer) -> TopicSpec | None:
-    """Wait until the topic exists, and return its declaration if it has one."""
-    declared = about["topics"].get(name)
-
-    def check_exists() -> None:
-        """A declared topic may not have been created yet."""
-        if declared is not None and name not in cluster.topics():
-            raise Unavailable(
-                f"cannot write to {name}: the topic is declared but has not been created yet",
-                hint=about["faults"].get(name, ""),
-            )
-
-    cluster.persist(check_exists)
-    partitions_of(cluster, name)
-    return None if declared is None else msgspec.convert(declared, TopicSpec)
 
 
 def write_records(

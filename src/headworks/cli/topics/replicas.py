@@ -7,9 +7,9 @@ import json
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.topics.tables import partitions_of
 from headworks.client import Answer
 from headworks.errors import Refused
+from headworks.operations.topics.records import partitions_of
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.client.replicas import copies_for, copies_of, reassignment
 

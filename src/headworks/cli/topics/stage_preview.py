@@ -15,13 +15,9 @@ from typing import cast
 
 import msgspec
 
-from headworks.cli.applied_spec import applied_spec
-from headworks.cli.commands.topic import connected
 from headworks.cli.context import CliContext, print_lines
-from headworks.cli.text import Display, many
-from headworks.cli.topics.as_read import TopicReader
-from headworks.cli.topics.field_proposal import proposal
-from headworks.cli.topics.records import line_of, newest_records, print_records
+from headworks.cli.text import Display
+from headworks.cli.topics.records import line_of, print_records
 from headworks.config.run_environment import Launch, RunFacts, expand_unit
 from headworks.connectors.table import SOURCES, parse_address, shown_address
 from headworks.errors import NotFound, Refused
@@ -31,6 +27,12 @@ from headworks.model.specs import UnitSpec
 from headworks.model.stages import FORMAT_FIELD, Address, StageSpec, without_topic_options
 from headworks.names import short
 from headworks.nodes.topic_location import uses_shared
+from headworks.operations.applied_spec import applied_spec
+from headworks.operations.topics.as_read import TopicReader
+from headworks.operations.topics.connection import connected
+from headworks.operations.topics.field_proposal import proposal
+from headworks.operations.topics.records import newest_records
+from headworks.sizes import many
 from headworks.stage.assemble import routes_of, source_of, transform_of
 from headworks.stage.decoding import avro_decoder, with_schema_types
 from headworks.stage.interface import Preview, Previewable
@@ -124,8 +126,8 @@ def _newest(cli: CliContext, source: Address, limit: int, launch: Launch, *, mov
         with connect(source.place) as cluster:
             latest = newest_records(cluster, source.name, limit)
     else:
-        with connected(cli, shared=source.is_shared or moves) as (cluster, about):
-            latest, reader = newest_records(cluster, source.name, limit), TopicReader(cli, source.name, about)
+        with connected(cli.client(), shared=source.is_shared or moves) as (cluster, about):
+            latest, reader = newest_records(cluster, source.name, limit), TopicReader(cli.client(), source.name, about)
         steps.append(reader.convert)
         if source.kind == "topic" and reader.spec and reader.spec.schema:
             steps.append(partial(with_schema_types, schema=reader.spec.schema))

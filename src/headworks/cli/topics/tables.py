@@ -5,56 +5,17 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 
-from headworks.cli.text import Display, columns, many
+from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.control_characters import one_line
 from headworks.durations import span
-from headworks.errors import Corrupt, Error, NotFound, Refused
+from headworks.errors import Corrupt, Error, NotFound
 from headworks.names import short
+from headworks.operations.topics.records import partitions_of, reported_damage
+from headworks.sizes import many
 from headworks.streams.client import group_offsets
 from headworks.streams.client.interface import COUNT, END, START, KafkaClient, TopicPartition
 from headworks.streams.client.replicas import copies_of
-
-EARLIEST, LATEST = "earliest", "latest"
-
-
-def parse_position(text: str) -> tuple[int, int | None]:
-    """Parse `earliest`, `latest`, `17`, `10m` or `14:05` into a time in ms (or `START` or `END`) and an offset."""
-    from headworks.cli.times import instant
-
-    if text in (EARLIEST, LATEST):
-        return (START if text == EARLIEST else END), None
-    if text.isdecimal():
-        return 0, int(text)
-    try:
-        return round(instant(text, time.time()) * 1000), None
-    except Refused as error:
-        raise Refused(
-            f"cannot parse {text!r} as a topic position",
-            hint="use `earliest`, `latest`, an offset, or a time such as `10m`, `14:05` or `2026-05-01 08:00`",
-        ) from error
-
-
-def partitions_of(cluster: KafkaClient, name: str) -> list[TopicPartition]:
-    """The partitions of a topic. Raises NotFound, listing the available topics, if it does not exist."""
-    existing = cluster.topics()
-    if name not in existing and (damage := _troubles(cluster).get(name)):
-        raise Corrupt(damage, hint="run `hw doctor records` for repair instructions")
-    if name not in existing:
-        hint = (
-            f"available topics: {', '.join(sorted(topic for topic in existing if not topic.startswith('__')))}"
-            if existing
-            else ""
-        )
-        raise NotFound(f"cannot find the topic {name}", hint=hint or "declare it under `topics:`", code="no_such_topic")
-    return [(name, part.number) for part in existing[name].partitions]
-
-
-def _troubles(cluster: KafkaClient) -> dict[str, str]:
-    """The corruption that the embedded broker has reported."""
-    from headworks.streams.broker.problem_reports import damages
-
-    return {} if cluster.home is None else damages(cluster.home)
 
 
 def _ranges(
@@ -102,7 +63,7 @@ def list_topics(cluster: KafkaClient, about: Answer, all_of_them: bool) -> Answe
     existing = cluster.topics()
     listed = {name: topic for name, topic in existing.items() if all_of_them or not name.startswith("__")}
     partitions = [(name, part.number) for name, topic in listed.items() for part in topic.partitions]
-    (counts, damaged), troubles = count_records(cluster, partitions), _troubles(cluster)
+    (counts, damaged), troubles = count_records(cluster, partitions), reported_damage(cluster)
     shown = [
         {
             "name": name,
@@ -171,7 +132,7 @@ def describe_topic(cluster: KafkaClient, about: Answer, name: str) -> Answer:
             {"group": group, "lag": count, "members": cluster.count_members(group)} for group, count in readers.items()
         ],
         "declared": about["topics"].get(name),
-        "fault": _faults(about, name, damaged, _troubles(cluster)),
+        "fault": _faults(about, name, damaged, reported_damage(cluster)),
     }
 
 

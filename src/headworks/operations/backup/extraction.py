@@ -1,6 +1,6 @@
 """Restores one service, database or volume beside the current one, from a scratch home that holds part of a backup.
 
-Nothing that exists is replaced. Topics need a client, and are imported by `cli/topics/restored_topic.py`.
+Nothing that exists is replaced. Topics need a client, and are imported by `topics/restored_topic.py`.
 """
 
 from __future__ import annotations

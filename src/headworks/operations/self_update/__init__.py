@@ -2,7 +2,9 @@
 
     environment.py   installs a version in a virtual environment
     rehearsal.py     test-starts it with a copy of the state
+    upgrade.py       switches this node to it, or back
+    installed.py     switches to the code that pip has installed
     cluster.py       updates the nodes of a cluster
 
-`cli/platform_upgrade/` switches this node, and `system/nodes/version_convergence.py` finds nodes that lag behind.
+`host/launcher.py` selects the version to run, and `system/nodes/version_convergence.py` finds nodes that lag behind.
 """

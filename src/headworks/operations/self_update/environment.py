@@ -4,7 +4,7 @@ It is installed by pip, with the machine's and the user's pip settings, or by uv
 given wheel are used, so a directory with all of them needs no network.
 
 The directory gets its final name once the version is known. Until then it is locked, like that of a release
-(`host/releases/folders.py`). Called by `cli/platform_upgrade/upgrade.py`.
+(`host/releases/folders.py`). Called by `upgrade.py`.
 """
 
 from __future__ import annotations

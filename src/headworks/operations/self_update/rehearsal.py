@@ -4,7 +4,7 @@ The copy is a home without a boot process, so nothing can be started or stopped 
 agree on how boot starts a system process: each reads the state as it is and reports its own errors. Versions since 0.2
 only load the state (`system/__main__.py`); earlier ones also run the units' health checks.
 
-Called by `cli/platform_upgrade/upgrade.py`.
+Called by `upgrade.py`.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Each topic is created with one replica on the local member, which loads the staged segments at its next start. Kafka
 then replicates them. Offsets do not change, so positions stay valid wherever they are stored.
 
-Read next: `segments.py`; the command is in `operations/topic_migration.py`.
+Read next: `segments.py`; the command is in `operations/topics/migration.py`.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ and the loop receives it together with `BootSeen`. It is deleted once its conten
 
 A new home starts while its first configuration is still being parsed, so there the file may arrive a little later.
 
-Written by `cli/platform_start.py`; called by `assemble.py`.
+Written by `operations/platform_start.py`; called by `assemble.py`.
 """
 
 from __future__ import annotations

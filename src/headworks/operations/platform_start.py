@@ -22,9 +22,9 @@ from headworks.client.boot import connect_to_boot, pid_of
 from headworks.disk_space import DISK_FULL
 from headworks.errors import Error, Refused, Unavailable
 from headworks.home import Layout
+from headworks.operations.listener import Reporter
 
 if TYPE_CHECKING:
-    from headworks.cli.context import CliContext
     from headworks.config import Loaded
     from headworks.host.boot_process import BootStart
 
@@ -87,14 +87,14 @@ def begin_boot(home: Path) -> BootStart:
         platform_service.give_up_right(home)
 
 
-def warn_if_outside_service(cli: CliContext) -> None:
+def warn_if_outside_service(report: Reporter, home: Path) -> None:
     """Warn if the platform has a systemd service but runs outside it."""
     from headworks.host.boot_process import hello
     from headworks.host.platform_service import outside, service_of
 
-    if (service := service_of(cli.home)) and (reply := hello(cli.home)) and not reply["guarded"]:
-        text, commands = outside(cli.home, service)
-        cli.message(f"{text}\nto move it under systemd (restarts all units): {commands}", "yellow")
+    if (service := service_of(home)) and (reply := hello(home)) and not reply["guarded"]:
+        text, commands = outside(home, service)
+        report(f"{text}\nto move it under systemd (restarts all units): {commands}", "yellow")
 
 
 def home_mode() -> int:

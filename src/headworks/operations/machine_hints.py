@@ -1,7 +1,7 @@
 """Hints about mismatches between a configuration and this machine: missing directories and other time zones.
 
 Neither is an error: a directory may be created later, and schedules may be meant for another location. Called by
-`commands/configuration.py` before a change, and by `drift.py` for the applied configuration.
+`cli/commands/configuration.py` before a change, and by `drift.py` for the applied configuration.
 """
 
 from __future__ import annotations
@@ -79,8 +79,8 @@ def hints(loaded: Loaded) -> Iterator[str]:
 
 def other_zones(units: Iterable[UnitSpec]) -> tuple[str, list[str]]:
     """The local time zone, and the zones of schedules whose UTC offsets differ from it."""
-    from headworks.cli.local_zone import local_zone
     from headworks.model.triggers import Cron, Hours
+    from headworks.operations.local_zone import local_zone
 
     zones = dict[str, None]()
     for unit in units:

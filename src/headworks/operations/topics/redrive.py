@@ -15,11 +15,10 @@ from functools import cache
 from itertools import chain, islice
 from typing import NamedTuple
 
-from headworks.cli.text import many
-from headworks.cli.topics.records import follow_records
-from headworks.cli.topics.tables import partitions_of
 from headworks.errors import Refused, Unavailable
 from headworks.model.stages import stage_of_group
+from headworks.operations.topics.records import follow_records, partitions_of
+from headworks.sizes import many
 from headworks.stage import notes
 from headworks.streams.client import dead_letters
 from headworks.streams.client.dead_letter_backlog import first_pending

@@ -14,15 +14,12 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-import click
 import msgspec
 
-from headworks.cli.context import CliContext
 from headworks.client import Answer
-from headworks.client.find_home import not_running
+from headworks.client.find_home import label, not_running
 from headworks.durations import span
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
-from headworks.exit_codes import Exit
 from headworks.home import Layout
 from headworks.host import launcher
 from headworks.host.accounts import login_name
@@ -42,6 +39,7 @@ from headworks.host.platform_versions import (
 from headworks.host.releases.folders import ReleaseFolder
 from headworks.host.unit_python import is_made_for_us
 from headworks.model.releases import OF_PLATFORM
+from headworks.operations.listener import Reporter
 from headworks.operations.releases.build_account import check_owner
 from headworks.operations.self_update.environment import UpdateOptions, VersionSource, make
 from headworks.operations.self_update.packages import ask_python, installed
@@ -55,47 +53,51 @@ LATE_S = 5.0  # extra wait before this command accepts a version that is too old
 BACKUP = "run `hw backup FILE` before updating to keep a copy that the old version can read"
 
 
-def upgrade(cli: CliContext, text: str, how: UpdateOptions) -> None:
-    """Install and activate another version. Exits with status 6 if it fails and is rolled back."""
-    home, source = cli.home, VersionSource.read(text)
+def upgrade(report: Reporter, home: Path, text: str, options: UpdateOptions, *, explain: bool) -> Answer:
+    """Install and activate another version, and return `hw.upgrade/1`. `explain` reports the plan first."""
+    source = VersionSource.read(text)
     versions, running = _versions(home)
     began = time.monotonic()
-    cli.message(f"installing {text or 'the newest version of Headworks'} for {cli.platform}")
+    report(f"installing {text or 'the newest version of Headworks'} for {label(home)}")
     template = sys.executable if defect(home, running) else _python(home, running)
     environment = make(home, source, template, lambda: [version.name for version in _versions(home)[0].versions])
     try:
-        cli.message(f"Headworks {environment.name} installed in {span(time.monotonic() - began)}")
-        format = _test_start(home, environment.python, environment.name, how)
+        report(f"Headworks {environment.name} installed in {span(time.monotonic() - began)}")
+        format = _test_start(home, environment.python, environment.name, options)
         plan = _plan(home, running, environment.name, format)
-        if how.only_plan:
-            cli.show(plan, lambda shown, _: plan_lines(shown), lambda shown: [shown["to"]])
+        if options.only_plan:
             environment.folder.discard()
-            return
-        if cli.is_person:
+            return plan
+        if explain:
             for line in plan_lines(plan):
-                cli.message(line)
+                report(line)
         number, python = (
             max(version.number for version in versions.versions) + 1,
             f"version/{environment.name}/bin/python",
         )
         new = Version(
-            number, environment.name, python, "trial", text or "latest", login_name(), time.time(), how.healthy_for_s
+            number,
+            environment.name,
+            python,
+            "trial",
+            text or "latest",
+            login_name(),
+            time.time(),
+            options.healthy_for_s,
         )
         _begin(home, versions, running, new)
     except BaseException:
         environment.folder.discard()
         raise
     environment.folder.complete()
-    _follow(cli, plan, new, how)
+    return _follow(report, home, plan, new, options)
 
 
-def roll_back(cli: CliContext, name: str | None, how: UpdateOptions) -> None:
+def roll_back(report: Reporter, home: Path, name: str | None, options: UpdateOptions) -> Answer:
     """Return to a version that passed its trial, by default the latest. The rollback is undone if it fails to start."""
-    home = cli.home
     versions, running = _versions(home, may_be_on_trial=True)
     if running.state == "trial" and name in (None, launcher.proved(msgspec.to_builtins(versions))[0]["name"]):
-        _abort_trial(cli, how)
-        return
+        return _abort_trial(report, home, options)
     older = sorted(
         (version for version in versions.versions if version.state == "good" and version.number != versions.current),
         key=lambda version: -version.proved_at,
@@ -105,15 +107,14 @@ def roll_back(cli: CliContext, name: str | None, how: UpdateOptions) -> None:
         known = ", ".join(version.name for version in older)
         hint = f"installed versions: {known}" if known else "install another version with `hw self-update`"
         raise NotFound(f"cannot roll Headworks back to {name or 'an earlier version'}: it is not installed", hint=hint)
-    plan = _plan(home, running, chosen.name, _test_start(home, _python(home, chosen), chosen.name, how))
-    if how.only_plan:
-        cli.show(plan, lambda shown, _: plan_lines(shown), lambda shown: [shown["to"]])
-        return
+    plan = _plan(home, running, chosen.name, _test_start(home, _python(home, chosen), chosen.name, options))
+    if options.only_plan:
+        return plan
     new = msgspec.structs.replace(chosen, state="trial", healthy_for_s=0.0, starts=0, started_at=0.0, ended_at=None)
     redo_replay.suspend(home)  # an older version may not support the redo log
     switch(home, new)
     _restart(home)
-    _follow(cli, plan, new, how)
+    return _follow(report, home, plan, new, options)
 
 
 def _folder(home: Path) -> Path:
@@ -124,14 +125,14 @@ def _python(home: Path, version: Version) -> str:
     return str(_folder(home) / version.python)
 
 
-def _abort_trial(cli: CliContext, how: UpdateOptions) -> None:
+def _abort_trial(report: Reporter, home: Path, options: UpdateOptions) -> Answer:
     """End the trial of the current version now."""
-    with changed(cli.home) as record:
+    with changed(home) as record:
         if launcher.current(record)["state"] == "trial":
             launcher.reject(record, f"rolled back by {login_name()}", time.time())
-    _restart(cli.home)
-    found, running = _versions(cli.home)
-    _follow(cli, _plan(cli.home, found.versions[-1], running.name, _format(cli.home)), running, how)
+    _restart(home)
+    versions, running = _versions(home)
+    return _follow(report, home, _plan(home, versions.versions[-1], running.name, _format(home)), running, options)
 
 
 def _versions(home: Path, *, may_be_on_trial: bool = False) -> tuple[Versions, Version]:
@@ -164,11 +165,11 @@ def _versions(home: Path, *, may_be_on_trial: bool = False) -> tuple[Versions, V
     return Versions(1, (first,)), first
 
 
-def _test_start(home: Path, python: str, name: str, how: UpdateOptions) -> int:
+def _test_start(home: Path, python: str, name: str, options: UpdateOptions) -> int:
     """Test-start a version and return the resulting state format. Raises Error if it does not start."""
     scratch = ReleaseFolder.create(home)
     try:
-        ready_s = READY_S if how.timeout_s is None else min(READY_S, how.timeout_s)
+        ready_s = READY_S if options.timeout_s is None else min(READY_S, options.timeout_s)
         return rehearse(home, python, scratch.path / "home", ready_s)
     except Error as error:
         hint = f"{error.hint}\nthe platform was not changed"
@@ -216,20 +217,16 @@ def _restart(home: Path) -> None:
         ask(home, "system", action="restart")
 
 
-def _follow(cli: CliContext, plan: Answer, new: Version, how: UpdateOptions) -> None:
-    """Wait for the end of the trial, and print the result."""
-    code = Exit.OK
-    if hello(cli.home) is None:
+def _follow(report: Reporter, home: Path, plan: Answer, new: Version, options: UpdateOptions) -> Answer:
+    """Wait for the end of the trial, and add the result to the plan."""
+    status = "done"
+    if hello(home) is None:
         message = f"Headworks {new.name} starts with the next `hw up`"
-    elif how.detach:
+    elif options.detach:
         message = f"starting Headworks {new.name}; run `hw versions` to see the result"
     else:
-        message, code = _Follower(cli, new, how, plan["format"][1]).wait()
-    status = {Exit.OK: "done", Exit.TIMEOUT: "open"}.get(code, "failed")
-    result = {**plan, "release": new.number, "status": status, "result": message}
-    cli.show(result, lambda shown, _: [shown["result"]], lambda shown: [shown["to"]])
-    if code:
-        raise click.exceptions.Exit(code)
+        message, status = _Follower(report, home, new, options, plan["format"][1]).wait()
+    return {**plan, "release": new.number, "status": status, "result": message}
 
 
 class _Follower:
@@ -238,46 +235,46 @@ class _Follower:
     The migration restarts the system process, and a command issued in the meantime would be refused.
     """
 
-    def __init__(self, cli: CliContext, new: Version, how: UpdateOptions, format: int) -> None:
-        self._cli, self._new, self._how, self._format = cli, new, how, format
+    def __init__(self, report: Reporter, home: Path, new: Version, options: UpdateOptions, format: int) -> None:
+        self._report, self._home, self._new, self._options, self._format = report, home, new, options, format
         self._pid: int | None = None
         self._since = 0.0
-        self._told: set[str] = set()
+        self._reported: set[str] = set()
 
-    def wait(self) -> tuple[str, Exit]:
-        """Return the result message and the exit status: 6 if the version failed, 124 on timeout."""
-        deadline = time.monotonic() + self._how.timeout_s if self._how.timeout_s is not None else None
+    def wait(self) -> tuple[str, str]:
+        """Return the result message and the status: `done`, `failed`, or `open` after a timeout."""
+        deadline = time.monotonic() + self._options.timeout_s if self._options.timeout_s is not None else None
         while True:
-            versions = versions_of(self._cli.home)
+            versions = versions_of(self._home)
             version = versions.get(self._new.number) if versions is not None else None
             if versions is None or version is None or version.state == "rejected":
-                self._cli.message(
+                self._report(
                     version.reason if version is not None else "the record of the new version is missing", "dim"
                 )
-                return f"Headworks {self._new.name} failed; rolled back to the previous version", Exit.ROLLED_BACK
+                return f"Headworks {self._new.name} failed; rolled back to the previous version", "failed"
             has_format = version.state == "good" and self._has_format(version)
             serves_s = self._serves_s()
             if has_format and serves_s:
-                return f"Headworks {version.name} is running", Exit.OK
+                return f"Headworks {version.name} is running", "done"
             if version.state == "trial" and serves_s > version.healthy_for_s + LATE_S:
-                prove(self._cli.home, version.number)
+                prove(self._home, version.number)
             if deadline is not None and time.monotonic() > deadline:
-                return f"Headworks {version.name} is still in its trial period; see `hw versions`", Exit.TIMEOUT
+                return f"Headworks {version.name} is still in its trial period; see `hw versions`", "open"
             time.sleep(LOOK_S)
 
     def _has_format(self, version: Version) -> bool:
         with suppress(Unavailable):  # the store is being migrated
-            if _format(self._cli.home) >= self._format:
+            if _format(self._home) >= self._format:
                 return True
         return time.time() > version.proved_at + FORMAT_S
 
     def _serves_s(self) -> float:
         """How long the current process of the new version has been ready."""
-        boot = hello(self._cli.home)
+        boot = hello(self._home)
         if boot is None:
             raise Unavailable("cannot follow the update: the platform is down", hint="run `hw up` to resume the update")
         system = boot["system"]
-        own = running_version(self._cli.home, system["pid"]) if system["state"] == "up" else None
+        own = running_version(self._home, system["pid"]) if system["state"] == "up" else None
         if own is None or own.number != self._new.number:
             self._pid = None
             return 0.0
@@ -285,10 +282,10 @@ class _Follower:
             self._pid, self._since = system["pid"], time.monotonic()
             if self._new.healthy_for_s:
                 wait = span(self._new.healthy_for_s)
-                self._print_once(f"Headworks {self._new.name} is responding and must stay healthy for {wait}")
+                self._report_once(f"Headworks {self._new.name} is responding and must stay healthy for {wait}")
         return max(LOOK_S / 10, time.monotonic() - self._since)
 
-    def _print_once(self, text: str) -> None:
-        if text not in self._told:
-            self._told.add(text)
-            self._cli.message(text)
+    def _report_once(self, text: str) -> None:
+        if text not in self._reported:
+            self._reported.add(text)
+            self._report(text)

@@ -7,7 +7,7 @@ changes nothing here.
 * If Headworks is installed there, one connection runs `hw node join -`.
 * On a bare machine, one connection copies `boot.sh` and its packages, and another runs it with a terminal for sudo.
 
-Called by `commands/node.py`.
+Called by `cli/commands/node.py`.
 """
 
 from __future__ import annotations

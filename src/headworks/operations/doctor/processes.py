@@ -9,13 +9,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from headworks.cli.checks import CheckedPlatform, Problem
-from headworks.cli.drift import older_sessions, older_system
 from headworks.client.boot import connect_to_boot, installed_boot
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.host.platform_service import outside, service_of
 from headworks.host.processes import all_pids, environment
+from headworks.operations.doctor import CheckedPlatform, Problem
+from headworks.operations.drift import older_sessions, older_system
 
 SETTLED_S = 10.0  # the time allowed for a start of the system process
 

@@ -1,4 +1,4 @@
-"""Parses times such as `10m`, `14:05` and `2026-12-24 18:00`. Pure, except for the local time zone."""
+"""Parses and formats times such as `10m`, `14:05` and `2026-12-24 18:00`. Pure, except for the local time zone."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import re
 from contextlib import suppress
 from datetime import datetime, timedelta
 
-from headworks.cli.text import clock
 from headworks.durations import duration
 from headworks.errors import Refused
 
@@ -80,3 +79,12 @@ def last_moment(text: str, now: float) -> float:
     """The end of a past range; a date alone includes the whole day."""
     text = _dated(text, now)
     return instant(f"{text} 23:59:59" if len(text) == 10 and text.count("-") == 2 else text, now)
+
+
+def clock(at: float | None, *, now: float | None = None) -> str:
+    """Format an instant in local time, with the date unless it is today."""
+    if at is None:
+        return "-"
+    moment = datetime.fromtimestamp(at)
+    same_day = now is not None and datetime.fromtimestamp(now).date() == moment.date()
+    return moment.strftime("%H:%M:%S" if same_day else "%Y-%m-%d %H:%M:%S")

@@ -10,7 +10,7 @@ import tempfile
 import warnings
 from collections.abc import Iterator
 
-from headworks.cli.checks import CheckedPlatform, Problem
+from headworks.operations.doctor import CheckedPlatform, Problem
 from headworks.sizes import size
 
 FILES_MIN = 4096

@@ -6,10 +6,11 @@ import site
 from collections.abc import Iterator
 from pathlib import Path
 
-from headworks.cli.checks import CheckedPlatform, Problem
 from headworks.home import Layout
 from headworks.host import launcher, needrestart, platform_versions, sshd, systemd
 from headworks.host.empty_files import emptied_package_files, is_empty
+from headworks.operations.doctor import CheckedPlatform, Problem
+from headworks.operations.machine import nginx_service, systemd_service
 
 FROM_BACKUP = "restore the file from a backup"
 # Files that are never empty and that Headworks cannot repair by itself, with the fix for each pattern.
@@ -24,14 +25,12 @@ HOME_FILES = {
 
 def empty_files(place: CheckedPlatform) -> Iterator[Problem]:
     """No configuration file was emptied by a power cut"""
-    from headworks.cli.commands import install_nginx, install_service
-
     fixes = {path: fix for pattern, fix in HOME_FILES.items() for path in sorted(place.home.glob(pattern))}
-    unit = f"{install_service.unit_name(place.home.name)}.service"
+    unit = f"{systemd_service.unit_name(place.home.name)}.service"
     fixes[systemd.units_folder() / unit] = "hw install-service"
     for path in (systemd.SYSTEM_UNITS / unit, needrestart.EXCEPTIONS):
         fixes[path] = "sudo hw install-service"
-    for path in (systemd.SYSTEM_UNITS / f"{install_nginx.SERVICE}.service", install_nginx.CONFIGURATION):
+    for path in (systemd.SYSTEM_UNITS / f"{nginx_service.SERVICE}.service", nginx_service.CONFIGURATION):
         fixes[path] = "sudo hw install-nginx"
     for path, fix in fixes.items():
         if is_empty(path):
@@ -61,9 +60,7 @@ def platform_version(place: CheckedPlatform) -> Iterator[Problem]:
 
 def ssh_penalties(place: CheckedPlatform) -> Iterator[Problem]:
     """Failed logins cannot block ssh on port 443 for everyone"""
-    from headworks.cli.commands.install_nginx import ssh_upstream
-
-    if (host := ssh_upstream()) and (source := sshd.penalized_source(host)):
+    if (host := nginx_service.ssh_upstream()) and (source := sshd.penalized_source(host)):
         yield Problem(*sshd.penalty_warning(source))
 
 

@@ -15,8 +15,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from headworks.cli.checks import CheckedPlatform, Problem
-from headworks.cli.text import state_phrase
 from headworks.client import name_of
 from headworks.errors import Error, NotFound
 from headworks.file_timeouts import each_in_time
@@ -27,6 +25,8 @@ from headworks.host.releases.repository import repository_fault
 from headworks.model.proxy import PORT_VARIABLE
 from headworks.names import short, unit_of
 from headworks.operations.applied_files import layers_of
+from headworks.operations.doctor import CheckedPlatform, Problem
+from headworks.operations.listener import state_phrase
 
 if TYPE_CHECKING:
     from headworks.config import Launch

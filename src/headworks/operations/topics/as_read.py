@@ -10,8 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
-from headworks.cli.context import CliContext
-from headworks.client import Answer
+from headworks.client import Answer, Client
 from headworks.errors import Error, Refused
 from headworks.model.specs import TopicSpec
 from headworks.streams.client.conversion import ReadRecords
@@ -23,8 +22,8 @@ LOOK_S = 30.0  # how often `tail -f` refreshes the topic's declaration
 class TopicReader:
     """Converts the records of one topic. `about` is the response of `GET /v1/topics`."""
 
-    def __init__(self, cli: CliContext, name: str, about: Answer) -> None:
-        self._client, self._name = cli.client().at_once(), name
+    def __init__(self, client: Client, name: str, about: Answer) -> None:
+        self._client, self._name = client.at_once(), name
         self._records = ReadRecords()
         self._note(about)
 

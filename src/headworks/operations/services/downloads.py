@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from headworks.cli.context import CliContext
 from headworks.client import Answer
 from headworks.errors import Error
 from headworks.home import Layout
+from headworks.operations.listener import Reporter
 
 if TYPE_CHECKING:
     from headworks.config import Loaded
@@ -39,34 +39,34 @@ def download_lines(downloads: list[Answer]) -> list[str]:
     return [f"download for {row['service']}: {' '.join(row['packages'])} from {row['source']}" for row in downloads]
 
 
-def install_programs(cli: CliContext, loaded: Loaded) -> None:
+def install_programs(report: Reporter, home: Path, loaded: Loaded) -> None:
     """Perform the planned downloads, and pull container images."""
     from headworks.operations.proxy_setup import ensure_nginx, uses_proxy
 
     if any(unit.container for unit in loaded.spec.units.values()):
         from headworks.operations.images import pull_images
 
-        pull_images(str(cli.home.absolute()), loaded.spec.units.values(), cli.message)
+        pull_images(str(home.absolute()), loaded.spec.units.values(), report)
     if uses_proxy(loaded.spec.units.values()):
-        ensure_nginx(cli.home, cli.message)
-    for programs in _missing(cli.home, loaded).values():
-        _install(cli, cli.home, programs)
+        ensure_nginx(home, report)
+    for programs in _missing(home, loaded).values():
+        _install(report, home, programs)
 
 
-def reinstall_nginx(cli: CliContext, home: Path) -> None:
+def reinstall_nginx(report: Reporter, home: Path) -> None:
     """Install nginx if the home needs it. A failure is only a warning."""
     try:
         if (home / Layout.PROXY_USED).exists():
             from headworks.operations.proxy_setup import ensure_nginx
 
-            ensure_nginx(home, cli.message)
+            ensure_nginx(home, report)
     except Error as error:
-        cli.message(f"warning: nginx is missing, which `proxy:` requires\n{error}", "yellow")
+        report(f"warning: nginx is missing, which `proxy:` requires\n{error}", "yellow")
 
 
-def reinstall_programs(cli: CliContext, home: Path) -> None:
+def reinstall_programs(report: Reporter, home: Path) -> None:
     """Install pinned packages that are missing, as after a restore. A failure must not keep other units down."""
-    reinstall_nginx(cli, home)
+    reinstall_nginx(report, home)
     if not (home / Layout.SERVICE_PINS).is_dir():
         return
     from headworks.config.recipes.pins import read_pins
@@ -74,16 +74,16 @@ def reinstall_programs(cli: CliContext, home: Path) -> None:
     try:
         pins = read_pins(home)
     except Error as error:
-        cli.message(f"warning: {error}", "yellow")
+        report(f"warning: {error}", "yellow")
         return
     for name, pin in pins.items():
         try:
             if not pin.programs.is_installed(home):
-                _install(cli, home, pin.programs)
+                _install(report, home, pin.programs)
             elif not all("${home}" in path or Path(path).is_dir() for path in pin.programs.directories):
-                cli.message(f"warning: the programs of {name} are missing; `hw up DIRECTORY` installs them", "yellow")
+                report(f"warning: the programs of {name} are missing; `hw up DIRECTORY` installs them", "yellow")
         except Error as error:
-            cli.message(f"warning: the programs of {name} are missing\n{error}", "yellow")
+            report(f"warning: the programs of {name} are missing\n{error}", "yellow")
 
 
 def _missing(home: Path, loaded: Loaded) -> dict[str, PinnedPrograms]:
@@ -91,7 +91,7 @@ def _missing(home: Path, loaded: Loaded) -> dict[str, PinnedPrograms]:
     return {name: pin.programs for name, (_, pin) in services if not pin.programs.is_installed(home)}
 
 
-def _install(cli: CliContext, home: Path, programs: PinnedPrograms) -> None:
+def _install(report: Reporter, home: Path, programs: PinnedPrograms) -> None:
     from headworks.operations.services.packages import install_pinned
 
-    install_pinned(home, programs, cli.message)
+    install_pinned(home, programs, report)

@@ -14,10 +14,6 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from headworks.cli.applied_spec import applied_spec
-from headworks.cli.context import CliContext
-from headworks.cli.text import Display, columns
-from headworks.cli.topics.tables import parse_position
 from headworks.client import Answer, Client, name_of
 from headworks.config.run_environment import Launch
 from headworks.connectors.table import SOURCES, parse_address, shown_address
@@ -25,6 +21,9 @@ from headworks.errors import Error, NotFound, Refused, from_dict
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import StageSpec
 from headworks.names import short
+from headworks.operations.applied_spec import applied_spec
+from headworks.operations.listener import Reporter
+from headworks.operations.topics.positions import parse_position
 from headworks.stage.replay import STORED, Outcome, Replay
 from headworks.system import stage_history
 from headworks.system.runs.spawn_request import Installation, expand
@@ -32,36 +31,35 @@ from headworks.system.runs.spawn_request import Installation, expand
 WAIT_S = 10.0
 
 
-def replay(cli: CliContext, name: str, start: str, target: str | None, *, confirmed: bool) -> None:
-    """Move the positions of a stage, or only show the new ones."""
-    client = cli.client()
+def move_positions(
+    client: Client, name: str, start: str, target: str | None, *, confirmed: bool, report: Reporter
+) -> Answer:
+    """Compute the new positions, store them if `confirmed`, and return `hw.replay/1`."""
     platform = applied_spec(client)
     unit = platform.units.get(name if "/" in name else f"main/{name}")
     if unit is None or unit.stage is None:
         stages = ", ".join(sorted(short(known) for known, spec in platform.units.items() if spec.stage)) or "none"
         raise NotFound(f"cannot find the stage {name[:80]}", hint=f"stages on this node: {stages}")
-    launch = expand(Installation(str(cli.home), secret=b""), platform, unit, f"{unit.full_name}#0")
+    launch = expand(Installation(str(client.home), secret=b""), platform, unit, f"{unit.full_name}#0")
     spec = _with_target(msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec), target)
     if not SOURCES[parse_address(spec.source).kind].replayable:
         hint = "replay a stage that reads its topic instead"
         raise Refused(f"cannot replay {name}: its source cannot be read again", hint=hint)
     in_topic = parse_position(start) if parse_address(spec.source).in_kafka and start != STORED else None
-    home = stage_history.stage_home(cli.home, stage_history.load(cli.home), platform.name, unit)
+    home = stage_history.stage_home(client.home, stage_history.load(client.home), platform.name, unit)
     request = Replay(spec, home, start, in_topic)
-    outcome = _run(cli.home, unit, launch, request)
+    outcome = _run(client.home, unit, launch, request)
     if outcome.error is not None:
         raise from_dict(outcome.error)
     if confirmed:
         with _stopped(client, unit):
-            outcome = _run(cli.home, unit, launch, replace(request, is_dry_run=False))
+            outcome = _run(client.home, unit, launch, replace(request, is_dry_run=False))
     if outcome.error is not None:
         for moved in dict.fromkeys(move.target for move in outcome.moves):
-            cli.message(f"the position for {moved} was moved", "yellow")
+            report(f"the position for {moved} was moved", "yellow")
         raise from_dict(outcome.error)
     positions = msgspec.to_builtins(outcome.moves)
-    cli.show({"schema": "hw.replay/1", "stage": unit.full_name, "done": confirmed, "positions": positions}, _view)
-    if not confirmed:
-        cli.message("nothing was changed; add --yes to move the positions")
+    return {"schema": "hw.replay/1", "stage": unit.full_name, "done": confirmed, "positions": positions}
 
 
 def _with_target(spec: StageSpec, target: str | None) -> StageSpec:
@@ -117,9 +115,3 @@ def _run(home: Path, unit: UnitSpec, launch: Launch, request: Replay) -> Outcome
     if result.returncode:
         raise Error(f"cannot move the positions: the replay program exited with status {result.returncode}")
     return msgspec.json.decode(result.stdout, type=Outcome)
-
-
-def _view(answer: Answer, display: Display) -> list[str]:
-    fields = ("target", "partition", "from", "to")
-    rows = [["-" if move[field] is None else str(move[field]) for field in fields] for move in answer["positions"]]
-    return columns([field.upper() for field in fields], rows, display)

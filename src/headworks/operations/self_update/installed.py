@@ -12,20 +12,19 @@ import os
 import sys
 from pathlib import Path
 
-from headworks.cli import platform_start
-from headworks.cli.commands.debug import change_system
-from headworks.cli.context import CliContext
-from headworks.cli.drift import is_of_another_installation
-from headworks.client import find_home
+from headworks.client import Answer, find_home
 from headworks.client.boot import connect_to_boot
 from headworks.errors import Error, Refused
 from headworks.home import Layout
 from headworks.host import boot_process
+from headworks.operations import platform_start
+from headworks.operations.drift import is_of_another_installation
+from headworks.operations.listener import Reporter
+from headworks.operations.system_process import change_system
 
 
-def use_installed(cli: CliContext) -> None:
-    """Restart the system process, or raise Error. On success, the next boot process gets the new code too."""
-    home = cli.home
+def use_installed(report: Reporter, home: Path) -> Answer:
+    """Restart the system process and return its status. On success, the next boot process gets the new code too."""
     if is_of_another_installation(home):
         message = (
             "cannot use the installed Headworks: `hw self-update` has pinned this platform to another installation"
@@ -36,19 +35,16 @@ def use_installed(cli: CliContext) -> None:
     other = _other_installation(home)
     if not other:
         boot_process.start_system_with(home, platform_start.system_argv(home))
-    status = change_system(cli, "restart")
+    status = change_system(home, "restart")
     if status["state"] != "up" or status["pid"] == before:
         hint = "units keep running; run `hw doctor` for details, or install the previous version and rerun this command"
         raise Error("cannot start the system process of the installed Headworks", hint=hint)
     if other:
         change = f"to switch to this installation, run `{find_home.command(home)} up -d` and rerun this command"
-        cli.message(f"the platform still uses the installation that started it, {other}; {change}", "yellow")
+        report(f"the platform still uses the installation that started it, {other}; {change}", "yellow")
     else:
         boot_process.renew_code(home)  # after a reboot, the copy in the home is what runs
-    message = (
-        f"{cli.platform} now runs the installed Headworks {cli.client().platform()['version']}; units kept running"
-    )
-    cli.show({"schema": "hw.system/1", **status}, lambda *_: [message])
+    return status
 
 
 def _other_installation(home: Path) -> str:

@@ -9,7 +9,7 @@
 * A system process or session that runs code from before an update. The system process replaces the broker automatically
   (`system/processes/own_process.py`).
 
-`hw doctor` reports the same problems: `checks/units.py`, `checks/processes.py`.
+`hw doctor` reports the same problems: `doctor/units.py`, `doctor/processes.py`.
 """
 
 from __future__ import annotations
@@ -19,11 +19,8 @@ import time
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import headworks
-from headworks.cli.context import CliContext
-from headworks.cli.machine_hints import missing_folders, other_cases
 from headworks.client import Answer, Client
 from headworks.config.reading.applied_from import (
     AppliedFrom,
@@ -38,26 +35,25 @@ from headworks.host import installed_code
 from headworks.host.processes import running_pid
 from headworks.names import short
 from headworks.operations.applied_files import FILE_S_MAX, edited, files_read
-
-if TYPE_CHECKING:
-    pass
+from headworks.operations.listener import Reporter
+from headworks.operations.machine_hints import missing_folders, other_cases
 
 NAMED_MAX = 5
 STARTED_S = 10.0  # a younger process may not have recorded its code digest yet
 
 
-def warn_of_edits(cli: CliContext, client: Client) -> None:
-    """Warn on stderr about unapplied edits. An unreachable platform is left for the command itself to report."""
+def warn_of_edits(report: Reporter, client: Client) -> None:
+    """Warn about unapplied edits. An unreachable platform is left for the command itself to report."""
     with suppress(Error):
         answer: Answer = Client(client.home, read_s=2.0).call("GET", "/v1/platform")
         if text := edited(client.home, answer["digest"]):
-            cli.message(text, "yellow")
+            report(text, "yellow")
 
 
-def warn_of_outdated(cli: CliContext, client: Client, restarted: Collection[str] = ()) -> None:
-    """Warn on stderr about services that use the old contents of a file, except those being `restarted`."""
+def warn_of_outdated(report: Reporter, client: Client, restarted: Collection[str] = ()) -> None:
+    """Warn about services that use the old contents of a file, except those being `restarted`."""
     for line in outdated(client, restarted):
-        cli.message(line, "yellow")
+        report(line, "yellow")
 
 
 def outdated(client: Client, restarted: Collection[str] = ()) -> list[str]:

@@ -9,11 +9,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from headworks.cli.commands.topic import connected
-from headworks.cli.context import CliContext
-from headworks.cli.topics.export_import import read_files, write_files
+from headworks.client import Client
 from headworks.errors import Error, NotFound
 from headworks.home import Layout
+from headworks.operations.listener import Reporter
+from headworks.operations.topics.connection import connected
+from headworks.operations.topics.export_import import read_files, write_files
 from headworks.streams import address
 from headworks.streams.client.connect import connect
 from headworks.streams.log import topic_metadata
@@ -21,7 +22,7 @@ from headworks.streams.log import topic_metadata
 UNLIMITED = {"retention.ms": "-1", "retention.bytes": "-1"}
 
 
-def import_topic(cli: CliContext, copy: Path, name: str, new_name: str) -> str:
+def import_topic(report: Reporter, client: Client, copy: Path, name: str, new_name: str) -> str:
     """A temporary broker recovers the copy's files, and completes their transactions. Returns a note for the user."""
     topic = topic_metadata.load(copy / Layout.TOPIC_SETTINGS)[0].get(name)
     if topic is None:
@@ -35,11 +36,11 @@ def import_topic(cli: CliContext, copy: Path, name: str, new_name: str) -> str:
             if not any(line.startswith(b"listening on") for line in broker.stdout):
                 raise Error("cannot open the topics of the backup")
             with connect(address.bootstrap_of(str(copy), "embedded")) as source:
-                write_files(cli, source, name, copy.parent / "export")
+                write_files(report, source, name, copy.parent / "export")
         finally:
             broker.kill()
-    with connected(cli) as (cluster, about):
+    with connected(client) as (cluster, about):
         read_files(
-            cli, cluster, copy.parent / "export", topic=new_name, embedded=not about["engine"].startswith("kafka")
+            report, cluster, copy.parent / "export", topic=new_name, embedded=not about["engine"].startswith("kafka")
         )
     return f"its records never expire; delete it with `hw topic rm {new_name}` when you are done"

@@ -6,8 +6,8 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from headworks.cli.checks import CheckedPlatform, Problem
 from headworks.names import short, short_names
+from headworks.operations.doctor import CheckedPlatform, Problem
 
 OF_BROKER = ("topics:broker", "topics:listener")
 

@@ -1,4 +1,4 @@
-"""`hw topic export` and `hw topic import`. Called by `commands/topic.py`.
+"""`hw topic export` and `hw topic import`. Called by `cli/commands/topic.py`.
 
 An export consists of:
 
@@ -31,11 +31,11 @@ from typing import Annotated
 import google_crc32c
 import msgspec
 
-from headworks.cli.context import CliContext
-from headworks.cli.text import many
-from headworks.cli.topics.tables import partitions_of
 from headworks.errors import Conflict, Corrupt, Refused, Unavailable
 from headworks.files import replace, sync_tree
+from headworks.operations.listener import Reporter
+from headworks.operations.topics.records import partitions_of
+from headworks.sizes import many
 from headworks.streams.client import topics
 from headworks.streams.client.interface import END, START, KafkaClient, StoredBatch, TopicPartition
 from headworks.streams.log.producer_state import TRANSACTIONAL
@@ -57,7 +57,7 @@ class _Manifest(msgspec.Struct):
     name: str = ""
 
 
-def write_files(cli: CliContext, cluster: KafkaClient, name: str, folder: Path) -> None:
+def write_files(report: Reporter, cluster: KafkaClient, name: str, folder: Path) -> None:
     """Export the topic's current records. A failed export is removed again."""
     partitions = partitions_of(cluster, name)
     if (folder / ABOUT).exists():
@@ -76,7 +76,7 @@ def write_files(cli: CliContext, cluster: KafkaClient, name: str, folder: Path) 
     except BaseException:
         _remove_created(created)
         raise
-    cli.message(f"exported {many(count, 'record')} from {name} to {folder}")
+    report(f"exported {many(count, 'record')} from {name} to {folder}")
 
 
 def _remove_created(created: list[Path]) -> None:
@@ -130,7 +130,7 @@ def without_producer(header: BatchHeader, batch: bytes) -> bytes:
 
 
 def read_files(
-    cli: CliContext, cluster: KafkaClient, folder: Path, *, topic: str | None = None, embedded: bool = False
+    report: Reporter, cluster: KafkaClient, folder: Path, *, topic: str | None = None, embedded: bool = False
 ) -> None:
     """Import an export. `topic` overrides its topic name; `embedded` is true for the embedded broker."""
     with _alone(folder):
@@ -150,12 +150,12 @@ def read_files(
             message = f"cannot import all of {folder} to {name} ({error.message})"
             raise Unavailable(message, hint=_AGAIN, code=error.code) from error
         except (KeyboardInterrupt, SystemExit):
-            cli.message(f"{folder} was only partly imported into {name}; {_AGAIN}")
+            report(f"{folder} was only partly imported into {name}; {_AGAIN}")
             raise
     before = sum(ends.values()) - sum(starts.values())
-    cli.message(f"{many(count, 'record')} written to {name}" + (f"; {before} already present" if before else ""))
+    report(f"{many(count, 'record')} written to {name}" + (f"; {before} already present" if before else ""))
     if foreign:
-        cli.message(f"other producers wrote {many(foreign, 'record')} to {name}, interleaved with the import", "yellow")
+        report(f"other producers wrote {many(foreign, 'record')} to {name}, interleaved with the import", "yellow")
 
 
 @contextmanager

@@ -16,11 +16,7 @@ from datetime import UTC, tzinfo
 from math import inf
 from typing import IO, Any
 
-from headworks.cli.applied_spec import applied_spec
-from headworks.cli.context import CliContext
-from headworks.cli.text import many
-from headworks.cli.topics.records import parse_headers, writable_topic
-from headworks.client import Answer
+from headworks.client import Answer, Client
 from headworks.connectors.csv_files.columns import Column, resolve_types
 from headworks.connectors.csv_files.decoding import FALLBACK, detect_encoding
 from headworks.connectors.csv_files.layout import CsvOptions, detect_layout
@@ -30,6 +26,10 @@ from headworks.errors import Refused
 from headworks.model.device_values import parse_zone
 from headworks.model.field_types import TEXT
 from headworks.model.specs import DEFAULT_RETENTION_S, TopicSpec
+from headworks.operations.applied_spec import applied_spec
+from headworks.operations.listener import Reporter
+from headworks.operations.topics.records import parse_headers, writable_topic
+from headworks.sizes import many
 from headworks.stage.fields import Interpreter
 from headworks.streams.client import dead_letters
 from headworks.streams.client.conversion import ReadRecords
@@ -112,13 +112,20 @@ def _interpreter(entries: Collection[str], zone: tzinfo) -> Interpreter:
 
 
 def import_csv(
-    cli: CliContext, cluster: KafkaClient, name: str, options: CsvOptions, choice: Mapping[str, Any], *, about: Answer
+    client: Client,
+    cluster: KafkaClient,
+    name: str,
+    options: CsvOptions,
+    choice: Mapping[str, Any],
+    *,
+    about: Answer,
+    report: Reporter,
 ) -> None:
     """Write one record per row of `choice["csv_file"]`, or none if any row is invalid."""
     spec, source = writable_topic(cluster, name, about), choice["csv_file"]
     key = None if choice["key"] is None else choice["key"].encode("utf-8", "surrogateescape")
     headers = dead_letters.signed(Record(key, b"", parse_headers(choice["headers"])), "hw", spec).headers
-    zone = parse_zone(applied_spec(cli.client()).zone) if options.fields else UTC
+    zone = parse_zone(applied_spec(client).zone) if options.fields else UTC
 
     def completed(row: Record) -> Record:
         return row._replace(key=row.key or key, headers=headers + row.headers)
@@ -139,11 +146,11 @@ def import_csv(
             hint = "; ".join(filter(None, ["nothing was written", error.hint]))
             raise Refused(spelled(f"cannot import {source.name}: {error.message}"), hint=spelled(hint)) from None
         if table.encoding == FALLBACK and not options.encoding:
-            cli.message(f"the file is not UTF-8; reading it as {FALLBACK} (override with --encoding)", "yellow")
+            report(f"the file is not UTF-8; reading it as {FALLBACK} (override with --encoding)", "yellow")
         for warning in table.warnings:
-            cli.message(spelled(warning), "yellow")
+            report(spelled(warning), "yellow")
         if table.layout.title_rows:
-            cli.message(f"skipped {many(table.layout.title_rows, 'title row')} above the header")
+            report(f"skipped {many(table.layout.title_rows, 'title row')} above the header")
         producer, written = cluster.producer(), 0
         try:
             for batch in _batches(completed(row) for _, row in table):
@@ -151,8 +158,8 @@ def import_csv(
                 written += len(batch)
         finally:
             if written < total:
-                cli.message(f"the import is incomplete: {written:,} of {total:,} records were acknowledged", "yellow")
-    cli.message(f"{many(total, 'record')} written to {name}")
+                report(f"the import is incomplete: {written:,} of {total:,} records were acknowledged", "yellow")
+    report(f"{many(total, 'record')} written to {name}")
 
 
 def _batches(records: Iterator[Record]) -> Iterator[list[Record]]:

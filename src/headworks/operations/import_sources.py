@@ -1,6 +1,6 @@
 """The read-only inputs of `hw import`: the machine's crontabs and systemd units, and JavaScript exports.
 
-Read next: `commands/import_file.py`.
+Read next: `cli/commands/import_file.py`.
 """
 
 from __future__ import annotations

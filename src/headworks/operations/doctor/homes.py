@@ -13,10 +13,10 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any
 
-from headworks.cli.checks import CheckedPlatform, Problem, Remark
 from headworks.durations import span
 from headworks.errors import Corrupt
 from headworks.home import Layout
+from headworks.operations.doctor import CheckedPlatform, Problem, Remark
 from headworks.sizes import size
 from headworks.sockets import PATH_BYTES_MAX
 

@@ -1,0 +1,59 @@
+"""Lists and runs the checks of `hw doctor`."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from headworks.client import Answer
+from headworks.file_timeouts import in_time
+from headworks.operations.doctor import (
+    Check,
+    CheckedPlatform,
+    Problem,
+    Remark,
+    conditions,
+    homes,
+    installation,
+    machine,
+    processes,
+    units,
+)
+
+CHECK_S_MAX = 20.0  # timeout of a check that was not requested by name
+
+
+def all_checks() -> dict[str, Check]:
+    """All checks by ID, in reporting order."""
+    checks = [
+        *homes.CHECKS,
+        *installation.CHECKS,
+        *machine.CHECKS,
+        *processes.CHECKS,
+        *units.CHECKS,
+        *conditions.CHECKS,
+    ]
+    by_id: dict[str, Check] = {check.__name__.replace("_", "-"): check for check in checks}
+    assert len(by_id) == len(checks), "two checks have the same name"
+    return by_id
+
+
+def examine(place: CheckedPlatform, checks: dict[str, Check]) -> Answer:
+    """Run the checks and return their results as `hw.doctor/1`."""
+    results = []
+    for name, check in checks.items():
+        remarks = []
+        try:
+            findings = list(check(place)) if place.thorough else in_time(partial(list, check(place)), CHECK_S_MAX)
+            troubles = [finding._asdict() for finding in findings if isinstance(finding, Problem)]
+            remarks = [finding.text for finding in findings if isinstance(finding, Remark)]
+        except Exception as error:  # report the failure as a problem and continue with the other checks
+            troubles = [
+                Problem(
+                    f"cannot run this check ({type(error).__name__}: {error})",
+                    "fix the reported error and run the check again",
+                )._asdict()
+            ]
+        place.reported.extend(trouble["text"] for trouble in troubles)
+        title = (check.__doc__ or name).strip().splitlines()[0]
+        results.append({"name": name, "title": title, "ok": not troubles, "troubles": troubles, "remarks": remarks})
+    return {"schema": "hw.doctor/1", "home": str(place.home), "checks": results}

@@ -1,0 +1,1 @@
+"""Reads, imports, exports, redrives and migrates the records of topics. Start with `connection.py`."""

@@ -1,0 +1,119 @@
+"""Connects to the broker that holds a platform's topics, even while the system process is unavailable."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from headworks.client import Answer, Client
+from headworks.errors import Error, NotFound, Unavailable
+from headworks.home import Layout
+
+if TYPE_CHECKING:
+    from headworks.streams.client.interface import KafkaClient
+
+
+START_S = 60.0  # for the broker's first start on a busy machine
+CONNECT_S = 5.0
+PATIENCE_S = 10.0
+
+
+@contextmanager
+def connected(client: Client, *, shared: bool = False) -> Iterator[tuple[KafkaClient, Answer]]:
+    """Connect to the broker, and yield the client with the platform's `hw.topics/1`.
+
+    With `shared`, connect to the cluster's topics even if this node has its own.
+    """
+    from headworks.config.cluster_connection import connection_of
+    from headworks.streams.client.connect import connect
+
+    home = client.home
+    try:
+        about = client.at_once().call("POST", "/v1/topics", timeout_s=START_S)
+    except Unavailable as error:
+        if error.code == "no_broker":
+            raise
+        from headworks.nodes import topic_location
+        from headworks.streams.address import read
+
+        address = read(home)  # the broker outlives the system process
+        if address is not None and _is_listening(address.host, address.port):
+            location = topic_location.read(home)
+            about = {"bootstrap": str(address), "engine": "embedded", "topics": {}, "faults": {}}
+            about["node"] = location.node if location.role == "uses" else ""
+        else:
+            about = client.call("POST", "/v1/topics", timeout_s=START_S)
+    local_bootstrap = about["bootstrap"]
+    if shared or _is_in_moving_unit(home):
+        about = _about_shared(home, about)
+    connection = connection_of(home, about["engine"]) or about["bootstrap"]
+    node = about.get("node")  # if set, this home's broker files do not apply; the link's directory has none
+    try:
+        with connect(connection, PATIENCE_S, home / Layout.LINK_FOLDER if node else home) as cluster:
+            if about["bootstrap"] != local_bootstrap:
+                _wait_for_link(cluster, about)
+            yield cluster, about
+    except Error as error:
+        if node and error.code == "no_such_topic" and _is_journal(error.message.rpartition(" ")[2]):
+            hint = f"internal topics are available only on {node}; use `hw logs` or `hw events` for all nodes"
+            raise NotFound(error.message, hint=hint, code=error.code) from error
+        if node and error.code == "broker_away":
+            text, hint = f"cannot reach the topics on {node}: connection lost", "run `hw status` for details"
+            raise Unavailable(text, hint=hint, code=error.code) from error
+        raise
+
+
+def shared_topics_node(home: Path) -> str:
+    """The node with the shared topics, if unprefixed names refer to this node's own topics; otherwise empty."""
+    from headworks.nodes import topic_location
+
+    location = topic_location.read(home)
+    return (location.node or "another node") if location.shared_address and not _is_in_moving_unit(home) else ""
+
+
+def _is_in_moving_unit(home: Path) -> bool:
+    """Whether the caller is a unit that uses the shared topics on a node that has its own."""
+    shared, unit_home = os.environ.get("HEADWORKS_SHARED_BOOTSTRAP"), os.environ.get("HEADWORKS_HOME", "")
+    return bool(shared) and shared == os.environ.get("HEADWORKS_BOOTSTRAP") and Path(unit_home) == home
+
+
+def _about_shared(home: Path, about: Answer) -> Answer:
+    """Adapt `hw.topics/1` to the shared topics, to which this node's declarations do not normally apply."""
+    from headworks.nodes import topic_location
+
+    location = topic_location.read(home)
+    if not location.shared_address or not about["engine"].startswith("embedded"):
+        return about
+    declared = about["topics"] if _is_in_moving_unit(home) else {}
+    remote = {"bootstrap": location.shared_address, "broker": "external", "node": location.node}
+    if location.kafka_url:
+        remote |= {"engine": location.kafka_url, "node": ""}
+    return {**about, **remote, "topics": declared, "faults": {}}
+
+
+def _wait_for_link(cluster: KafkaClient, about: Answer) -> None:
+    """Wait for the link and the remote broker. The system process has waited only for this node's broker."""
+    try:
+        cluster.persist(lambda: cluster.topics([]))
+    except Unavailable as error:
+        text = f"cannot reach the topics on {about['node'] or 'another node'}"
+        raise Unavailable(text, hint="check the node with `hw node ls`; nothing was written") from error
+
+
+def _is_journal(name: str) -> bool:
+    from headworks.streams.broker.journal_topics import is_reserved
+
+    return is_reserved(name)
+
+
+def _is_listening(host: str, port: int) -> bool:
+    import socket
+
+    try:
+        with socket.create_connection((host, port), CONNECT_S):
+            return True
+    except OSError:
+        return False

@@ -1,0 +1,115 @@
+"""Looks up topics and reads ranges of their records."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain
+
+import msgspec
+
+from headworks.client import Answer
+from headworks.errors import Corrupt, NotFound, Refused, Unavailable
+from headworks.model.specs import TopicSpec
+from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+from headworks.streams.log.record_batch import Record
+
+WAIT_MS = 1000
+
+
+def partitions_of(cluster: KafkaClient, name: str) -> list[TopicPartition]:
+    """The partitions of a topic. Raises NotFound, listing the available topics, if it does not exist."""
+    existing = cluster.topics()
+    if name not in existing and (damage := reported_damage(cluster).get(name)):
+        raise Corrupt(damage, hint="run `hw doctor records` for repair instructions")
+    if name not in existing:
+        hint = (
+            f"available topics: {', '.join(sorted(topic for topic in existing if not topic.startswith('__')))}"
+            if existing
+            else ""
+        )
+        raise NotFound(f"cannot find the topic {name}", hint=hint or "declare it under `topics:`", code="no_such_topic")
+    return [(name, part.number) for part in existing[name].partitions]
+
+
+def reported_damage(cluster: KafkaClient) -> dict[str, str]:
+    """The corruption that the embedded broker has reported."""
+    from headworks.streams.broker.problem_reports import damages
+
+    return {} if cluster.home is None else damages(cluster.home)
+
+
+def parse_headers(texts: Iterable[str]) -> tuple[tuple[str, bytes], ...]:
+    headers = []
+    for text in texts:
+        name, equals, value = text.partition("=")
+        if not equals or not name:
+            raise Refused(f"cannot parse the header {text!r}", hint="use NAME=VALUE")
+        headers.append((name, value.encode("utf-8", "surrogateescape")))
+    return tuple(headers)
+
+
+def follow_records(
+    cluster: KafkaClient, places: dict[TopicPartition, int], ends: Mapping[TopicPartition, int] | None
+) -> Iterator[tuple[int, Record]]:
+    """Yield records from `places`, which is advanced in place, up to `ends` or indefinitely."""
+    while ends is None or any(places[partition] < ends[partition] for partition in places):
+        wanted = places if ends is None else {partition: at for partition, at in places.items() if at < ends[partition]}
+        batches = cluster.persist(lambda wanted=wanted: list(cluster.fetch(wanted, WAIT_MS)))  # type: ignore[misc]
+        for batch in batches:
+            partition = (batch.topic, batch.partition)
+            for record in batch.records:
+                if record.offset >= places[partition] and (ends is None or record.offset < ends[partition]):
+                    yield batch.partition, record
+            places[partition] = batch.following
+        if ends is not None and not batches:
+            return
+
+
+def last_records(cluster: KafkaClient, ends: Mapping[TopicPartition, int], count: int) -> list[tuple[int, Record]]:
+    """Read at least the last `count` records of each partition, if it has that many.
+
+    Transactions and compaction leave gaps in the offsets, so this reads progressively further back.
+    """
+    starts, until, span = cluster.offsets(list(ends), START), dict(ends), count
+    records, counts = list[tuple[int, Record]](), Counter[int]()
+    while until := {key: at for key, at in until.items() if at > starts[key] and counts[key[1]] < count}:
+        positions = {key: max(starts[key], at - span) for key, at in until.items()}
+        earlier = list(follow_records(cluster, dict(positions), until))
+        counts.update(partition for partition, _ in earlier)
+        records, until, span = earlier + records, positions, 2 * span
+    return records
+
+
+def newest(records: Iterable[tuple[int, Record]], count: int) -> list[tuple[int, Record]]:
+    """The newest `count` among the last records of each partition, in timestamp order."""
+    last = defaultdict[int, deque[tuple[int, Record]]](lambda: deque(maxlen=count))
+    for item in records:
+        last[item[0]].append(item)
+    return sorted(chain(*last.values()), key=_time_order)[-count:]
+
+
+def newest_records(cluster: KafkaClient, name: str, count: int) -> list[tuple[int, Record]]:
+    """The newest records of a topic with their partitions, in timestamp order."""
+    return newest(last_records(cluster, cluster.offsets(partitions_of(cluster, name), END), count), count)
+
+
+def _time_order(item: tuple[int, Record]) -> tuple[int, int]:
+    return item[1].timestamp_ms, item[1].offset
+
+
+def writable_topic(cluster: KafkaClient, name: str, about: Answer) -> TopicSpec | None:
+    """Wait until the topic exists, and return its declaration if it has one."""
+    declared = about["topics"].get(name)
+
+    def check_exists() -> None:
+        """A declared topic may not have been created yet."""
+        if declared is not None and name not in cluster.topics():
+            raise Unavailable(
+                f"cannot write to {name}: the topic is declared but has not been created yet",
+                hint=about["faults"].get(name, ""),
+            )
+
+    cluster.persist(check_exists)
+    partitions_of(cluster, name)
+    return None if declared is None else msgspec.convert(declared, TopicSpec)
