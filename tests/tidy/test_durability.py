@@ -46,7 +46,7 @@ UNSYNCED = {
         "operations/releases/git_hooks.py:_one_at_a_time", "sockets.py:listen", "stage/parquet.py:open",
         "stage/positions/parquet_slots.py:swap_claim",
         "streams/log/journal.py:_take_folder", "streams/log/log.py:open", "*/redo_replay.py:recover",
-        "system/api/sockets.py:close", "operations/topics/migration.py:_paused",
+        "operations/topics/migration.py:_paused",
         "operations/offsite/shipping.py:locked",
     ),
     "logs and histories, which may lose their newest lines": (

@@ -23,6 +23,7 @@ BAD = {
     "pure": ("headworks/core/decide.py", "import time"),
     "console": ("headworks/console/tab.py", "import headworks.system"),
     "operations": ("headworks/operations/listener.py", "import click"),
+    "api-above-nodes": ("headworks/system/nodes/peers.py", "import headworks.system.api"),
     "boot-alone": ("hwboot/wire.py", "import headworks.errors"),
     "health-only-reports": ("headworks/core/fold.py", "import headworks.core.health.machine"),
     "boot-known-by-host": ("headworks/client/offline.py", "import hwboot"),

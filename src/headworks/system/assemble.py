@@ -26,7 +26,6 @@ from headworks.host.permissions import close_to_others
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
 from headworks.system import stage_history
-from headworks.system.api.sockets import ApiSockets
 from headworks.system.boot.connection import BootConnection
 from headworks.system.clock_monitor import ClockMonitor
 from headworks.system.context import SystemContext
@@ -58,6 +57,7 @@ from headworks.system.startup import store_repair
 from headworks.system.startup.next_config import apply_next_config
 from headworks.system.startup.steady_clock import clock_of
 from headworks.system.startup.version_trial import OwnVersion
+from headworks.system.transport.sockets import ApiSockets
 from headworks.system.triggers.changed_files import FileWatcher
 from headworks.system.triggers.input_watcher import InputWatcher
 from headworks.system.triggers.store_changes import StoreWatcher

@@ -6,7 +6,6 @@ from msgspec import Struct
 
 from headworks.host.clock import Clock
 from headworks.store import Store
-from headworks.system.api.sockets import ApiSockets
 from headworks.system.boot.connection import BootConnection
 from headworks.system.journals.history import History
 from headworks.system.loop.controller import Controller
@@ -21,6 +20,7 @@ from headworks.system.runs.log_subscriptions import LogSubscriptions
 from headworks.system.runs.spawn_request import Installation
 from headworks.system.runs.usage_meter import Meter
 from headworks.system.startup.version_trial import OwnVersion
+from headworks.system.transport.sockets import ApiSockets
 from headworks.system.unit_data.unit_data import UnitData
 
 

@@ -16,7 +16,6 @@ from msgspec.structs import asdict
 from headworks.config.known_secrets import KnownSecrets
 from headworks.system.api.application import application, for_nodes
 from headworks.system.api.context import ApiContext
-from headworks.system.api.server import Server
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.cleanup.housekeeping import keep_house
 from headworks.system.cleanup.reserve_keeper import ReserveKeeper
@@ -36,6 +35,7 @@ from headworks.system.proxy.renewal import CertificateRenewal
 from headworks.system.replicas.catalog import ReplicaCatalog
 from headworks.system.replicas.guards import await_restart_turn
 from headworks.system.secrets.distribution import SecretDistribution
+from headworks.system.transport.server import Server
 
 
 def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContext:

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from headworks.host.boot_client import BootClient
-from headworks.system.api.sockets import ApiSocket, ApiSockets
 from headworks.system.boot.messages import API_SOCKET
 from headworks.system.runs.spawn_request import Installation
+from headworks.system.transport.sockets import ApiSocket, ApiSockets
 from support.boot import Node, a_node
 
 

@@ -13,7 +13,7 @@ from headworks.client.calls import exchange
 from support.platform import Platform, running, service
 
 REPLACED = 5
-LOAD = "import headworks.system.__main__, headworks.system.api.application, headworks.system.api.server"
+LOAD = "import headworks.system.__main__, headworks.system.api.application, headworks.system.transport.server"
 PAUSE_S = 0.005
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from headworks.http_client import answer_of
 from headworks.sockets import listen
-from headworks.system.api.server import CONNECTIONS_MAX, Server
+from headworks.system.transport.server import CONNECTIONS_MAX, Server
 from support.waiting import until
 
 LINE = "{} /{} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{{}}"

@@ -18,7 +18,8 @@ from headworks.values import open_values
 async def begin(folder):
     await (await open_store(folder)).close()
     await (await open_values(folder)).close()
-    from headworks.system.api import application, server
+    from headworks.system.api import application
+    from headworks.system.transport import server
     server.Server(application.application(None))
 
 for name in LATER[int(sys.argv[2]):]:

@@ -5,7 +5,7 @@ sent and can be tracked by its ID. Only the platform's user and root have access
 credentials. Other nodes authenticate with certificates and can reach a subset (`for_nodes`).
 
 Each module in this package is named after a resource and declares its endpoints (`endpoints.py`): `GET /v1/units` is in
-`units.py`, and the unit-facing `GET /v1/self/values` is in `values.py`. `server.py` serves the socket.
+`units.py`, and the unit-facing `GET /v1/self/values` is in `values.py`. `transport/server.py` serves the socket.
 """
 
 from __future__ import annotations
@@ -23,11 +23,10 @@ from headworks.http_client import has_two_lengths
 from headworks.http_server import error_response, json_response
 from headworks.nodes.calls import NO_MEMBER, STORE_PATH, TUNNEL_PATH
 from headworks.nodes.identity import edge_denied
-from headworks.system.api import all_nodes, channel, live, node_responses
+from headworks.system.api import all_nodes, channel, live, node_responses, served_store
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Endpoint, Http, endpoints
 from headworks.system.api.request_body import calling_edge, is_for_units, unit_of
-from headworks.system.nodes import served_store
 
 ENDPOINTS = endpoints()  # imports all handlers before the first request
 

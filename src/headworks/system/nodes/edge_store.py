@@ -5,7 +5,7 @@ copy of a singleton. Ownership is recorded in the store, so a lease can be renew
 
     /edge-lease/NODE/ID    attached to that lease
 
-Served by `served_store.py`.
+Served by `api/served_store.py`.
 """
 
 from __future__ import annotations

@@ -33,7 +33,7 @@ from headworks.streams import handover
 from headworks.system.boot.messages import NODE_SOCKET
 
 if TYPE_CHECKING:
-    from headworks.system.api.server import Server
+    from headworks.system.transport.server import Server
 
 SILENT_MAX = HANDSHAKES_MAX = GUESTS_MAX = 100
 HANDSHAKE_S = 5.0

@@ -66,13 +66,13 @@ from headworks.system.runs.start_permits import StartPermits
 
 if TYPE_CHECKING:
     from headworks.nodes.invitation import Invitation
-    from headworks.system.api.server import Server
     from headworks.system.nodes.addresses import Addresses
     from headworks.system.nodes.cluster_apps import ClusterApps
     from headworks.system.nodes.cluster_store import ClusterStore
     from headworks.system.nodes.listener import NodeListener
     from headworks.system.nodes.peers import Peers
     from headworks.system.nodes.published_ports import PublishedPorts
+    from headworks.system.transport.server import Server
 
 JOINED_S = 30.0  # for a new node to reach the cluster store
 AGAIN_S = 5.0

@@ -3,7 +3,7 @@
 Most of a system process's startup is spent on imports. For `hw debug system restart`, boot therefore starts the new
 process while the old one is still serving, and identifies the old one in HEADWORKS_PREDECESSOR. The new process imports
 its modules, asks boot to stop the old one, and loads the state once that has exited. Meanwhile, requests queue in the
-sockets of `api/sockets.py`.
+sockets of `transport/sockets.py`.
 
 Without the variable (the last process was killed, or boot is older) there is nothing to wait for. Called by
 `__main__.py`. Boot's side is in `hwboot/system_process.py`.
@@ -26,7 +26,7 @@ AGAIN_S = 0.1
 LATER = (  # lazy imports that the first response needs
     "headworks.store.sqlite.engine",
     "headworks.system.api.application",
-    "headworks.system.api.server",
+    "headworks.system.transport.server",
     "headworks.values.embedded",
     "uvicorn.lifespan.off",
 )

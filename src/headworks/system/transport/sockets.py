@@ -6,7 +6,7 @@ each. A request that arrives during a restart waits in the listen queue for the 
 Boot indexes each socket by the inode number of its file, which the kernel cannot reuse while the duplicate is open. A
 socket whose file was removed or replaced is therefore never adopted.
 
-Created by `assemble.py` and served by `api/server.py`.
+Created by `assemble.py` and served by `server.py`.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Each request carries its sender's UID from the peer credentials; a client's own claims are never trusted. Other nodes
 are identified by their certificates: `system/nodes/listener.py` accepts them for a separate server.
 
-Read next: `headworks/http_server.py` (the base, shared with the console) and `application.py`.
+Read next: `headworks/http_server.py` (the base, shared with the console) and `api/application.py`.
 """
 
 from __future__ import annotations

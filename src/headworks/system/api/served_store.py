@@ -39,7 +39,7 @@ def endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
 
 
 def tunnel_endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
-    """The handler of /v1/nodes/tunnel: see `tunnels.py`."""
+    """The handler of /v1/nodes/tunnel: see `nodes/tunnels.py`."""
 
     async def tunnel(socket: WebSocket) -> None:
         await socket.accept()
