@@ -3,7 +3,7 @@ site_dir: build/site
 use_directory_urls: false
 strict: true
 hooks: [scripts/docs_hooks.py]
-plugins: [search]
+plugins: [search, offline]
 
 theme:
   name: material
@@ -135,6 +135,10 @@ nav:
           - reference/import-keys.md
       - known-flaws.md
       - benchmarks.md
+      - CHANGELOG.md
   - Contribute:
       - contributors/index.md
+      - CONTRIBUTING.md
+      - ARCHITECTURE.md
       - contributors/making-changes.md
+      - SECURITY.md

@@ -9,6 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from support.browser import chromium
 from support.docs import ROOT
 
 
@@ -27,6 +28,11 @@ def test_site_builds_with_search_and_without_external_assets(tmp_path: Path) -> 
         html = (tmp_path / source.relative_to(ROOT / "docs").with_suffix(".html")).read_text()
         assert not re.search(r'<(?:link|script|img)\b[^>]*"https?://', html), source
         assert not re.search(r"<p>```|^\|---", html, re.MULTILINE), f"{source} has an unrendered code block or table"
+    with chromium() as browser:
+        page = browser.new_page()
+        page.goto((tmp_path / "guides/services.html").as_uri())
+        page.get_by_role("textbox", name="Search").press_sequentially("invariants")
+        page.locator(".md-search-result__link[href*='ARCHITECTURE.html']").first.wait_for(timeout=120_000)
 
 
 def test_broken_links_and_anchors_fail_the_build(tmp_path: Path) -> None:
