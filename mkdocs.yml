@@ -47,6 +47,7 @@ nav:
   - Move data:
       - guides/topics.md
       - guides/stages.md
+      - guides/cookbook.md
       - guides/readings.md
       - guides/modbus.md
       - guides/opcua.md
@@ -102,6 +103,8 @@ nav:
           - reference/kafka.md
           - reference/fields.md
           - reference/stage-sql.md
+          - reference/stage-state.md
+          - reference/alert-rules.md
           - reference/stage-windows.md
           - reference/stage-processes.md
           - reference/stage-positions.md

@@ -5,7 +5,7 @@
 
 Each program processes the same backlog from the embedded broker. CPU time runs from the start of its process until its
 output is complete, and excludes the broker. Every output is compared with the expected values.
-The workload `fields` is compared with a stage that copies, in place of the loop.
+The workloads in `BASELINES` are compared with a simpler stage, in place of the loop.
 
 Read next: stage_workloads.py, stage_loop.py, stage_quix.py.
 """
@@ -43,6 +43,7 @@ from support.waiting import wait_for
 HERE = Path(__file__).resolve().parent
 QUIX_VERSION = "3.28.1"
 POLL_S, RUN_S_MAX = 0.5, 600
+BASELINES = {"fields": "copy", "state": "sql"}
 PROGRAMS = ("stage", "loop", "quix")
 
 
@@ -123,6 +124,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--only", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
     parser.add_argument("--records", type=int, default=200_000)
+    parser.add_argument("--keys", type=int, default=KEYS, help="not for `window`")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--no-quix", action="store_true", help="skip Quix Streams")
     parser.add_argument("--tools", type=Path, default=HERE.parent / "build" / "peers", help="where Quix is installed")
@@ -137,15 +139,15 @@ def main() -> None:
         f"| workload | stage ÷ loop | Quix {QUIX_VERSION} ÷ stage "
         "| CPU µs per record: stage / loop / Quix | peak MB: stage / loop / Quix |\n|---|---|---|---|---|"
     )
-    home, rows = own_folder(prefix="hw-bench-"), readings(options.records)
+    home, rows = own_folder(prefix="hw-bench-"), readings(options.records, options.keys)
     try:
         with running(home) as broker:
             fill_source(broker.address, rows)
             for name in options.only:
                 samples = defaultdict(list)
-                for program in ["stage", "copy"] * options.rounds if name == "fields" else [*pythons] * options.rounds:
-                    if program == "copy":
-                        samples["loop"].append(measure("copy", "stage", sys.executable, broker.address, rows))
+                for program in (["stage", "baseline"] if name in BASELINES else [*pythons]) * options.rounds:
+                    if program == "baseline":
+                        samples["loop"].append(measure(BASELINES[name], "stage", sys.executable, broker.address, rows))
                     elif (program, name) != ("quix", "sqlite"):
                         samples[program].append(measure(name, program, pythons[program], broker.address, rows))
                 print(table_row(name, samples), flush=True)

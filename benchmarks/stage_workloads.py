@@ -27,13 +27,13 @@ KEYS, BATCH_RECORDS, INTERVAL_MS, WINDOW_MS = 100, 500, 10, 60_000
 Row = dict[str, Any]
 
 
-def readings(count: int) -> list[Row]:
+def readings(count: int, keys: int = KEYS) -> list[Row]:
     """Rows of 12 fields and about 200 bytes of JSON. Temperatures are binary fractions, so their sums are exact."""
     rng = random.Random(0)
     return [
         {
             "n": n,
-            "sensor": f"sensor-{n % KEYS:03}",
+            "sensor": f"sensor-{n % keys:03}",
             "site": f"plant-{n % 7}",
             "quality": "good" if n % 10 else "bad",
             "celsius": rng.randrange(60, 140) / 4,
@@ -66,6 +66,15 @@ def fill_source(bootstrap: str, rows: Sequence[Row]) -> None:
 def _filtered(rows: Sequence[Row]) -> list[Row]:
     good = (row for row in rows if row["quality"] == "good")
     return [{"n": row["n"], "sensor": row["sensor"], "fahrenheit": row["celsius"] * 1.8 + 32} for row in good]
+
+
+def _differences(rows: Sequence[Row]) -> list[Row]:
+    last, results = dict[str, float](), []
+    for row in rows:
+        before, last[row["sensor"]] = last.get(row["sensor"]), row["celsius"]
+        if row["quality"] == "good":
+            results.append({"n": row["n"], "sensor": row["sensor"], "rise": before and row["celsius"] - before})
+    return results
 
 
 def _selected(rows: Sequence[Row]) -> list[Row]:
@@ -160,6 +169,7 @@ class Workload(NamedTuple):
 
 
 FILTER = "select n, sensor, celsius * 1.8 + 32 as fahrenheit from records where quality = 'good'"
+DELTA = "select n, sensor, celsius - previous.celsius as rise from records where quality = 'good'"
 AGGREGATE = "select key, count(*) as n, avg(celsius) as mean, max(celsius) as peak from records group by key"
 FIELDS = {
     "n": "int",
@@ -175,6 +185,7 @@ WORKLOADS = {
         "six `fields`, with a copying stage as the loop", _topic, _selected, fields=tuple(FIELDS.items())
     ),
     "sql": Workload("SQL", _topic, _filtered, FILTER),
+    "state": Workload("`previous`, with the SQL stage as the loop", _topic, _differences, DELTA),
     "window": Workload("window", _topic, _aggregated, AGGREGATE, WINDOW_MS / 1000),
     "postgresql": Workload("to PostgreSQL, with the server", _postgresql),
     "sqlite": Workload("to SQLite", _sqlite),

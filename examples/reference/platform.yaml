@@ -62,6 +62,9 @@ alerts:                         # lasting problems raise alerts
   after: 30s                    # long enough for a planned restart
   failed_after: 0s              # delay for a failed unit, which is not retried
   remind: 2h                    # repeats until the alert is resolved or acknowledged
+  rules:                        # alerts on data, for each key
+    hot: {topic: levels, when: celsius > 90, for: 1m, until: celsius < 85}
+    silent: {topic: levels, key: "tank-*", by: sensor, silent_for: 10m, forget_after: 30d, node: null}   # `node`: in apps
 
 zone: UTC                       # default time zone for units
 
@@ -200,6 +203,12 @@ stages:                         # services that move records; they also accept a
     own_process: false          # true: do not share the worker process with other stages
     max_delay: 1h               # records may wait this long before that raises an alert
     formerly: hot               # original name of a renamed stage, so that it keeps its position
+  rise:
+    from: levels
+    sql: select site, celsius - previous.celsius as rise from records left join sites on tank = key
+    lookup: {sites: "csv:sites.csv"}    # further tables: a file, a database table or a compacted topic
+    state: {expire: 7d, max_size: 256MB}    # bounds `previous` and `last_output`
+    to: rise
   hourly:
     from: warm
     window: 1h                  # `sql` aggregates one hour of records at a time
@@ -355,6 +364,7 @@ tasks:                          # units that run to completion
           count: 3
           within: 10s           # the three records must arrive within ten seconds
       - {data: {topic: levels, absent: 5m}}     # fires once after five minutes without a record
+      - {data: {topic: levels, absent: 5m, per_key: true}}      # fires for each key that falls silent
 
   load:
     command: [sh, -c, 'wc -l "$HEADWORKS_FILE"']

@@ -7,7 +7,8 @@ A fenced block is executed if its first line has an annotation:
 
 Output lines must appear in order. A number matches any number, `…` matches anything, and runs of spaces count as one. A
 command must exit with status 0 unless it ends in a comment such as `# exit code 2`. `append=platform.yaml` appends the
-text to the file. Annotations may also be in a comment above the block: `<!-- file=platform.yaml -->`.
+text to the file. Annotations may also be in a comment above the block: `<!-- file=platform.yaml -->`. The output
+of `hw topic tail TOPIC --raw` must match exactly, unless it has a `…`.
 """
 
 from __future__ import annotations
@@ -112,6 +113,7 @@ class Follower:
 
     def _run(self, command: str, printed: list[str]) -> None:
         code = int(found[1]) if (found := _EXIT.search(command)) else 0
+        is_exact = bool(printed and "…" not in str(printed) and re.fullmatch(r"hw topic tail \S+ --raw", command))
 
         def once() -> bool:
             done = subprocess.run(
@@ -127,9 +129,10 @@ class Follower:
             text = done.stdout.decode("utf-8", "replace")
             assert done.returncode == code, f"exit code {done.returncode}, not {code}:\n{text}"
             assert (missing := unseen(printed, text)) is None, f"it does not print:\n{missing}\nbut:\n{text}"
+            assert not is_exact or text.splitlines() == printed, f"it prints:\n{text}"
             return True
 
-        if _PATIENT.match(command):
+        if is_exact or _PATIENT.match(command):
             wait_for(once, f"what `{command}` shows", timeout_s=TIMEOUT_S)
         else:
             once()

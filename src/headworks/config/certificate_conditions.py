@@ -82,7 +82,7 @@ def _uses(home: Path, spec: PlatformSpec | None) -> Iterator[_Use]:
 
 def _client_certificates(unit: UnitSpec) -> Iterator[_Use]:
     assert unit.stage is not None
-    for number, address in enumerate((unit.stage.source, *unit.stage.targets)):
+    for number, address in enumerate(unit.stage.addresses):
         with suppress(ValueError):
             options = parse_address(address).options if "cert" in address else {}
             if name := options.get("cert") or options.get("certificate") or options.get("sslcert"):

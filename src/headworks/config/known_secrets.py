@@ -117,7 +117,7 @@ def _literal_secrets(unit: UnitSpec) -> Iterator[str]:
 def _referenced_files(home: str, unit: UnitSpec) -> Iterator[Path]:
     """List the files behind `${secret:…}` and `${file:…}` in the unit's environment and stage addresses."""
     stage = unit.stage
-    for text in (*unit.env.values(), *((stage.source, *stage.targets, *stage.options.values()) if stage else ())):
+    for text in (*unit.env.values(), *((*stage.addresses, *stage.options.values()) if stage else ())):
         with suppress(VariableError):
             for kind, name in late_references(text):
                 if kind == "secret":

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from headworks.config.building.alert_rules import RuleStage, stages_of_rules, stages_of_triggers
 from headworks.config.building.alerts import build_alerts
 from headworks.config.building.broker import build_broker
 from headworks.config.building.build import build_pools, build_unit
@@ -179,6 +180,7 @@ class Loading:
         self.names: set[str] = set()
         self.topics: dict[str, TopicSpec] = {}
         self.volumes: list[DeclaredVolume] = []
+        self.rule_stages: list[RuleStage] = []  # of the current app
         self.shared_topics: tuple[str, ...] = ()
         self.zone = "UTC"
         self.console: ConsoleSpec | None = None
@@ -224,6 +226,7 @@ class Loading:
                     directory = os.path.join(app.folder, os.path.expanduser(settings.apps_directory))
                     self.apps_directory = os.path.normpath(directory)
             self._units_of(app, zone)
+            self._add_rule_stages(app, zone)
             self._check_rest(app)
         for name, (declared, spec) in self.units.items():
             streams = self.streams if spec.uses_topics else spec.streams
@@ -327,6 +330,7 @@ class Loading:
             self.values = build_values(declared, self.binder.engine(declared, "values", settings.engines.values))
             self.broker = build_broker(declared, settings.broker, self.streams, self.checks)
             check_shared_topics(declared, settings.shared_topics)
+        self.rule_stages = list(stages_of_rules(declared, settings.alerts.rules))
         self.volumes += build_volumes(declared, settings.volumes)
         external = not self.streams.startswith("embedded")
         for topic in build_topics(declared, settings.topics, self.topics, self.checks.home, external=external):
@@ -436,6 +440,17 @@ class Loading:
         )
         declared, unit_bindings = self.binder.bind(declared)
         self.units.setdefault(declared.full_name, (declared, self.binder.apply(self.built(declared), unit_bindings)))
+        self.rule_stages += stages_of_triggers(declared)
+
+    def _add_rule_stages(self, app: LoadingApp, zone: str) -> None:
+        for name, location, settings, rule, topic in self.rule_stages:
+            self._check_name(app, name, location)
+            self.topics.setdefault(topic.name, topic)
+            unit = with_class(settings, app.classes, self.report, app.below_units)
+            self._add_unit(app, "stages", (name, location), unit, zone)
+            declared, spec = self.units[f"{app.name}/{name}"]
+            stage = spec.stage and msgspec.structs.replace(spec.stage, rule=rule)
+            self.units[spec.full_name] = declared, msgspec.structs.replace(spec, stage=stage)
 
     def _expand_recipes(self, app: LoadingApp) -> None:
         """File-level `env` and `env_file` are left out: a change to them must not restart a database."""

@@ -170,8 +170,9 @@ def _as_first_stored(unit: UnitSpec) -> dict[str, Any]:
     for name in ("snapshot", "volume") if unit.data is not None else ():
         if not getattr(unit.data, name):
             del fields["data"][name]
-    if unit.stage is not None and not unit.stage.fields:
-        del fields["stage"]["fields"]
+    for name in ("fields", "lookups", "state", "rule") if unit.stage is not None else ():
+        if not getattr(unit.stage, name):
+            del fields["stage"][name]
     stop = fields["stop"]
     if stop["to"] == "all":
         del stop["to"]

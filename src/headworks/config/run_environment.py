@@ -372,6 +372,8 @@ class _Expander:
         expanded = msgspec.structs.replace(
             stage, source=addresses[0], targets=tuple(addresses[1:]), sql=sql, program=program, options=options
         )
+        lookups = {name: self.confidential(text, is_address=True) for name, text in stage.lookups.items()}
+        expanded = msgspec.structs.replace(expanded, lookups=lookups)
         self.secrets += secret_rules.in_stage(expanded)
         return msgspec.json.encode(expanded).decode()
 

@@ -74,7 +74,7 @@ def in_probes(probes: Iterable[Probe | None]) -> Iterator[str]:
 
 def in_stage(stage: StageSpec) -> Iterator[str]:
     """Find secrets in the addresses, options and program of a stage."""
-    for address in (stage.source, *stage.targets):
+    for address in stage.addresses:
         yield from in_text(address)
     yield from in_variables(stage.options)
     yield from in_command(stage.program)

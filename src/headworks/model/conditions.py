@@ -46,6 +46,7 @@ class Kind(StrEnum):
     LIMIT = "limit"
     STAGE = "stage"
     STAGE_WARNING = "stage-warning"
+    RULE = "rule"  # the data violates an alert rule
     DEAD_LETTERS = "dead-letters"
     RETENTION = "retention"
     DISK = "disk"

@@ -56,7 +56,7 @@ def _is_latest(unit: UnitSpec) -> bool:
         return True
     if unit.stage is not None and unit.stage.fields and not unit.stage.source.startswith("modbus"):
         return True
-    if unit.container is not None and unit.container.has_newer_settings:
+    if any(part is not None and part.has_newer_settings for part in (unit.container, unit.stage)):
         return True
     remote_clients = unit.provides.remote_clients if unit.provides is not None else ()
     return any(client.read_only for client in (*remote_clients, *(binding.client for binding in unit.bindings)))

@@ -327,6 +327,9 @@ def run_digest(spec: UnitSpec) -> str:
         del fields["uses_topics"]
     if spec.stage is not None:  # changes to other stages must not restart this one
         fields["stage"] = msgspec.structs.replace(spec.stage, wiring={})
+        if not spec.stage.has_newer_settings:  # omit the fields from `lookups` on
+            encoded = msgspec.json.encode(fields["stage"], order="deterministic")
+            fields["stage"] = msgspec.Raw(encoded.rpartition(b',"lookups":')[0] + b"}")
     fields["leased"] = spec.leased and spec.exclusive  # a run that started without a lease cannot acquire one
     for name in ("release", "env_file", "content", "stage", "leased", "tty", "program_dirs", "resources"):
         if not fields[name]:

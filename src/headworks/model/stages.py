@@ -19,6 +19,7 @@ from urllib.parse import quote
 import msgspec
 
 from headworks.addresses import without_login
+from headworks.model.alert_rules import Alarms, RuleSpec
 
 Start = Literal["oldest", "newest"]
 PayloadFormat = Literal["json", "text", "form", "influx"]
@@ -31,6 +32,13 @@ _TO = ".to."  # between stage and target
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}", re.ASCII)
 _LIKE_SHARED = re.compile(rf"\s*{SHARED}\s*[:/][\s:/]*(.*)", re.IGNORECASE | re.DOTALL)
 _OTHER = re.compile(r"[^A-Za-z0-9._-]+", re.ASCII)
+
+
+class StateSpec(msgspec.Struct, frozen=True):
+    """The bounds of a stage's per-key state."""
+
+    expire_s: float = 0.0  # 0: never
+    size_bytes_max: int = 256 * 1024 * 1024
 
 
 class StageSpec(msgspec.Struct, frozen=True):
@@ -49,6 +57,33 @@ class StageSpec(msgspec.Struct, frozen=True):
     plugin: str = ""  # the name of its entry point
     options: dict[str, str] = {}  # for the plugin
     fields: tuple[tuple[str, str], ...] = ()  # names and definitions; the key `format` is stored as `FORMAT_FIELD`
+    lookups: dict[str, str] = {}  # addresses, by table name
+    state: StateSpec | None = None  # None: the defaults, if the query has state
+    rule: RuleSpec | None = None  # for the stage that an alert rule expands to
+
+    @property
+    def has_newer_settings(self) -> bool:
+        """Whether it uses a field that version 0.2.0 lacks."""
+        return bool(self.lookups or self.state or self.rule)
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """The addresses of the source, the targets and the lookups."""
+        return (self.source, *self.targets, *self.lookups.values())
+
+    @property
+    def lookup_topics(self) -> dict[str, str]:
+        """The lookups that are topics, by table name."""
+        names = {table: without_topic_options(address) for table, address in self.lookups.items()}
+        return {table: name for table, name in names.items() if is_topic(name)}
+
+    def state_problem(self) -> str:
+        """Why the query cannot refer to `previous` or `last_output`, or an empty string."""
+        if any(":" in re.sub(r"\$\{[^}]*\}", "", address) for address in (self.source, *self.targets)):
+            return "a query with state must read and write topics of the platform"
+        if self.window_s or self.instances > 1:
+            return f"a query with state cannot have {'a `window`' if self.window_s else '`instances`'}"
+        return ""
 
     @property
     def payload_format(self) -> str:
@@ -58,7 +93,7 @@ class StageSpec(msgspec.Struct, frozen=True):
     @property
     def changes_records(self) -> bool:
         """Whether the targets may receive other values than the source delivers."""
-        return bool(self.fields or self.sql or self.program or self.plugin)
+        return bool(self.fields or self.sql or self.program or self.plugin or self.rule)
 
     @property
     def target_topics(self) -> list[str]:
@@ -73,6 +108,7 @@ class StageSpec(msgspec.Struct, frozen=True):
             **{("to", index): text for index, text in enumerate(self.targets)},
             **{("command", index): text for index, text in enumerate(self.program)},
             **{("options", name): text for name, text in self.options.items()},
+            **{("lookup", name): text for name, text in self.lookups.items()},
         }
 
     def position_name(self, app: str, name: str) -> str:
@@ -100,6 +136,7 @@ class TargetState(msgspec.Struct, frozen=True):
     warning: str = ""  # why the result may be incomplete or wrong
     batch_s: float = 0.0  # the delay that a window or a batch always adds
     fallback: str = ""  # why the stage runs in its own process although it could share a worker
+    alarms: Alarms | None = None  # of an alert rule, once they are known
 
 
 class Address(NamedTuple):

@@ -137,7 +137,7 @@ def is_triggered_by_shared(unit: UnitSpec) -> bool:
 
 def needs_other_node(unit: UnitSpec, role: Role) -> bool:
     """Whether a unit, as a stage or by a trigger, is known to use topics that another node stores."""
-    addresses = (unit.stage.source, *unit.stage.targets) if unit.stage is not None else ()
+    addresses = unit.stage.addresses if unit.stage is not None else ()
     if any(address.startswith(f"{SHARED}:") for address in addresses):
         return role != "stores"
     is_elsewhere = role == "uses" or (role == "own" and uses_shared(unit))

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import os
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from importlib import import_module
 from typing import cast
@@ -33,12 +33,15 @@ from headworks.stage.interface import Ends, Source, Target
 from headworks.stage.live_source import LiveSource
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.route import Route
+from headworks.stage.state_store import StateStore
+from headworks.stage.stateful import StatefulDelivery, StatefulSql
 from headworks.stage.topics import TopicSource
 from headworks.stage.transform import Program, Sql, Transform, Unchanged, WithOffsets
 from headworks.streams.client.connect import ClusterAddress, connect
 from headworks.streams.client.dead_letters import BEFORE_TOPIC, TABLE
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.kafka.connection import SHARED_PREFIX, ClusterConnection
+from headworks.streams.sql_statements import state_references
 from headworks.streams.typed_records import NO_TYPES
 from headworks.unit.calls import Endpoint, call, variable
 from headworks.unit.topics import Topics
@@ -60,16 +63,29 @@ def deliveries_of(spec: StageSpec, number: int, over: threading.Event) -> list[D
         if isinstance(source, TopicSource) and ends.responder is None:  # which polls for barrier requests
             ends = ends._replace(may_idle=source.is_interruptible)
         title = route.target.shown if route.target.is_shared else route.target.label
-        if spec.window_s:
-            from headworks.stage.window_delivery import WindowDelivery
-
-            deliveries.append(WindowDelivery(title, ends, route))
-        else:
-            transform = transform_of(spec, os.environ.get("HEADWORKS_HOME", ""), over, target_types(route))
-            if not TARGETS[route.target.kind].transactional:
-                transform = WithOffsets(transform)
-            deliveries.append(Delivery(title, ends, transform))
+        deliveries.append(_delivery_of(title, ends, route))
     return deliveries
+
+
+def _delivery_of(title: str, ends: Ends, route: Route) -> Delivery:
+    spec = route.spec
+    is_stateful = bool(state_references(spec.sql, spec.lookups).names)
+    if is_stateful and (problem := spec.state_problem()):  # the query's file has changed
+        raise Refused(f"cannot use the query: {problem}")
+    if spec.window_s:
+        from headworks.stage.window_delivery import WindowDelivery
+
+        return WindowDelivery(title, ends, route)
+    if spec.rule is not None:
+        from headworks.stage.alert_rule import AlertRule
+        from headworks.stage.rule_delivery import RuleDelivery
+
+        return RuleDelivery(title, ends, AlertRule(spec.rule, route.source.name), route)
+    home, store = os.environ.get("HEADWORKS_HOME", ""), StateStore("sql")
+    transform = transform_of(spec, home, route.stopping, target_types(route), store=store)
+    if is_stateful:
+        return StatefulDelivery(title, ends, transform, route=route, store=store)
+    return Delivery(title, ends, transform if TARGETS[route.target.kind].transactional else WithOffsets(transform))
 
 
 def routes_of(spec: StageSpec, number: int, over: threading.Event) -> list[Route]:
@@ -105,15 +121,32 @@ def transform_of(
     over: threading.Event | None = None,
     types: FieldTypes = NO_TYPES,
     env: Mapping[str, str] | None = None,
+    *,
+    store: StateStore | None = None,
+    clients: Callable[[Address], KafkaClient] | None = None,
 ) -> Transform:
-    """Create a stage's transform. `types` are the field types that its target requires; `env` is for a program."""
+    """Create a stage's transform. `types` are the field types that its target requires, `env` is for a program, and
+    `clients` for lookups in topics.
+    """
     transform: Transform = Program(stage.program, env, over) if stage.program else Unchanged()
     if stage.plugin:
         from headworks.stage.plugin import PluginTransform
 
         transform = PluginTransform(home, stage.plugin, stage.options)
     elif stage.sql:
-        transform = Sql(stage.sql, types)
+        lookups = None
+        if stage.lookups:
+            from headworks.stage.lookups import Lookups
+
+            lookups = Lookups(stage, clients or client_of)
+        if state_references(stage.sql, stage.lookups).names:
+            transform = StatefulSql(stage, types, lookups, store or StateStore("sql"))
+        else:
+            transform = Sql(stage.sql, types, lookups)
+    elif stage.rule is not None:
+        from headworks.stage.alert_rule import AlertRule
+
+        transform = AlertRule(stage.rule, stage.source)
     if stage.fields and not SOURCES[parse_address(stage.source).kind].check_fields:
         from headworks.stage.fields import Interpreted
 

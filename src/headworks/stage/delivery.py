@@ -20,6 +20,7 @@ from dataclasses import dataclass, replace
 
 from headworks.durations import backoff_s
 from headworks.errors import Conflict, Error, Refused, Unavailable
+from headworks.model.alert_rules import Alarms
 from headworks.stage import incidents
 from headworks.stage.interface import (
     Acknowledging,
@@ -101,6 +102,11 @@ class Delivery:
             return f"{self.name}: a step has taken over {STALLED_S:.0f} s; {causes}"
         doubts = (self._source.doubt, getattr(self._source, "time_doubt", ""), self._transform.doubt)
         return "; ".join(filter(None, (*doubts, getattr(self._target, "doubt", ""))))
+
+    @property
+    def alarms(self) -> Alarms | None:
+        """The alarms of an alert rule, once they are known."""
+        return None
 
     def run(self, over: threading.Event) -> None:
         """Run until `over` is set. An unexpected exception also sets it, so that the stage restarts."""
@@ -299,7 +305,7 @@ class Delivery:
             count += len(batch.records) - len(result.failed)
         began_at = time.monotonic()
         try:
-            self._target.write(records, {batch.partition: batch.following for batch in batches})
+            self._write_output(records, {batch.partition: batch.following for batch in batches})
         except Refused as error:
             if not isinstance(error, RolledBack):
                 self._reopen()
@@ -311,6 +317,9 @@ class Delivery:
             self._records_max *= 2
         self._busy_since = time.monotonic()
         self._update_progress(delivered=self.progress.delivered + count)
+
+    def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
+        self._target.write(records, positions)
 
     def _deliver(self, batch: Batch) -> None:
         """Write a batch, dead-lettering the records that the target rejects."""

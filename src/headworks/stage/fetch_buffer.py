@@ -8,8 +8,9 @@ Read next: `topics.py`.
 
 from __future__ import annotations
 
+import time
 from collections import defaultdict, deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from headworks.errors import Refused, Unavailable
@@ -19,6 +20,7 @@ from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
 
 BATCH_RECORDS_MAX = 1000  # per partition and read; a stored batch is not split
+STALLED_S = 30.0
 SPANS_MAX = 256  # per partition; beyond that, the newest span grows
 
 
@@ -122,3 +124,14 @@ class FetchBuffer:
         elif records:  # a span includes the transaction markers before it
             spans.append(_Span(min(start, spans[-1].end) if spans else 0, end, records[0].timestamp_ms))
         return records, end
+
+
+def read_until(client: KafkaClient, topic: str, starts: Mapping[int, int], ends: Mapping[int, int]) -> Iterator[Record]:
+    """Yield the committed records between these offsets, in order within each partition."""
+    buffer, offsets, advanced_at = FetchBuffer(client, topic), dict(starts), time.monotonic()
+    while unread := {number: offset for number, offset in offsets.items() if offset < ends[number]}:
+        for number, (records, following) in buffer.read(unread, 0.5).items():
+            yield from (record for record in records if record.offset < ends[number])
+            offsets[number], advanced_at = following, time.monotonic()
+        if time.monotonic() - advanced_at > STALLED_S:
+            raise Unavailable(f"cannot read {topic} to its end")

@@ -25,7 +25,7 @@ from headworks.stage.assemble import deliveries_of
 from headworks.stage.delivery import IDLE_S_MAX, Delivery, Progress
 from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.run_context import current_run
-from headworks.streams.sql_statements import query_problem
+from headworks.streams.sql_statements import stage_query_problem
 from headworks.unit.calls import variable
 
 VARIABLE = "HEADWORKS_STAGE"
@@ -95,7 +95,7 @@ def settings() -> StageSpec:
             "cannot run a stage outside a platform", hint="declare it under `stages:`; see `hw explain stages`"
         )
     spec = msgspec.json.decode(text, type=StageSpec)
-    if spec.sql and (problem := query_problem(spec.sql)):  # its file has changed; every record would be dead-lettered
+    if spec.sql and (problem := stage_query_problem(spec.sql, spec.lookups)):  # its file has changed
         raise Refused(f"cannot use the query: {problem[0]}", hint="fix the query; no records are consumed until then")
     return spec
 
@@ -144,7 +144,9 @@ def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
     counts = (progress.delivered, progress.dead, progress.late, progress.lost)
     problem, warning = progress.problem[:DETAIL_MAX], delivery.doubt[:DETAIL_MAX]
     names = (previous.target, previous.group, previous.source)
-    return TargetState(*names, problem, *progress.waiting, *counts, warning, delivery.delay_s, previous.fallback)
+    return TargetState(
+        *names, problem, *progress.waiting, *counts, warning, delivery.delay_s, previous.fallback, delivery.alarms
+    )
 
 
 def state(name: str, progress: Progress, now: float, delay_s: float) -> str:

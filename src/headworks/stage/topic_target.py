@@ -48,6 +48,7 @@ FAULTS = {  # error codes with which a cluster rejects individual records
     for code in (error_codes.MESSAGE_TOO_LARGE, error_codes.INVALID_RECORD, error_codes.INVALID_TIMESTAMP)
 }
 SCHEMA_HEADERS = ("hw-version", "hw-schema")
+Changelog = tuple[str, Sequence[Record]]  # a topic, and the records for it
 
 
 class Written(NamedTuple):
@@ -180,7 +181,17 @@ class TopicTarget:
             for number, position in places.items():
                 self._write(self._writers[number], [], {number: position})
 
-    def _write(self, writer: Transactions, records: Sequence[Record], places: Mapping[int, Position]) -> None:
+    def write_with_state(self, records: Sequence[Record], places: Mapping[int, Position], state: Changelog) -> None:
+        """`write` for a stage with one instance, which also appends to the changelog of its state."""
+        self._write(self._writers[ALL], records, places, state)
+
+    def _write(
+        self,
+        writer: Transactions,
+        records: Sequence[Record],
+        places: Mapping[int, Position],
+        state: Changelog | None = None,
+    ) -> None:
         offsets = {(self._positions_in, number): position.offset for number, position in places.items()}
         first = "" if self._first is None else f"{notes.RECEIPT}{self._first}"
         texts = {
@@ -188,6 +199,8 @@ class TopicTarget:
         }
         try:
             signed = self._checked(records)
+            if state is not None:
+                writer.append(*state, 0)
             if signed and self._way.receipts is not None:
                 firsts = writer.append(self._topic, signed)
                 self._way.receipts.note(self._source, self.written, places, Written(self._id, *min(firsts.items())))

@@ -19,7 +19,7 @@ from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from types import MappingProxyType
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 import msgspec
 
@@ -39,6 +39,9 @@ from headworks.streams.typed_records import (
     with_infinities,
     without_types,
 )
+
+if TYPE_CHECKING:
+    from headworks.stage.lookups import Lookups
 
 PROGRAM_S_MAX = 300.0  # for one batch
 STDERR_CHARS_MAX = 500
@@ -77,11 +80,17 @@ class Unchanged:
 class Sql:
     """A SELECT on each record. `types`: the field types in the schema of the target."""
 
-    def __init__(self, sql: str, types: FieldTypes = NO_TYPES) -> None:
+    def __init__(self, sql: str, types: FieldTypes = NO_TYPES, lookups: Lookups | None = None) -> None:
+        self._sql, self._types, self._lookups = sql, types, lookups
         self._query = RecordQuery(sql, types)
 
+    def _current_query(self) -> RecordQuery:
+        if self._lookups is not None and self._lookups.refresh():
+            self._query = RecordQuery(self._sql, self._types, self._lookups.tables)
+        return self._query
+
     def apply(self, _: str, __: int, records: Sequence[Record]) -> Result:
-        if (results := self._query.apply_batch(records)) is not None:
+        if (results := self._current_query().apply_batch(records)) is not None:
             return Result(results)
         outputs, failed = list[Record](), dict[int, str]()
         for number, record in enumerate(records):
@@ -96,7 +105,8 @@ class Sql:
     def doubt(self) -> str:
         names = ", ".join(f"`{name}`" for name in sorted(self._query.unknown))
         missing = [f"no record so far has the field {names}"] if names else []
-        return "; ".join(missing + self._query.warnings)
+        of_lookups = list(self._lookups.tables.warnings.values()) if self._lookups else []
+        return "; ".join(filter(None, missing + self._query.warnings + of_lookups))
 
 
 class WithOffsets:

@@ -19,12 +19,14 @@ Read next: `sql_rows.py` for the input, `sql_results.py` for the output.
 
 from __future__ import annotations
 
+import re
 import sqlite3
 import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain, repeat
+from typing import Any
 
 from headworks.errors import Refused
 from headworks.model.device_values import UNSET_BEFORE_MS
@@ -32,11 +34,13 @@ from headworks.model.field_types import FieldTypes
 from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_aggregates import original_name
+from headworks.streams.sql_earlier_rows import EarlierRows
 from headworks.streams.sql_functions import connect
+from headworks.streams.sql_lookups import LookupTables
 from headworks.streams.sql_results import ResultPlan
 from headworks.streams.sql_rows import SHAPES_MAX, Layout, RowReader
-from headworks.streams.sql_statements import missing_columns, statement_for
-from headworks.streams.sql_text import normalized
+from headworks.streams.sql_state import LAST_OUTPUT, PREVIOUS, STATE_TABLES
+from headworks.streams.sql_statements import missing_columns, state_references, statement_for
 from headworks.streams.typed_records import NO_TYPES
 
 QUERY_S_MAX = 10.0  # for one record
@@ -58,16 +62,18 @@ class RecordQuery:
     """Runs a query on single records. Not thread-safe.
 
     `types` holds the field types of the result's schema: 1 becomes true in a boolean, and 2.0 becomes 2 in an integer.
-    `unknown` collects the queried columns that no record has had so far. For `warnings`, see `RowReader`.
+    The columns of `lookups` must not change. For `warnings`, see `RowReader`.
     """
 
-    def __init__(self, sql: str, types: FieldTypes = NO_TYPES) -> None:
-        self.sql, self._types = normalized(sql), types
-        self._reader = RowReader(sql, per_record=True)
-        self.unknown: set[str] = set()
+    def __init__(self, sql: str, types: FieldTypes = NO_TYPES, lookups: LookupTables | None = None) -> None:
+        self.state = state_references(sql, lookups.columns if lookups else ())
+        self.sql, self._types, self._joined = self.state.sql, types, lookups.types if lookups else {}
+        self._database = lookups.database if lookups else connect()
+        self._reader = RowReader(self.sql, per_record=True, state=self.state, lookups=self._database)
+        self._earlier = {table: EarlierRows(self.state.columns_of(table)) for table in STATE_TABLES}
+        self._unknown: set[str] = set()
         self.warnings = self._reader.warnings
         self._seen: set[str] = set()
-        self._database = connect()
         self._database.set_progress_handler(self._is_late, _STEPS)
         self._aggregates = self._reader.aggregates
         self._aggregates.register(self._database.create_function)
@@ -75,11 +81,17 @@ class RecordQuery:
         self._prepared: dict[Layout, _Prepared] = {}
         self._batches_to_skip = 0
 
-    def apply(self, record: Record) -> list[Record]:
+    @property
+    def unknown(self) -> set[str]:
+        """The queried columns that no record has had so far."""
+        return self._unknown | {f"{table}.{name}" for table, rows in self._earlier.items() for name in rows.unknown}
+
+    def apply(self, record: Record, previous: Record | None = None, last_output: Record | None = None) -> list[Record]:
         """The query's results for a record. Raises Refused if the record is unreadable or the query fails."""
-        layout, values, fields = self._reader.read(record)
-        prepared = self._prepared.get(layout) or self._prepare(layout)
+        state = self.state.names and self._earlier[PREVIOUS].row(previous) + self._earlier[LAST_OUTPUT].row(last_output)
+        layout, values, fields = self._reader.read(record, state)
         self._deadline = 0.0
+        prepared = self._prepared.get(layout) or self._prepare(layout)
         try:
             parameters = values + [None] * len(prepared.absent) if prepared.absent else values
             if self._aggregates.operands:
@@ -103,25 +115,29 @@ class RecordQuery:
             self._reader.warn("the query sets a `time` in 1970; a `time` in `fields` would detect unset clocks")
         return results
 
-    def apply_batch(self, records: Sequence[Record]) -> list[Record] | None:
-        """Like `apply` on each record, at about half the cost.
+    def prefers_batch(self, records: Sequence[Record]) -> bool:
+        """Whether `apply_batch` is worth an attempt."""
+        if len(records) < BATCH_RECORDS_MIN or any(item.role != "nested" for item in self._aggregates.operands):
+            return False
+        self._batches_to_skip -= 1
+        return self._batches_to_skip < 0
+
+    def apply_batch(self, records: Sequence[Record], previous: Sequence[Record | None] = ()) -> list[Record] | None:
+        """Like `apply` on each record, at about half the cost. The query must not use `last_output`.
 
         Returns None unless the records are uniform and none fails; the caller then falls back to `apply`.
         """
-        if len(records) < BATCH_RECORDS_MIN or any(item.role != "nested" for item in self._aggregates.operands):
-            return None
-        if self._batches_to_skip:
-            self._batches_to_skip -= 1
+        if not self.prefers_batch(records):
             return None
         results = None
         with suppress(Refused, sqlite3.Error, OverflowError, ValueError):
-            results = self._apply_batch(records)
+            results = self._apply_batch(records, self._earlier[PREVIOUS].columns(previous))
         self._batches_to_skip = SKIPPED_BATCHES if results is None else 0
         return results
 
-    def _apply_batch(self, records: Sequence[Record]) -> list[Record] | None:
+    def _apply_batch(self, records: Sequence[Record], state: Sequence[list[Any]]) -> list[Record] | None:
         has_schema_id = any(name in (KEY_ID_HEADER, VALUE_ID_HEADER) for name, _ in records[0].headers)
-        if has_schema_id or (batch := self._reader.read_columns(records)) is None:
+        if has_schema_id or (batch := self._reader.read_columns(records, state)) is None:
             return None
         prepared = self._prepared.get(batch.layout) or self._prepare(batch.layout)
         rows = zip(*batch.bound, *(repeat(None) for _ in prepared.absent), strict=False)
@@ -135,24 +151,27 @@ class RecordQuery:
     def _plan(self, prepared: _Prepared, layout: Layout) -> ResultPlan:
         """Build the result plan from the cursor, so the statement must already have run."""
         columns = [original_name(column[0]) for column in self._cursor.description]
-        prepared.plan = ResultPlan(self.sql, columns, layout, prepared.absent, self._types)
+        if self.state.names:  # a column without an alias is named after its expression, which has parameters
+            names = {f"?{layout.columns.index(name) + 1}": name for name in self.state.names}
+            columns = [re.sub(r"\?\d+", lambda match: names.get(match[0], match[0]), column) for column in columns]
+        prepared.plan = ResultPlan(self.sql, columns, layout, prepared.absent, self._types, joined=self._joined)
         return prepared.plan
 
     def _prepare(self, layout: Layout) -> _Prepared:
-        absent = missing_columns(self.sql, layout.columns)
+        absent = missing_columns(self.state.stateless_sql, layout.columns, self._database)
         if len(self._prepared) >= SHAPES_MAX:
             self._prepared.clear()
         prepared = self._prepared[layout] = _Prepared(
-            statement_for(self._aggregates.sql, (*layout.columns, *absent)), absent
+            statement_for(self._aggregates.sql, (*layout.columns, *absent), self.state), absent
         )
         self._seen |= self._reader.names.intersection(map(str.casefold, layout.columns))
-        self.unknown = {name for name in {*self.unknown, *absent} if name.casefold() not in self._seen}
+        self._unknown = {name for name in {*self._unknown, *absent} if name.casefold() not in self._seen}
         return prepared
 
     def _is_late(self) -> bool:
         """The timeout starts at the first call, so a quick query never reads the clock."""
         self._deadline = self._deadline or time.monotonic() + QUERY_S_MAX
-        return time.monotonic() > self._deadline
+        return time.monotonic() > self._deadline and not self._database.in_transaction  # which loads a lookup
 
 
 def without_stale_schema_ids(result: Record, source: Record) -> Record:

@@ -97,6 +97,7 @@ def usage_of(sql: str) -> ColumnUsage:
     usage = ColumnUsage(
         set(), has_star, is_filter, "/" in tokens, miscompares_datetime(tokens), {}, *(set[str]() for _ in range(5))
     )
+    tokens = _unqualified(tokens)
     padded = ["", "", *tokens, "", "", ""]
     for index, token in enumerate(tokens):
         left, before, _, after, right, beyond = padded[index : index + 6]
@@ -119,6 +120,12 @@ def usage_of(sql: str) -> ColumnUsage:
         if operands := time_operands(tokens, index, index + 1):
             usage.compared_with_times.setdefault(name, set()).update(operands)
     return usage
+
+
+def _unqualified(tokens: list[str]) -> list[str]:
+    """Drop each `records.` before a column, which would separate it from its operator."""
+    dots = {index for index, pair in enumerate(pairwise(tokens), 1) if pair == ("records", ".")}
+    return [token for index, token in enumerate(tokens) if index not in dots and index + 1 not in dots]
 
 
 def result_origins(sql: str, inputs: Scope) -> Scope:

@@ -62,6 +62,7 @@ class ResultPlan:
     """Builds records from the rows that a query returns for one input layout.
 
     `absent`: columns that the query names and the input lacks. `required`: the types in the schema of the result.
+    `joined`: the types of the columns of lookups, by case-folded name.
     """
 
     def __init__(
@@ -71,10 +72,15 @@ class ResultPlan:
         layout: Layout,
         absent: Sequence[str] = (),
         required: FieldTypes = NO_TYPES,
+        *,
+        joined: Mapping[str, FieldType | None] = NO_TYPES,
     ) -> None:
         self._layout, self._zone = layout, stage_zone(os.environ)
         inputs = {column.casefold(): column for column in (*layout.columns, *absent)}
         scope = {name: Origin(layout.types.get(column), (column,)) for name, column in inputs.items()}
+        for name, joined_type in joined.items():
+            if scope.setdefault(name, Origin(joined_type)).type != joined_type:
+                scope[name] = scope[name]._replace(type=None)
         origins, positions = result_origins(sql, scope), _positions(columns, layout.columns)
         self._duplicates = [
             (indexes, layout.columns.index(column) if column in layout.columns else None)
@@ -111,7 +117,7 @@ class ResultPlan:
             for name, field_type in types.items()
             if field_type.precision and field_type != layout.types.get(name)
         }
-        needs_header = self._decimals or any(field_type != BOOLEAN for field_type in layout.types.values())
+        needs_header = self._decimals or {*layout.types.values(), *joined.values()} - {BOOLEAN, None}
         self._types = types_header(types) if needs_header and not self._is_plain else ()
         self._may_be_identity = layout.is_complete and all(origins.get(name) == scope[name] for name in inputs)
         self._may_be_identity &= tuple(columns) == (*layout.columns, *absent)

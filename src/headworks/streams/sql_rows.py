@@ -20,12 +20,14 @@ from typing import Any, NamedTuple
 from headworks.errors import Refused
 from headworks.model.device_values import NUMERIC, is_placeholder, number_or_text
 from headworks.model.escaping import encode_json
-from headworks.model.field_types import BOOLEAN, FLOAT64, FRACTIONAL, FieldType, FieldTypes, fits
+from headworks.model.field_types import BOOLEAN, FLOAT64, FRACTIONAL, JSON_NULL, FieldType, FieldTypes, fits
 from headworks.model.wire_format import without_schema_id
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import decoding_fault, text_of
 from headworks.streams.sql_aggregates import Aggregates
 from headworks.streams.sql_expressions import usage_of
+from headworks.streams.sql_functions import QueryDatabase
+from headworks.streams.sql_state import PREVIOUS, StateReferences
 from headworks.streams.sql_statements import ALONE, OWN, columns_of, missing_columns
 from headworks.streams.sql_text import normalized
 from headworks.streams.sql_timestamps import TimeOperand
@@ -100,11 +102,20 @@ def headers_column(record: Record) -> str | None:
 class RowReader:
     """Reads records as the rows that a query needs. Not thread-safe, but other threads may read `warnings`.
 
-    `per_record`: the caller keeps each record until its results are built, so unchanged fields stay exact.
+    `per_record`: the caller keeps each record until its results are built, so unchanged fields stay exact. The values
+    of `state` are passed with each record, and converted like its fields.
     """
 
-    def __init__(self, sql: str, *, per_record: bool = False) -> None:
+    def __init__(
+        self,
+        sql: str,
+        *,
+        per_record: bool = False,
+        state: StateReferences | None = None,
+        lookups: QueryDatabase | None = None,
+    ) -> None:
         sql = normalized(sql)
+        self._state = {name: name for name in state.names} if state else {}
         self._usage, self._per_record = usage_of(sql), per_record
         self.names, self.is_filter = self._usage.names, per_record and self._usage.is_filter
         self.warnings: list[str] = []
@@ -114,16 +125,17 @@ class RowReader:
         if self._usage.miscompares_datetime:
             self.warn("datetime() is compared as a string with a different time format; use it on both sides")
         self._binds_all = self._usage.has_star and not self.is_filter
-        self._required = missing_columns(sql, (*OWN, ALONE))
+        self._required = missing_columns(state.stateless_sql if state else sql, (*OWN, ALONE), lookups)
         self._has_key, self._has_headers = (self._binds_all or name in self.names for name in ("key", "headers"))
-        self._metadata = ("key",) * self._has_key + ("time",) + ("headers",) * self._has_headers
+        self._metadata = ("key",) * self._has_key + ("time",) + ("headers",) * self._has_headers + (*self._state,)
         self._shapes: dict[tuple[Any, ...], _Shape] = {}
         self._signatures = 0
         self._divided: dict[str, set[type]] = {name: set() for name in self._usage.in_integer_division}
         keeps_tombstone = ALONE not in self.names and (self._binds_all or bool(self._required))
-        self._plain = _Shape(Layout((*self._metadata, ALONE), {}, {}, False, self._binds_all, keeps_tombstone), ())
+        plain = Layout((*self._metadata, ALONE), self._state, {}, False, self._binds_all, keeps_tombstone)
+        self._plain = _Shape(plain, ())
 
-    def read(self, record: Record) -> tuple[Layout, list[Any], dict[str, Any]]:
+    def read(self, record: Record, state: Sequence[Any] = ()) -> tuple[Layout, list[Any], dict[str, Any]]:
         """The layout, the values of its columns, and all decoded fields. Raises Refused for an unreadable record."""
         header = raw_types(record) if record.headers else None
         fields = decode_fields(record.value, decimals=header is not None and self._keeps_zeros(header))
@@ -131,6 +143,7 @@ class RowReader:
         values: list[Any] = [text_or_bytes(record.key), time] if self._has_key else [time]
         if self._has_headers:
             values.append(headers_column(record))
+        values += state
         if fields is not None:
             shape = self._shapes.get((header, *fields)) or self._shape(header, fields)
             values += map(fields.__getitem__, shape.fields)
@@ -144,9 +157,11 @@ class RowReader:
         layout, conversions = shape.bindings.get(signature) or self._binding(shape, signature)
         for index, convert in conversions:
             values[index] = convert(values[index])
+        if state:
+            fields.update(zip(self._state, state, strict=True))
         return layout, values, fields
 
-    def read_columns(self, records: Sequence[Record]) -> Batch | None:
+    def read_columns(self, records: Sequence[Record], state: Sequence[list[Any]] = ()) -> Batch | None:
         """`read` for records with the same fields and headers. None if they differ, or if field order matters."""
         keys, values, headers, times_ms, _ = zip(*records, strict=True)
         header = raw_types(records[0])
@@ -162,7 +177,7 @@ class RowReader:
         decoded.append([time_ms / 1000 for time_ms in times_ms])
         if self._has_headers:
             decoded.append([headers_column(records[0])] * len(records))
-        decoded += fields
+        decoded += [*state, *fields]
         layouts, conversions = set[Layout](), defaultdict[int, dict[type, _Conversion]](dict)
         for signature in dict.fromkeys(zip(*(map(type, column) for column in decoded), strict=True)):
             layout, needed = shape.bindings.get(signature) or self._binding(shape, signature)
@@ -180,6 +195,8 @@ class RowReader:
     def _shape(self, header: bytes | None, fields: Mapping[str, Any]) -> _Shape:
         pairs = zip(columns_of(fields), fields, strict=True)
         bound = {column: name for column, name in pairs if self._binds_all or column.casefold() in self.names}
+        if clashes := self._state.keys() & map(str.casefold, bound):
+            raise Refused(f"cannot query a record with a field named `{min(clashes)}`")
         columns = (*self._metadata, *bound)
         if len(columns) > FIELDS_MAX:
             raise Refused(f"cannot query a record with {len(columns)} fields", hint=f"the limit is {FIELDS_MAX}")
@@ -189,9 +206,12 @@ class RowReader:
         types = dict(zip(columns_of(declared), declared.values(), strict=True))  # also of missing fields
         types = {column: field_type for column, field_type in types.items() if column not in bound}
         types |= {column: declared[name] for column, name in bound.items() if name in declared}
+        for column, field_type in list(types.items()) if self._state else ():
+            if (reference := f"{PREVIOUS}.{column.casefold()}") in self._state and field_type != JSON_NULL:
+                types[reference] = field_type
         if len(self._shapes) >= SHAPES_MAX:
             self._shapes.clear()
-        shape = _Shape(Layout(columns, bound, types, is_complete=self._binds_all), tuple(bound.values()))
+        shape = _Shape(Layout(columns, bound | self._state, types, is_complete=self._binds_all), tuple(bound.values()))
         if not self._binds_all:  # records that differ only in unused fields share a statement
             shape = self._shapes.setdefault((header, None, *bound.items()), shape)
         self._shapes[header, *fields] = shape

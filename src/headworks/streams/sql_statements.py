@@ -8,15 +8,19 @@ from __future__ import annotations
 import re
 import sqlite3
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 
 from headworks.streams.sql_functions import connect
-from headworks.streams.sql_text import normalized, quoting_problem
+from headworks.streams.sql_state import STATE_TABLES, StateReferences
+from headworks.streams.sql_text import normalized, quoted_name, quoting_problem
 
 OWN = ("key", "time", "headers")  # the columns that are not fields of the value
 ALONE = "value"  # the column of a value that is not a JSON object
 UNKNOWN_MAX = 900  # names in a query that a record does not have
-_UNKNOWN = re.compile(r"no such column: (?:\w+\.)?(.+)", re.DOTALL)
+_UNKNOWN = re.compile(
+    r"no such column: (?:\w+\.)?(.+)|cannot join using column (.+) - column not present .*", re.DOTALL
+)
+_UNKNOWN_WIDTH = re.compile("no such column|sub-select returns|SELECTs to the left")  # errors that depend on columns
 
 
 def columns_of(fields: Collection[str]) -> Iterator[str]:
@@ -37,8 +41,42 @@ def query_problem(sql: str, fields: Collection[str] | None = None) -> tuple[str,
     """
     if problem := quoting_problem(sql) if normalized(sql) else "the query is empty":
         return problem, None
-    database = connect()
-    sql, names = normalized(sql), [*OWN, *columns_of(fields or ())]
+    with closing(connect()) as database:
+        return _problem(database, normalized(sql), fields)
+
+
+def stage_query_problem(
+    sql: str, lookups: Collection[str] = (), fields: Collection[str] | None = None
+) -> tuple[str, str | None] | None:
+    """Like `query_problem`, for a query that may use state and lookups. The columns of lookups are not known yet."""
+    if quoting_problem(sql) or not normalized(sql):
+        return query_problem(sql)
+    references = state_references(sql, lookups)
+    with closing(connect()) as database:
+        for name in lookups:
+            database.execute(f"create table {quoted_name(name)}(headworks_unknown)")
+        problem = _problem(database, references.stateless_sql, None if lookups else fields)
+    if problem and (table := problem[0].removeprefix("no such table: ").casefold()) in STATE_TABLES:
+        return f"`{table}` needs no join or alias; refer to each field as {table}.NAME", None
+    return None if problem and lookups and _UNKNOWN_WIDTH.match(problem[0]) else problem
+
+
+def joined_query_problem(sql: str, database: sqlite3.Connection) -> str:
+    """The error of a stage's query in the database of its lookups, or an empty string."""
+    problem = _problem(database, StateReferences(normalized(sql)).stateless_sql, None)
+    return problem[0].partition("; ")[0] if problem else ""
+
+
+def state_references(sql: str, lookups: Collection[str] = ()) -> StateReferences:
+    """A query that defines its own `previous`, as an alias for example, has no state."""
+    references = StateReferences(normalized(sql))
+    if references.names and not lookups and query_problem(sql) is None:
+        return StateReferences(normalized(sql), is_stateless=True)
+    return references
+
+
+def _problem(database: sqlite3.Connection, sql: str, fields: Collection[str] | None) -> tuple[str, str | None] | None:
+    names = [*OWN, *columns_of(fields or ())]
     try:
         while True:
             unknown = unknown_column(database, sql, names)
@@ -54,8 +92,6 @@ def query_problem(sql: str, fields: Collection[str] | None = None) -> tuple[str,
             names.append(unknown)
     except sqlite3.Error as error:
         return _unwrapped_error(database, sql, names) or str(error), None
-    finally:
-        database.close()
 
 
 def _unwrapped_error(database: sqlite3.Connection, sql: str, names: Sequence[str]) -> str:
@@ -75,15 +111,15 @@ def unknown_column(database: sqlite3.Connection, sql: str, names: Sequence[str])
         database.execute(f"explain {statement_for(sql, names)}", (None,) * len(names)).close()
     except sqlite3.OperationalError as error:
         if match := _UNKNOWN.fullmatch(str(error)):
-            return match[1]
+            return match[1] or match[2]
         raise
     return None
 
 
-def missing_columns(sql: str, names: Sequence[str]) -> list[str]:
+def missing_columns(sql: str, names: Sequence[str], lookups: sqlite3.Connection | None = None) -> list[str]:
     """The columns that a query needs in addition to these. Other errors are left to its execution."""
     missing: list[str] = []
-    with closing(connect()) as database, suppress(sqlite3.Error, ValueError):
+    with nullcontext(lookups) if lookups else closing(connect()) as database, suppress(sqlite3.Error, ValueError):
         while len(missing) < UNKNOWN_MAX:
             column = unknown_column(database, sql, (*names, *missing))
             if column is None or column in missing:
@@ -92,8 +128,16 @@ def missing_columns(sql: str, names: Sequence[str]) -> list[str]:
     return missing
 
 
-def statement_for(sql: str, names: Sequence[str]) -> str:
-    """Wrap a query as a subquery, so that it may begin with its own WITH and end with a comment."""
+def statement_for(sql: str, names: Sequence[str], state: StateReferences | None = None) -> str:
+    """Wrap a query as a subquery, so that it may begin with its own WITH and end with a comment.
+
+    The statement has a parameter for each name. Those that are references to `state` are not columns of `records`.
+    """
+    if state is not None and state.names:
+        parameters = {name: f"?{number}" for number, name in enumerate(names, 1)}
+        sql = state.replaced(sql, [parameters.pop(name) for name in state.names])
+        table = f"with records({', '.join(map(quoted_name, parameters))}) as (values({', '.join(parameters.values())}))"
+        return f"{table} select * from (\n{sql}\n)"
     return f"{_table(names)} select * from (\n{sql}\n)"
 
 

@@ -18,7 +18,7 @@ _WORD = re.compile(r'"[\w%*]+"')  # a field with such a name would hardly be quo
 _COMPARING = (["="], ["<", ">"], ["like"], ["glob"], ["in", "("])
 
 
-def _tokens(sql: str) -> list[str]:
+def tokens_of(sql: str) -> list[str]:
     """Tokenize, replacing comments and non-ASCII whitespace, as in pasted text, with plain spaces."""
     tokens = _TOKEN.findall(sql.removeprefix("\ufeff"))
     return [
@@ -33,16 +33,18 @@ def _is_quoted(token: str) -> bool:
 
 def normalized(sql: str) -> str:
     """Strip comments and the trailing semicolon, and turn double quotes into unambiguous backticks."""
-    tokens = [
-        "`" + token[1:-1].replace('""', '"').replace("`", "``") + "`" if _is_quoted(token) else token
-        for token in _tokens(sql)
-    ]
+    tokens = [quoted_name(token[1:-1].replace('""', '"')) if _is_quoted(token) else token for token in tokens_of(sql)]
     return "".join(tokens).strip().rstrip("; \t\r\n")
+
+
+def quoted_name(name: str) -> str:
+    """Quote an identifier as `normalized` does."""
+    return "`" + name.replace("`", "``") + "`"
 
 
 def groups_by_key(sql: str) -> bool:
     """Whether each result row is guaranteed to derive from records with a single key."""
-    words = [word.casefold() for word in _tokens(sql) if word.strip()]
+    words = [word.casefold() for word in tokens_of(sql) if word.strip()]
     if words.count("select") != 1 or words.count("group") != 1 or {"over", "join", "limit"} & {*words}:
         return False
     if ("select", "distinct") in pairwise(words):  # unlike `count(distinct …)`, it merges rows of different keys
@@ -54,7 +56,7 @@ def groups_by_key(sql: str) -> bool:
 def quoting_problem(sql: str) -> str:
     """Describe double quotes that were probably meant as a string literal, or return an empty string."""
     before: list[str] = []
-    for token in filter(str.strip, _tokens(sql)):
+    for token in filter(str.strip, tokens_of(sql)):
         is_compared = _WORD.fullmatch(token) and any(before[-len(words) :] == words for words in _COMPARING)
         if _is_quoted(token) and (is_compared or token.startswith(('"$.', '"$['))):
             return f"SQL strings use single quotes; write '{token[1:-1]}', or [{token[1:-1]}] to refer to a field"

@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import os
 import random
+import shutil
 import signal
 import sqlite3
 import time
@@ -21,18 +22,21 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any
 
+import duckdb
 import psutil
 import psycopg
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
 from headworks.client import Client
 from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record
 from support.cli import Site, site
 from support.postgresql import Server, postgresql
 from support.random_chain import LATE_S, RandomChain, Row
 from support.sizes import seeds, size
-from support.stages import consume, running_process
+from support.stages import consume, running_process, values
 from support.waiting import TIMEOUT_S, wait_for
 
 STAGES, TARGETS = ("shape", "details", "totals"), ("postgresql", "sqlite", "parquet")
@@ -158,3 +162,84 @@ def test_a_chain_equals_duckdb(server: Server, seed: int) -> None:
             assert not Client(here.home).platform().get("faults")
         finally:
             print(here.hw("status").out, here.hw("logs").out)
+
+
+STATEFUL = {  # the query of each stage, and its equivalent over the whole input
+    "deltas": (
+        "select id, site, iif(wh >= previous.wh, wh - previous.wh, wh) * factor as used from records"
+        " join previous using (key) left join sites using (meter) join factors on factors.key = records.key",
+        "select id, site, if(wh >= before, wh - before, wh) * factor from"
+        " (select *, lag(wh) over (partition by meter order by id) as before from raw)"
+        " left join sites using (meter) join factors using (meter) where before is not null",
+    ),
+    "sums": (
+        "select id, wh + coalesce(last_output.total, 0) as total from records where wh % 3 > 0",
+        "select id, sum(wh) over (partition by meter order by id) from raw where wh % 3 > 0",
+    ),
+    "sessions": (
+        "select id from records where previous.time is null",
+        "select id from raw qualify coalesce(id - lag(id) over (partition by meter order by id), 999) > 300",
+    ),
+}
+
+
+def expected_with_state(tables: dict[str, list[Row]]) -> dict[str, list[tuple]]:
+    with duckdb.connect() as database:
+        for name, rows in tables.items():
+            database.register(name, pa.Table.from_pylist(rows))
+        return {name: sorted(database.execute(sql).fetchall()) for name, (_, sql) in STATEFUL.items()}
+
+
+def back_up_and_restore(here: Site) -> None:
+    here.hw("backup", archive := str(here.folder.parent / "backup.tar.gz")).good()
+    here.hw("down").good()
+    shutil.rmtree(here.home)
+    here.hw("restore", archive).good()
+    here.hw("up", str(here.folder), "-d").good()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("seed", seeds(size("DIFFERENTIAL_SEEDS", 1)))
+def test_state_and_lookups_equal_the_window_functions_and_joins_of_duckdb(server: Server, seed: int) -> None:
+    rng, start_ms, url = random.Random(seed), int(time.time() * 1000) - 2 * DAY_MS, server.url(f"state{seed}")
+    sites = [{"meter": meter, "site": f"site {meter % 7}"} for meter in range(20, 200)]
+    factors, raw = [{"meter": meter, "factor": rng.randint(1, 9)} for meter in range(190)], list[Row]()
+    with psycopg.connect(url) as database:
+        database.execute("create table sites (meter int primary key, site text)")
+        database.cursor().executemany("insert into sites values (%(meter)s, %(site)s)", sites)
+    stages: dict[str, Any] = {name: {"from": "raw", "to": name, "sql": sql} for name, (sql, _) in STATEFUL.items()}
+    stages["deltas"]["lookup"] = {"sites": f"{url}?table=sites&every=1s", "factors": "factors"}
+    stages["sessions"]["state"] = {"expire": "300s"}
+    topics = {"raw": {"partitions": rng.randint(1, 5)}, "factors": {"compact": True}}
+    faults = [("kill broker", "sums"), *((kind, name) for kind in ("kill", "stop") for name in STATEFUL)]
+    rng.shuffle(faults)
+
+    def send() -> None:
+        with connect(Client(here.home).platform()["bootstrap"], TIMEOUT_S) as client:
+            for count in rng.choices((1, 5, 50, 1500), k=10):
+                rows = [
+                    {"id": len(raw) + n, "meter": rng.randrange(200), "wh": rng.randrange(999)} for n in range(count)
+                ]
+                raw.extend(rows)
+                records = [
+                    Record(b"%d" % row["meter"], json.dumps(row).encode(), (), start_ms + 1000 * row["id"])
+                    for row in rows
+                ]
+                client.producer().append("raw", records)
+
+    with site() as here:
+        here.up(f"topics: {json.dumps(topics)}\nstages: {json.dumps(stages)}\n")
+        lines = (f'{row["meter"]}={{"factor": {row["factor"]}}}' for row in factors)
+        here.hw("topic", "produce", "factors", "-K", "=", *lines).good()
+        for number, (kind, stage) in enumerate(faults):
+            with fault(here, rng, kind, stage):
+                send()
+            if number == 3:
+                send()
+                back_up_and_restore(here)
+        bootstrap = Client(here.home).platform()["bootstrap"]
+        for name, rows in expected_with_state({"raw": raw, "sites": sites, "factors": factors}).items():
+            wait_for(lambda name=name, rows=rows: len(consume(bootstrap, name)) >= len(rows), name)
+            assert sorted(tuple(row.values()) for row in values(bootstrap, name)) == rows
+        assert not Client(here.home).platform().get("faults")

@@ -5,12 +5,14 @@
                                 ├─ counts (window) ─ table windows
                                 ├─ shop/mailer ─ file
                                 ├─ publish ─ MQTT target
+                                ├─ sender ─ by-sender ─ link (stateful) ─ linked
                                 └─ billing (monthly) ─ invoices
     proxy ─ shop/journal (stateful) ─ file
     MQTT ─ field/sensors ─ buffer ─ field/uplink ─ readings ─ archive ─ table readings
     OPC UA ─ plc ─ samples
 
-The app `field` runs on the edge node. Every scheduled run appends its scheduled time to a file outside the disks.
+The app `field` runs on the edge node, with an alert rule.
+Every scheduled run appends its scheduled time to a file outside the disks.
 """
 
 from __future__ import annotations
@@ -45,6 +47,7 @@ class Settings:
     database_port: int = field(default_factory=free_port)
     edits: int = 0
     renames: int = 0
+    celsius: int = 20
 
     @property
     def run_log(self) -> Path:
@@ -85,6 +88,7 @@ def platform(settings: Settings) -> Yaml:
             "orders": {},
             "readings": {},
             "notices": {"retention": "2d"},
+            "linked": {"retention": "forever"},
             "invoices": {"retention": "forever"},
         },
         "services": {"db": {"use": "postgresql", "vars": {"port": settings.database_port, "shared_buffers": "16MB"}}},
@@ -101,6 +105,16 @@ def platform(settings: Settings) -> Yaml:
                 "window": "2s",
                 "sql": f"select group_concat(id, ' ') as ids, {settings.edits} as edit from records",
                 "to": "service:db?table=windows",
+            },
+            "sender": {
+                "from": "orders",
+                "sql": "select split_part(id, '-', 1) as key, id from records",
+                "to": "by-sender",
+            },
+            "link": {
+                "from": "by-sender",
+                "sql": f"select id, previous.id, {settings.edits} as edit from records",
+                "to": "linked",
             },
             "archive": {"from": "readings", "to": "service:db?table=readings"},
             "publish": {"from": "orders", "to": f"{settings.mqtt_url}/orders?payload=id"},
@@ -135,15 +149,16 @@ def shop(settings: Settings, release: str) -> Yaml:
 def field_app(settings: Settings, release: str) -> Yaml:
     """`copy` tells the duplicates that MQTT may cause from those that the exactly-once stages after it must not."""
     on_edge = {"node": EDGE, "env": {"FIELD_RELEASE": release}, "upgrade": {"healthy_for": "1s"}}
-    stamp = "select id, cast(time as text) as copy, time as time from records"  # accepts a backlog's arrival times
+    stamp = "select id, celsius, cast(time as text) as copy, time as time from records"  # accepts late arrivals
     return {
         "version": 1,
         "app": "field",
         "topics": {"buffer": {}},
+        "alerts": {"rules": {"hot": {"topic": "buffer", "when": "celsius > 90", "for": "1s", "node": EDGE}}},
         "stages": {
             "sensors": {
                 "from": f"{settings.mqtt_url}/sensors",
-                "fields": {"id": "text"},
+                "fields": {"id": "text", "celsius": "int"},
                 "sql": stamp,
                 "to": "buffer",
                 **on_edge,

@@ -28,7 +28,7 @@ EDGE_TIMEOUT_S = 6 * MINUTE  # servers report a silent edge node after five minu
 CLOCK_DOUBT_S = 6 * MINUTE  # a step remains a condition for five minutes
 WEEKS_DAYS = (19, 24)  # two operations let weeks pass, so a seed covers at least 38 days
 UNITS = {
-    SERVER: ("db", "hooks", "notify", "counts", "archive", "shop/web", "shop/mailer", "shop/journal"),
+    SERVER: ("db", "hooks", "notify", "counts", "link", "archive", "shop/web", "shop/mailer", "shop/journal"),
     EDGE: ("field/sensors", "field/uplink"),
 }
 STAGES = {SERVER: ("main/hooks", "main/counts", "main/archive"), EDGE: ("field/sensors", "field/uplink")}
@@ -51,6 +51,13 @@ class Action:
     apply: Callable[[World, Random, str], None]
     nodes: tuple[str, ...] = (SERVER,)
     not_during: tuple[str, ...] = ()  # the faults during which it may fail
+
+
+@contextmanager
+def overheating(world: World, random: Random, node: str) -> Iterator[str]:
+    world.settings.celsius = 95
+    yield f"^rule:field/hot:sensors@{EDGE} "
+    world.settings.celsius = 20
 
 
 @contextmanager
@@ -137,6 +144,7 @@ def uplink_outage(world: World, random: Random, node: str) -> Iterator[str]:
 
 
 FAULTS = {
+    "overheating": Fault(overheating),
     "target outage": Fault(target_outage, group="target"),
     "target rejects": Fault(target_rejects, group="target"),
     "database outage": Fault(database_outage),

@@ -34,7 +34,9 @@ SOURCES: dict[str, Callable[[World, bytes], object]] = {
     "hook": lambda world, record: request(world.settings.webhook_port, "/orders", record),
     "shop": lambda world, record: request(world.settings.shop_port, "/", record),
     "journal": lambda world, record: request(world.settings.shop_port, "/journal", record),
-    "sensor": lambda world, record: world.mqtt.publish("sensors", [record]),
+    "sensor": lambda world, record: world.mqtt.publish(
+        "sensors", [record[:-1] + b', "celsius": %d}' % world.settings.celsius]
+    ),
     "plc": lambda world, record: world.sample.write_value(
         ua.DataValue(ua.Variant(record.decode()), SourceTimestamp=datetime.fromtimestamp(world.now(), UTC))
     ),
@@ -66,6 +68,17 @@ def _topic(world: World, node: str, topic: str) -> list[Copy]:
     return [Copy(json.loads(record["payload"])["id"]) for record in world.records(node, topic)]
 
 
+def _linked(world: World) -> list[Copy]:
+    """A record that does not name its predecessor counts as invented."""
+    copies, last = [], dict[str, str]()
+    for record in world.records(SERVER, "linked"):
+        row = json.loads(record["payload"])
+        is_linked = last.get(record["key"], row["previous_id"]) == row["previous_id"]
+        copies.append(Copy(row["id"] if is_linked else f"{row['id']} after {row['previous_id']}"))
+        last[record["key"]] = row["id"]
+    return copies
+
+
 ORDERS, IN_ORDERS = ("hook", "shop"), ((SERVER, "orders"),)
 ROUTES = {
     "table": Route(ORDERS, IN_ORDERS, _table("select id from orders"), Guarantee(readers=("main/ledger",))),
@@ -74,6 +87,9 @@ ROUTES = {
         IN_ORDERS,
         _table("select unnest(string_to_array(ids, ' ')) from windows"),
         Guarantee(readers=("main/counts",), may_reject=True),
+    ),
+    "state": Route(
+        ORDERS, (*IN_ORDERS, (SERVER, "by-sender")), _linked, Guarantee(readers=("main/sender", "main/link"))
     ),
     "http": Route(
         ORDERS,

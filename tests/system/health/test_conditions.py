@@ -42,9 +42,9 @@ class Scene:
         self.enter, self.receiver = stack.enter_context, receiver
         self.here: Site
 
-    def up(self, text: str = "", *, services: str = "", on: Site | None = None, to: str = "") -> Site:
+    def up(self, text: str = "", *, services: str = "", on: Site | None = None, to: str = "", rules: str = "") -> Site:
         self.here = on or self.enter(service_site())
-        alerts = f"alerts: {{after: 0s, to: [{to}'{self.receiver.url}/']}}\n"
+        alerts = f"alerts: {{after: 0s, to: [{to}'{self.receiver.url}/'], rules: {{{rules}}}}}\n"
         self.here.write(f"{alerts}services: {{idle: {{{SLEEP}}}, {services}}}\n{text}")
         self.here.hw("up", str(self.here.folder), "-d").good()
         self.here.until("idle", "ready")
@@ -155,6 +155,11 @@ def misspelled_field(scene: Scene) -> None:
     scene.produce('{"celsius": 20}')
 
 
+def violated_rule(scene: Scene) -> None:
+    scene.up(TOPICS, rules="hot: {topic: a, when: celsius > 90}")
+    scene.produce('{"celsius": 95}')
+
+
 def rejected_record(scene: Scene) -> None:
     scene.up(TOPICS + "stages: {parse: {from: a, to: b, sql: 'select json(text) as parsed from records'}}")
     scene.produce('{"text": "{"}')
@@ -221,6 +226,7 @@ TABLE = {
     Kind.DEPLOYMENT: Row(failed_deployment, "was rolled back to 1", "shop/web", 0),
     Kind.STAGE: Row(blocked_stage, "store cannot deliver", "store", 0),
     Kind.STAGE_WARNING: Row(misspelled_field, "no record so far has the field", "pick", 0),
+    Kind.RULE: Row(violated_rule, "rule hot: a has celsius > 90", "alert-hot", 0),
     Kind.DEAD_LETTERS: Row(rejected_record, "1 record of a could not be processed", "parse", 0),
     Kind.RETENTION: Row(expiring_records, "copy ", "copy", 0),
     Kind.DISK: Row(full_disk, "running on its reserve", "idle", 0),

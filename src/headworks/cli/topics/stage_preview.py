@@ -39,9 +39,10 @@ from headworks.stage.interface import Preview, Previewable
 from headworks.stage.transform import Transform
 from headworks.stage.window_grid import grid_of
 from headworks.streams.client.connect import connect
+from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
-from headworks.streams.sql_statements import query_problem
+from headworks.streams.sql_statements import stage_query_problem
 from headworks.streams.typed_records import raw_types
 from headworks.streams.window_sql import WindowQuery
 
@@ -51,7 +52,7 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
     unit, launch = _launch(cli, name)
     stage = msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec)
     if sql is not None:
-        if problem := query_problem(sql):
+        if problem := stage_query_problem(sql, stage.lookups):
             raise Refused(f"cannot run this query: {problem[0]}", hint="select from the table `records`")
         stage = msgspec.structs.replace(stage, sql=sql, program=(), plugin="")
     source = parse_address(stage.source)
@@ -66,7 +67,8 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
             return
         if not inputs:
             raise NotFound(f"cannot preview {name}: {origin} has no records")
-        transform = transform_of(stage, str(cli.home), None, _target_types(cli, stage), launch.env)
+        clients = partial(_lookup_client, cli, uses_shared(unit))
+        transform = transform_of(stage, str(cli.home), None, _target_types(cli, stage), launch.env, clients=clients)
         results, failed, warning = _transformed(stage, transform, inputs, launch.env)
     if cli.form == "json":
         entries = [json.loads(RecordFields(0, record).line(name)) for record in results]
@@ -93,6 +95,11 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
     if is_raw and lacks_fields and (lines := proposal(inputs, stage.payload_format)):
         cli.message("to give the values types, check these keys and add them to the stage:")
         print(*lines, sep="\n", file=sys.stderr)
+
+
+def _lookup_client(cli: CliContext, is_shared: bool, _: Address) -> KafkaClient:
+    with connected(cli.client(), shared=is_shared) as (cluster, _about):
+        return cluster.another(cluster.patience_s)
 
 
 @contextmanager

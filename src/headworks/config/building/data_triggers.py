@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from headworks.config.building.alert_rules import per_key_trigger
 from headworks.config.building.calendars import Path
 from headworks.config.building.declared import Declared
 from headworks.config.building.topics import is_reserved
@@ -45,6 +46,10 @@ def build_data_trigger(declared: Declared, settings: Trigger, zone: str, path: P
         declared.refuse((*path, "where"), str(error), hint)
         return ()
     _check_input(declared, settings.data, path)
+    if settings.data.per_key:
+        if settings.data.absent:
+            return (per_key_trigger(declared),)
+        declared.refuse((*path, "per_key"), "`per_key` requires `absent`", "add a duration, such as `absent: 5m`")
     return (settings.data.to_spec(triggers.Data),)
 
 

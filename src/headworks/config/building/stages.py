@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.config.building.declared import Declared
+from headworks.config.building.stage_tables import build_lookups, check_lookup_topics, check_state
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import VariableError, expand
@@ -27,7 +28,16 @@ from headworks.durations import duration_text
 from headworks.errors import Error
 from headworks.model.limits import NAME
 from headworks.model.specs import TopicSpec, UnitSpec
-from headworks.model.stages import FORMAT_FIELD, SHARED, Address, StageSpec, group_of, is_topic, without_topic_options
+from headworks.model.stages import (
+    FORMAT_FIELD,
+    SHARED,
+    Address,
+    StageSpec,
+    StateSpec,
+    group_of,
+    is_topic,
+    without_topic_options,
+)
 from headworks.streams.sql_text import groups_by_key
 
 PROGRAM = ("python", "-m", "headworks.stage")  # `python` is replaced with Headworks' interpreter at each start
@@ -61,8 +71,9 @@ def build_stage(declared: Declared) -> StageSpec | None:
     _check_instances(declared, settings, source, targets)
     _check_live_source(declared, settings, source, targets)
     _check_transactions(declared, settings, source, targets)
-    sql = _sql(declared, settings)
-    return StageSpec(
+    lookups = build_lookups(declared, settings)
+    sql = _sql(declared, settings, lookups)
+    stage = StageSpec(
         source=source,
         targets=targets,
         sql="" if settings.bypass else sql,
@@ -75,7 +86,12 @@ def build_stage(declared: Declared) -> StageSpec | None:
         plugin="" if settings.bypass else settings.plugin or "",
         options={name: declared.text(text, "options", name, secrets=True) for name, text in settings.options.items()},
         fields=_fields(declared, settings, source),
+        lookups={} if settings.bypass else lookups,
+        state=StateSpec(settings.state.expire, settings.state.max_size) if settings.state else None,
     )
+    if (sql or stage.state) and (text := _with_files(sql)) is not None:
+        check_state(declared, stage, text)
+    return stage
 
 
 def _fields(declared: Declared, settings: Stage, source: str) -> tuple[tuple[str, str], ...]:
@@ -208,7 +224,7 @@ def known(text: str) -> Address:
     return parse_address(_REFERENCE.sub(UNRESOLVED, text))
 
 
-def _sql(declared: Declared, settings: Stage) -> str:
+def _sql(declared: Declared, settings: Stage, lookups: Mapping[str, str]) -> str:
     """Resolve the query and check its syntax. Its columns are checked once all topics are known."""
     if settings.sql is None:
         return ""
@@ -219,9 +235,9 @@ def _sql(declared: Declared, settings: Stage) -> str:
         )
         return ""
     if (text := _with_files(sql)) is not None:
-        from headworks.streams.sql_statements import query_problem
+        from headworks.streams.sql_statements import stage_query_problem
 
-        if problem := query_problem(text):
+        if problem := stage_query_problem(text, lookups):
             declared.refuse(
                 ("sql",), f"invalid SQL: {problem[0]}", "use SQLite syntax and select from the table `records`"
             )
@@ -244,6 +260,7 @@ def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
     stages = [(declared, stage) for declared, _, stage in declarations]
     written = {target for _, stage in stages for target in stage.target_topics}
     for declared, stage in stages:
+        check_lookup_topics(declared, stage, topics)
         if not is_topic(stage.source):
             continue
         topic = topics.get(stage.source)
@@ -252,7 +269,7 @@ def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
             hint = did_you_mean(stage.source, {*topics, *written}, "topics")
             hint = f"{hint}\nif a client or a stage in another file creates it, {example}" if hint else example
             declared.refuse(("from",), f"unknown topic `{stage.source}`", hint)
-        elif topic is not None and topic.schema is not None and stage.sql and not stage.fields:
+        elif topic is not None and topic.schema is not None and stage.sql and not (stage.fields or stage.lookups):
             _check_columns(declared, _with_files(stage.sql) or stage.sql, topic.schema.text)
 
 
@@ -320,12 +337,12 @@ def _with_default(target: str, option: str, value: str) -> str:
 
 def _check_columns(declared: Declared, sql: str, schema: str) -> None:
     """Check the query's columns, if the schema forbids additional properties."""
-    from headworks.streams.sql_statements import query_problem
+    from headworks.streams.sql_statements import stage_query_problem
 
     parsed = json.loads(schema)
     if not isinstance(parsed, dict) or parsed.get("additionalProperties") is not False or "properties" not in parsed:
         return
     fields = list(parsed["properties"])
-    if (problem := query_problem(sql, fields)) and problem[1] is not None:
+    if (problem := stage_query_problem(sql, (), fields)) and problem[1] is not None:
         hint = did_you_mean(problem[1], fields, "fields") or f"fields: {', '.join(fields)}"
         declared.refuse(("sql",), f"the source records have no field `{problem[1]}`", hint)

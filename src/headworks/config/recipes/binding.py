@@ -49,7 +49,9 @@ class Binder:
         if isinstance(settings, Stage):
             source = settings.from_ and resolve(settings.from_, "from")
             targets = [resolve(text, "to", index) for index, text in enumerate(settings.to)]
-            declared = replace(declared, settings=settings.model_copy(update={"from_": source, "to": targets}))
+            lookups = {name: resolve(text, "lookup", name) for name, text in settings.lookup.items()}
+            resolved = settings.model_copy(update={"from_": source, "to": targets, "lookup": lookups})
+            declared = replace(declared, settings=resolved)
         return declared, tuple(bindings.values())
 
     def apply(self, unit: UnitSpec, bindings: tuple[Binding, ...]) -> UnitSpec:

@@ -6,12 +6,41 @@ from typing import Annotated
 
 from pydantic import Field
 
-from headworks.config.schema.field_types import Duration, Text
+from headworks.config.schema.field_types import Constant, Duration, Text
+from headworks.config.schema.placement import Nodes
 from headworks.config.schema.section import Section, one_or_many
 from headworks.deprecations import Added
 
 
-class Alerts(Section):
+class AlertRule(Section):
+    """Raises an alert for each key whose records meet a condition, or stop arriving."""
+
+    topic: Constant = Field(description="The topic to watch.")
+    when: Constant = Field(default="", description="An SQL condition on a record, such as `celsius > 90`.")
+    for_: Duration = Field(default=0.0, alias="for", description="How long `when` must hold.")
+    until: Constant = Field(
+        default="", description="The condition that ends the alert, such as `celsius < 85`. Default: `when` is false."
+    )
+    silent_for: Duration | None = Field(
+        default=None, description="Instead of `when`: alert once a key has sent nothing for this long."
+    )
+    key: Constant = Field(default="", description="Only records whose key matches this pattern, such as `pump-*`.")
+    by: Constant = Field(default="", description="A field or SQL expression that identifies a device. Default: `key`.")
+    forget_after: Duration = Field(
+        default=0.0, description="Forget a key and resolve its alert after this long without a record. `0` keeps it."
+    )
+    node: Nodes = Field(default=None, description="Where the rule of a deployed app runs, as for a unit.")
+
+
+class AppAlerts(Section):
+    """The alert rules of an app."""
+
+    rules: Annotated[dict[str, AlertRule], Added("0.3.0")] = Field(
+        default={}, description="Alerts on the data in topics, by name. Each runs as the stage `alert-NAME`."
+    )
+
+
+class Alerts(AppAlerts):
     """Controls when a condition raises an alert, and who is notified. Alerts are also recorded as events."""
 
     to: Annotated[list[Text], one_or_many, Added("0.3.0")] = Field(

@@ -11,6 +11,7 @@ from pydantic import Field
 
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Size, one_of
 from headworks.config.schema.section import Section
+from headworks.deprecations import Added
 from headworks.model.trigger_input import INPUT_ITEMS_MAX
 from headworks.model.triggers import Mode
 
@@ -50,6 +51,10 @@ class DataTrigger(InputTrigger):
     where: Constant = Field(
         default="",
         description='Only records that meet this condition: `value.temperature > 80 and headers.site == "n"`.',
+    )
+    per_key: Annotated[Boolean, Added("0.3.0")] = Field(
+        default=False,
+        description="With `absent`: start a run for each key that falls silent, or one run if all of them do.",
     )
 
 

@@ -24,7 +24,7 @@ from headworks.config.loading import Loaded
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.value_parsers import size_text
 from headworks.config.reading.yaml_nodes import ScalarNode, SequenceNode
-from headworks.config.schema.alerts import Alerts
+from headworks.config.schema.alerts import AlertRule, Alerts
 from headworks.config.schema.backup import Backup
 from headworks.config.schema.bindings import Bind
 from headworks.config.schema.broker import Broker, BrokerUser, ListenerTls
@@ -48,7 +48,7 @@ from headworks.config.schema.placement import ONLY_DEPLOYED, Access, Needs
 from headworks.config.schema.platform import Application, Engines, MachineHealth, Platform
 from headworks.config.schema.proxy import AcmeSettings, HttpProxy
 from headworks.config.schema.section import NESTED, Section
-from headworks.config.schema.stages import Stage
+from headworks.config.schema.stages import Stage, StageState
 from headworks.config.schema.streams import Sasl, Streams, Tls
 from headworks.config.schema.topics import RecordSchema, Retention, Topic
 from headworks.config.schema.triggers import Blackout, Calendar, Clock, Hours, Trigger
@@ -360,13 +360,13 @@ def page() -> str:
         ("`broker:`", Broker, None), ("`tls:` of the broker", ListenerTls, None),
         ("`users:` of the broker", BrokerUser, None),
         ("`health:` of the machine", MachineHealth, None), ("`alerts:`", Alerts, None),
-        ("`backup:`", Backup, None),
+        ("`rules:` of alerts", AlertRule, None), ("`backup:`", Backup, None),
         ("`console:`", Console, None), ("`proxy:` of the console", Proxy, None),
         ("`topics:`", Topic, None), ("`retention:` of a topic", Retention, None),
         ("`schema:` of a topic", RecordSchema, None), ("`volumes:`", Volume, None),
         ("Services and tasks", Unit, None),
         ("Service keys", Service, Unit), ("Task keys", Task, Unit),
-        ("Stage keys", Stage, Service),
+        ("Stage keys", Stage, Service), ("`state:` of a stage", StageState, None),
         ("`env_file:`", EnvFile, None), ("`trigger:`", Trigger, None),
         ("`data:` of a trigger", DataTrigger, None), ("`file:` of a trigger", FileTrigger, None),
         ("`depends_on:`", Dependency, None),

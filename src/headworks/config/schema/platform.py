@@ -18,7 +18,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BeforeValidator, Field
 
 from headworks.config.reading.yaml_nodes import TypedText, typed_text
-from headworks.config.schema.alerts import Alerts
+from headworks.config.schema.alerts import Alerts, AppAlerts
 from headworks.config.schema.backup import Backup
 from headworks.config.schema.broker import Broker
 from headworks.config.schema.console import AnyConsole
@@ -150,6 +150,7 @@ class ConfigFile(Section):
     )
     topics: dict[str, Topic] = Field(default={}, description="Topics that the platform creates and manages.")
     volumes: dict[str, Volume] = Field(default={}, description="Named storage, used as `${volume:NAME}`.")
+    alerts: AppAlerts = Field(default=AppAlerts.defaults(), description="Alert rules on data.")
 
 
 class Application(ConfigFile, ReleaseSettings):
@@ -192,7 +193,9 @@ class Platform(ConfigFile):
         description="Concurrency limits shared by tasks. With `{database: 2}`, tasks with `pool: database` have at "
         "most two concurrent runs in total on this node.",
     )
-    alerts: Alerts = Field(default=Alerts.defaults(), description="Alert delays and reminders.")
+    alerts: Alerts = Field(
+        default=Alerts.defaults(), description="Alert destinations, delays and rules. An app file has only `rules`."
+    )
     backup: Annotated[Backup | None, Added("0.3.0")] = Field(
         default=None, description="Off-site backups. Default: none."
     )

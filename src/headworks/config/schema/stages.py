@@ -9,10 +9,24 @@ from typing import Annotated
 
 from pydantic import Field
 
-from headworks.config.schema.field_types import Boolean, Command, Constant, Duration, Text, one_of
-from headworks.config.schema.section import one_or_many
+from headworks.config.schema.field_types import Boolean, Command, Constant, Duration, Size, Text, one_of
+from headworks.config.schema.section import Section, one_or_many
 from headworks.config.schema.units import Service
-from headworks.model.stages import PayloadFormat, Start
+from headworks.deprecations import Added
+from headworks.model.stages import PayloadFormat, Start, StateSpec
+
+
+class StageState(Section):
+    """Bounds the state that a query keeps for `previous` and `last_output`."""
+
+    expire: Duration = Field(
+        default=0.0,
+        description="Forget a key after this long without a record, by the records' timestamps. `0` keeps it.",
+    )
+    max_size: Size = Field(
+        default=StateSpec().size_bytes_max,
+        description="The memory for the state of each target. At this limit, the stage waits and raises an alert.",
+    )
 
 
 class Stage(Service):
@@ -49,6 +63,14 @@ class Stage(Service):
         default=None,
         description="A SQLite SELECT statement that transforms each record, such as `select * from records where "
         "quality = 'good'`. The columns are `key`, `time`, `headers` and the fields of the value.",
+    )
+    lookup: Annotated[dict[str, Text], Added("0.3.0")] = Field(
+        default={},
+        description="Further tables for `sql`, by name: a database table such as `service:db?table=sites`, a file such "
+        "as `csv:sites.csv`, or a compacted topic. They are refreshed while the stage runs.",
+    )
+    state: Annotated[StageState | None, Added("0.3.0")] = Field(
+        default=None, description="Expiry and size of the state behind `previous.NAME` and `last_output.NAME` in `sql`."
     )
     command: Command | None = Field(
         default=None,

@@ -123,6 +123,7 @@ def configured(specs: Iterable[UnitSpec]) -> Iterable[Edge]:
         if spec.stage is not None:
             if is_topic(spec.stage.source):
                 yield Edge(TOPIC + spec.stage.source, own, "reads")
+            yield from (Edge(TOPIC + topic, own, "reads") for topic in spec.stage.lookup_topics.values())
             yield from (Edge(own, TOPIC + target, "writes") for target in spec.stage.target_topics)
 
 

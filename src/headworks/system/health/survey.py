@@ -28,7 +28,7 @@ from headworks.system.api.snapshot import Snapshot
 from headworks.system.context import SystemContext
 from headworks.system.health.monitor import HealthMonitor
 from headworks.system.health.platform import BOOT
-from headworks.system.health.sources import nodes, stages
+from headworks.system.health.sources import nodes, rules, stages
 from headworks.system.health.sources.dead_letters import DeadLetterConditions
 from headworks.system.health.sources.logged_incidents import LoggedIncidents
 from headworks.system.health.sources.rollbacks import rollback_conditions
@@ -54,6 +54,7 @@ class ConditionSurvey:
         self._registry = context.controller.conditions
         self.units = UnitConditions(context.controller.state)
         self._stages = stages.StageConditions()
+        self._targets: stages.StageTargets = {}  # as of the last update
         self._dead_letters = DeadLetterConditions(context)
         self._logged = LoggedIncidents(context, secrets)
         self._updating, self._polling = asyncio.Lock(), asyncio.Lock()
@@ -94,7 +95,8 @@ class ConditionSurvey:
 
     def on_stage_report(self, before: list[TargetState], after: list[TargetState]) -> None:
         """React to a stage's report, unless only its counters have advanced."""
-        if [(item.problem, item.warning) for item in before] != [(item.problem, item.warning) for item in after]:
+        old, new = ([(item.problem, item.warning, item.alarms) for item in report] for report in (before, after))
+        if old != new:
             self._registry.notify()
         if not any(item.dead for item in before) and any(item.dead for item in after):
             self.request()
@@ -112,8 +114,9 @@ class ConditionSurvey:
             else:
                 of_units = self.units.examine(snapshot, names)
             registry.set("units", of_units, limit=SUBJECTS_MAX)
-        of_stages = self._stages.examine(state, context.unit_data.stage_targets(), snapshot.now)
-        registry.set("stage targets", of_stages, limit=SUBJECTS_MAX)
+        targets = self._targets = context.unit_data.stage_targets()
+        registry.set("stage targets", self._stages.examine(state, targets, snapshot.now), limit=SUBJECTS_MAX)
+        registry.set("rules", rules.rule_conditions(state, targets), limit=SUBJECTS_MAX)
         registry.set("own processes", _own_conditions(snapshot))
         registry.set("nodes", nodes.cluster_conditions(context.nodes), limit=SUBJECTS_MAX)
         registry.set("bound services", nodes.binding_conditions(context.nodes, state))
@@ -173,6 +176,8 @@ class ConditionSurvey:
             return nodes.node_resolution(self._context.nodes, id)
         if prefix in (stages.BLOCKED, stages.LATE, stages.DOUBTFUL) and "@" not in id:
             return self._stages.resolution(state, id)
+        if prefix == rules.RULE and "@" not in id:
+            return rules.rule_resolution(state, self._targets, id, text)
         if not self.is_complete:
             return ""
         if (recovery := self._health.recovery_of(id)) is not None:

@@ -1,0 +1,100 @@
+"""Expands each alert rule, and each trigger with a per-key `absent`, into a stage and the topic of its transitions.
+
+Such a stage is supervised, placed, monitored and backed up like any other. Read next: `stage/alert_rule.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from headworks.config.building.declared import Declared
+from headworks.config.reading.diagnostics import Location
+from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode
+from headworks.config.schema.alerts import AlertRule
+from headworks.config.schema.validate import find_node
+from headworks.model.alert_rules import FIRING, RuleSpec, rule_unit
+from headworks.model.specs import TopicSpec
+from headworks.model.stages import is_topic
+from headworks.model.triggers import Data
+from headworks.names import short
+
+SILENT_S_MIN = 1.0
+
+
+class RuleStage(NamedTuple):
+    """A generated stage. `settings` are its keys, as if a file had declared them at `location`."""
+
+    name: str
+    location: Location
+    settings: MappingNode
+    rule: RuleSpec
+    topic: TopicSpec
+
+
+def stages_of_rules(file: Declared, rules: Mapping[str, AlertRule]) -> Iterator[RuleStage]:
+    """The stages for the valid rules of an app."""
+    for name, settings in rules.items():
+        path, full_name = ("alerts", "rules", name), short(file.full(name))
+        rule = RuleSpec(
+            full_name, settings.when, settings.until, settings.for_, settings.silent_for or 0.0,
+            settings.key, settings.by, settings.forget_after,
+        )  # fmt: skip
+        if problem := next(_problems(settings), None):
+            key, message, hint = problem
+            file.refuse((*path, key) if key else path, message, hint, key=not key)
+        else:
+            node, location = find_node(file.node, path)[0], file.at(path, key=True)[0]
+            yield _stage(rule, location, find_node(node, ("topic",))[0], node)
+
+
+def _problems(rule: AlertRule) -> Iterator[tuple[str, str, str]]:
+    """The offending key, a message and a hint."""
+    from headworks.streams.sql_statements import query_problem
+
+    if not is_topic(rule.topic):
+        yield "topic", "a rule reads a topic of the platform", "copy other sources to a topic with a stage"
+    if bool(rule.when) == (rule.silent_for is not None):
+        yield "", "a rule needs either `when` or `silent_for`", "for example `when: celsius > 90`"
+    if rule.silent_for is not None:
+        if rule.until or rule.for_:
+            yield "until" if rule.until else "for", "`for` and `until` require `when`", "remove it"
+        if rule.silent_for < SILENT_S_MIN:
+            yield "silent_for", f"`silent_for` must be at least {SILENT_S_MIN:g}s", ""
+    if 0 < rule.forget_after <= (rule.silent_for or rule.for_):
+        yield "forget_after", "a key would be forgotten before its alert", "use a longer duration, such as `30d`"
+    for key, expression in (("when", rule.when), ("until", rule.until), ("by", rule.by)):
+        queries = (f"select 1 from records where {expression}", RuleSpec("", when=expression).sql)
+        for problem in filter(None, map(query_problem, queries)) if expression else ():
+            yield key, f"invalid SQL expression: {problem[0]}", "use the fields of one record, as in `celsius > 90`"
+
+
+def per_key_trigger(task: Declared) -> Data:
+    """The trigger that replaces one with a per-key `absent`."""
+    return Data(_topic_name(short(task.full_name)), where=f'value.state == "{FIRING}"')
+
+
+def stages_of_triggers(task: Declared) -> Iterator[RuleStage]:
+    """The stage that watches the keys for a task."""
+    triggers = enumerate(task.settings.trigger or ())
+    watched = [(index, item.data) for index, item in triggers if item.data and item.data.per_key and item.data.absent]
+    for index, _ in watched[1:]:
+        task.refuse(("trigger", index, "data", "per_key"), "a task can have only one trigger with `per_key`")
+    for index, data in watched[:1]:
+        rule = RuleSpec(
+            short(task.full_name), silent_s=data.absent or 0, key=data.key, where=data.where, notifies=False
+        )
+        location = task.at(("trigger", index, "data", "topic"))[0]
+        yield _stage(rule, task.location, ScalarNode(location, data.topic, data.topic), task.node)
+
+
+def _stage(rule: RuleSpec, location: Location, source: Node, owner: Node) -> RuleStage:
+    topic = TopicSpec(_topic_name(rule.name), origin=f"{location.file}:{location.line}")
+    settings = owner.only({"node"}) if isinstance(owner, MappingNode) else MappingNode(location)
+    settings.put("from", location, source)
+    settings.put("to", location, ScalarNode(location, topic.name, topic.name))
+    return RuleStage(rule_unit(rule.name).partition("/")[2], location, settings, rule, topic)
+
+
+def _topic_name(rule: str) -> str:
+    return f"alerts.{rule.replace('/', '.')}"

@@ -1,0 +1,64 @@
+"""Validates the tables that a stage's query has besides `records`: its lookups, and the state of each key."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from headworks.config.building.declared import Declared
+from headworks.config.reading.suggestions import did_you_mean
+from headworks.config.schema.stages import Stage
+from headworks.connectors.declaration import UNRESOLVED
+from headworks.connectors.lookups import LOOKUPS, parse_lookup
+from headworks.model.specs import TopicSpec
+from headworks.model.stages import StageSpec
+
+_TABLE = re.compile(r"(?!(records|previous|last_output)$|sqlite_)[a-z_][a-z0-9_]{0,63}", re.ASCII)
+_REFERENCE = re.compile(r"\$\{[^}]*\}")
+
+
+def build_lookups(declared: Declared, settings: Stage) -> dict[str, str]:
+    """The address of each valid lookup."""
+    if settings.lookup and (settings.sql is None or settings.window):
+        hint = "join in one stage, and aggregate its output in another" if settings.window else ""
+        declared.refuse(("lookup",), "`lookup` requires `sql` without a `window`", hint, key=True)
+    lookups = {}
+    for name, written in settings.lookup.items():
+        path = ("lookup", name)
+        if not _TABLE.fullmatch(name):
+            hint = "use lower-case letters, digits and `_`; `records`, `previous` and `last_output` are taken"
+            declared.refuse(path, f"`{name}` cannot be the name of a lookup", hint, key=True)
+            continue
+        lookups[name] = text = declared.text(written, *path, secrets=True)
+        try:
+            address = parse_lookup(_REFERENCE.sub(UNRESOLVED, text))
+        except ValueError as error:
+            declared.refuse(path, str(error))
+            continue
+        unresolved = [option for option in address.options if f"{option}=${{" in text]
+        if problem := LOOKUPS[address.kind].problem(address, unresolved):
+            declared.refuse(path, problem.message, problem.hint)
+    return lookups
+
+
+def check_state(declared: Declared, stage: StageSpec, sql: str) -> None:
+    """Check the settings of a stage against the state that its query uses."""
+    from headworks.streams.sql_statements import state_references
+
+    if state_references(sql, stage.lookups).names:
+        if problem := stage.state_problem():
+            declared.refuse(("sql",), problem, "move the query to a stage of its own")
+    elif stage.state is not None:
+        declared.warn(("state",), "`state` has no effect", "refer to `previous` or `last_output` in `sql`")
+
+
+def check_lookup_topics(declared: Declared, stage: StageSpec, topics: Mapping[str, TopicSpec]) -> None:
+    """Retention would silently remove the rows of a topic that is not compacted."""
+    for table, name in stage.lookup_topics.items():
+        hint = f"declare it: `topics: {{{name}: {{compact: true}}}}`"
+        if name.lower().endswith(".csv"):  # already reported
+            continue
+        if name not in topics:
+            declared.refuse(("lookup", table), f"unknown topic `{name}`", did_you_mean(name, topics, "topics") or hint)
+        elif not topics[name].compact:
+            declared.refuse(("lookup", table), f"the lookup topic `{name}` is not compacted", hint)

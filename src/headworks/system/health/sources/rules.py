@@ -1,0 +1,41 @@
+"""Conditions for the alarms that alert rules report (`stage/alert_rule.py`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from urllib.parse import quote
+
+from headworks.model.alert_rules import ALARMS_MAX, Alarms, rule_unit
+from headworks.model.conditions import Condition, Kind
+from headworks.model.state import State
+from headworks.system.health.sources.stages import StageTargets
+
+RULE = "rule"  # the prefix of IDs: `rule:hot:pump-1`
+
+
+def rule_conditions(state: State, targets: StageTargets) -> Iterator[Condition]:
+    """One condition for each listed alarm. They alert at once, because a rule has its own duration."""
+    for instance in targets:
+        stage = unit.stage if (unit := state.unit(instance)) is not None else None
+        if stage is None or not (stage.rule and stage.rule.notifies) or (alarms := _alarms(targets, instance)) is None:
+            continue
+        name, command = stage.rule.name, f"hw topic tail {stage.target_topics[0]}"
+        condition = partial(Condition, command=command, affects=(instance,), final=True, kind=Kind.RULE)
+        for alarm in alarms.listed[:ALARMS_MAX]:
+            yield condition(f"{RULE}:{name}:{quote(alarm.key)}".removesuffix(":"), f"rule {name}: {alarm.text}")
+        if alarms.more:
+            text = f"rule {name}: further keys violate it, currently {alarms.more:,}"
+            yield condition(f"{RULE}:{name}:+", text, recurred_at=alarms.newest_at)
+
+
+def rule_resolution(state: State, targets: StageTargets, id: str, text: str) -> str:
+    """Return why a rule's alert is resolved; empty until a restarted or stopped rule has reported."""
+    name = id.split(":")[1]
+    if (unit := rule_unit(name)) not in state.instances:
+        return f"rule {name} no longer runs on this node"
+    return "" if _alarms(targets, unit) is None else f"resolved: {text or id}"
+
+
+def _alarms(targets: StageTargets, instance: str) -> Alarms | None:
+    return next((report.alarms for report in targets.get(instance, ())), None)

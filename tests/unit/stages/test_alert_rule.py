@@ -1,0 +1,114 @@
+"""Thresholds and silence, in simulated time."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from headworks.model.alert_rules import ALARMS_MAX, RuleSpec
+from headworks.stage.alert_rule import AlertRule
+from headworks.streams.log.record_batch import Record
+
+PUMPS = [f"pump-{number}" for number in range(20)]
+
+
+class Watch:
+    def __init__(self, **settings):
+        self.spec, self.records = RuleSpec("rule", **settings), []
+        self.rule = AlertRule(self.spec, "readings")
+
+    def send(self, key, at=None, **fields):
+        time_ms = int(1000 * (self.rule.timers.now if at is None else at))
+        result = self.rule.apply("readings", 0, [Record(key.encode(), json.dumps(fields).encode(), (), time_ms)])
+        assert not result.failed
+        self.records += result.records
+
+    def wait(self, seconds, senders=()):
+        """Each sender reports every 20 seconds."""
+        for _ in range(seconds):
+            timers = self.rule.timers
+            timers.now += 1
+            if (pump := PUMPS[int(timers.now) % 20]) in senders:
+                self.send(pump)
+            self.records += self.rule.check_timers(timers.now, timers.heard_s)
+            self.rule.store.commit()
+
+    def restart(self):
+        store, self.rule = self.rule.store, AlertRule(self.spec, "readings")
+        self.rule.store = store
+        self.rule.restore()
+
+    def transitions(self):
+        values, self.records = [json.loads(record.value) for record in self.records], []
+        return [(value["state"], value["subject"]) for value in values]
+
+    def listed(self):
+        return [alarm.key for alarm in self.rule.alarms.listed]
+
+
+def test_duration_and_hysteresis():
+    watch = Watch(when="c > 90", until="c < 85", for_s=60)
+    for value in (95, 88, 95):
+        watch.send("a", c=value)
+        watch.wait(50)
+    assert watch.transitions() == []
+    watch.restart()
+    watch.wait(15)
+    assert watch.transitions() == [("firing", "a")]
+    for value in (88, None, "n/a", 99):
+        watch.send("a", c=value)
+        watch.wait(20)
+    assert (watch.transitions(), watch.listed()) == ([], ["a"])
+    watch.send("a", c=84)
+    watch.wait(1)
+    assert (watch.transitions(), watch.listed(), len(watch.rule.store.entries)) == ([("resolved", "a")], [], 1)
+
+
+def test_a_violation_within_a_backlog_is_listed():
+    watch = Watch(when="c > 90", for_s=60, by="device")
+    for at, device, value in ((0, 1, 95), (0, 2, 95), (60, 2, 20), (61, 1, 20)):
+        watch.send("gateway", at, device=device, c=value)
+    watch.wait(10)
+    assert (watch.transitions(), watch.listed()) == ([("firing", "1"), ("resolved", "1")], ["1"])
+    watch.wait(10)
+    assert watch.listed() == []
+
+
+def test_one_silent_pump_of_twenty():
+    watch = Watch(silent_s=100, forget_s=500)
+    watch.wait(200, PUMPS)
+    for _ in range(4):
+        watch.wait(35, PUMPS[1:])
+        watch.restart()
+    assert watch.transitions() == [("firing", "pump-0")]
+    watch.wait(40, PUMPS)
+    assert watch.transitions() == [("resolved", "pump-0")]
+    watch.wait(600, PUMPS[1:])
+    assert (watch.transitions(), watch.listed()) == ([("firing", "pump-0"), ("resolved", "pump-0")], [])
+
+
+@pytest.mark.parametrize(("silent_s", "outage_s"), [(100, 95), (100, 130), (100, 1007), (25, 205)])
+def test_an_outage_is_at_most_one_alarm(silent_s, outage_s):
+    watch = Watch(silent_s=silent_s)
+    watch.wait(60, PUMPS)
+    watch.wait(outage_s)
+    watch.restart()
+    watch.wait(150, PUMPS[1:])
+    outage = [("firing", None), ("resolved", None)] if outage_s > silent_s else []
+    assert watch.transitions() == [*outage, ("firing", "pump-0")]
+
+
+def test_a_topic_that_never_has_a_matching_record_is_silent():
+    watch = Watch(silent_s=10, key="valve-*")
+    watch.wait(15, PUMPS)
+    assert watch.transitions() == [("firing", None)]
+
+
+def test_the_list_is_bounded_and_a_tombstone_retires_a_key():
+    watch = Watch(when="c")
+    for number in range(50):
+        watch.send(f"\x1b{number}", c=True)
+    watch.rule.apply("readings", 0, [Record(b"\x1b0", None)])
+    watch.wait(1)
+    assert (watch.listed()[0], len(watch.listed()), watch.rule.alarms.more) == ("\\x1b1", ALARMS_MAX, 49 - ALARMS_MAX)
