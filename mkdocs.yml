@@ -110,6 +110,7 @@ nav:
           - reference/stage-positions.md
           - reference/connectors.md
           - reference/table-sources.md
+          - reference/change-capture.md
           - reference/table-targets.md
           - reference/plugins.md
           - reference/slow-links.md

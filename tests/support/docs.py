@@ -172,6 +172,7 @@ def unseen(printed: list[str], text: str) -> str | None:
 def follower() -> Iterator[Follower]:
     """A short-lived home directory; every platform that was started in it is ended."""
     root = Path(tempfile.mkdtemp(prefix="hw-"))
+    root.chmod(0o711)  # under root, a database server runs as its own user
     one = Follower(root)
     try:
         yield one

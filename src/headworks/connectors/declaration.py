@@ -77,6 +77,11 @@ class Connector(NamedTuple):
     more_extras: Callable[[Address], tuple[str, ...]] = lambda _: ()  # extras that only some addresses need
     check_fields: FieldsCheck | None = None  # if the source reads `fields` itself, in its own syntax
     preview: str = ""  # `module:function` that replaces `Previewable.newest`; see `stage.interface.Preview`
+    variant: tuple[str, Connector] | None = None  # an option, and the connector for addresses that have it
+
+    def for_address(self, address: Address) -> Connector:
+        """This connector or its variant."""
+        return self.variant[1] if self.variant and self.variant[0] in address.options else self
 
     def problem(self, address: Address, unresolved: Collection[str] = ()) -> Problem | None:
         """The first error in an address. The values of `unresolved` options are not known yet."""

@@ -75,7 +75,7 @@ def connectors_of(stage: StageSpec) -> Iterator[tuple[str, Address, Connector]]:
         for text in texts:
             with suppress(ValueError, KeyError):
                 address = parse_address(text)
-                yield key, address, table[address.kind]
+                yield key, address, table[address.kind].for_address(address)
 
 
 def _scheme(prefix: str) -> Scheme:

@@ -1,4 +1,4 @@
-"""PostgreSQL and SQLite tables as sources. Implemented in `stage/table_source.py`."""
+"""PostgreSQL and SQLite tables as sources. Implemented in `stage/table_source.py` and `stage/capture_source.py`."""
 
 from __future__ import annotations
 
@@ -7,10 +7,12 @@ from headworks.connectors.declaration import (
     Connector,
     Problem,
     any_text,
+    choice,
     interval,
 )
 from headworks.model.stages import Address
 
+CAPTURE = "capture"
 DEFAULT_DELAY = "5s"
 _GUARANTEE = "each polled row once; deletes and intermediate updates are not captured"
 _SINGLE = "only one process can read a table"
@@ -28,7 +30,10 @@ def _check_key(option: str) -> Problem | None:
 
 
 def _validate(address: Address) -> Problem | None:
-    if not address.options.get("by"):
+    if CAPTURE in address.options:
+        if polling := [name for name in OPTIONS if name in address.options]:
+            return Problem(f"`{polling[0]}` cannot be combined with `{CAPTURE}`", "remove it; it applies to polling")
+    elif not address.options.get("by"):
         return Problem(
             "a table source needs the option `by`",
             "specify an id or timestamp column, such as `&by=id` or `&by=updated_at`",
@@ -37,7 +42,19 @@ def _validate(address: Address) -> Problem | None:
 
 
 OPTIONS = {"by": any_text, "key": _check_key, "delay": interval}
+_CAPTURING = Connector(
+    POSTGRESQL,
+    "headworks.stage.capture_source:CaptureSource",
+    {**OPTIONS, CAPTURE: choice(CAPTURE, "changes")},
+    _validate,
+    _SINGLE,
+    "a snapshot, then each change exactly once and in commit order",
+)
 SOURCES = (
-    Connector(POSTGRESQL, "headworks.stage.postgresql_reader:create_source", OPTIONS, _validate, _SINGLE, _GUARANTEE),
+    _CAPTURING._replace(
+        constructor="headworks.stage.postgresql_reader:create_source",
+        guarantee=_GUARANTEE,
+        variant=(CAPTURE, _CAPTURING),
+    ),
     Connector(SQLITE, "headworks.stage.sqlite_reader:create_source", OPTIONS, _validate, _SINGLE, _GUARANTEE),
 )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from headworks.connectors.databases import POSTGRESQL, SQLITE
-from headworks.connectors.declaration import Connector, Problem
+from headworks.connectors.declaration import Connector, Problem, choice
 
 NANOSECONDS = {"days": 86_400 * 10**9, "s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}  # by unit of `epoch`
 
@@ -34,7 +34,7 @@ def _check_epoch(option: str) -> Problem | None:
     return None
 
 
-_OPTIONS = {"upsert": _check_upsert}
+_OPTIONS = {"upsert": _check_upsert, "truncate": choice("truncate", "true", "false")}
 TARGETS = (
     Connector(POSTGRESQL, "headworks.stage.postgresql_writer:create_target", {**_OPTIONS, "epoch": _check_epoch}),
     Connector(SQLITE, "headworks.stage.sqlite_writer:create_target", _OPTIONS),

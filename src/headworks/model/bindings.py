@@ -61,7 +61,9 @@ def with_accounts(units: Units, extra: Iterable[Client] = ()) -> dict[str, UnitS
     result, extra = dict(units), tuple(extra)
     for service, provision in provisions_of(units).items():
         clients = clients_of(units, service, extra)
-        accounts = "\n".join(client.fill(_ACCOUNT_LINE) + " read" * client.read_only for client in clients)
+        accounts = "\n".join(
+            client.fill(_ACCOUNT_LINE) + " read" * client.read_only + " capture" * client.captures for client in clients
+        )
         for name in provision.units:
             if name in units and units[name].env.get(ACCOUNTS, accounts) != accounts:
                 result[name] = replace(units[name], env={**units[name].env, ACCOUNTS: accounts})

@@ -24,6 +24,7 @@ class Client(Struct, frozen=True, order=True, omit_defaults=True):
     unit: str
     namespace: str  # the app whose data the account may use
     read_only: bool = False
+    captures: bool = False  # it reads the change log
 
     @property
     def secret(self) -> str:

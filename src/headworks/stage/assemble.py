@@ -176,7 +176,7 @@ def _construct(connector: Connector, address: Address, route: Route) -> object:
     """Validates the address again, now that its variables are resolved."""
     if problem := connector.problem(address):
         raise Refused(f"cannot use {address.shown}: {problem.message}", hint=problem.hint)
-    module, _, function = connector.constructor.partition(":")
+    module, _, function = connector.for_address(address).constructor.partition(":")
     try:
         constructor = getattr(import_module(module), function)
     except ImportError as error:

@@ -43,7 +43,7 @@ KINDS: dict[str, Kind] = {
     "timestamptz": "timestamptz", "interval": "interval", "uuid": "uuid", "json": "json", "jsonb": "json",
 }  # fmt: skip
 # Defaults of the server or role must not round values or make them ambiguous. `local` also works through a pool.
-_SETTINGS = """
+VALUE_SETTINGS = """
 set local bytea_output = hex; set local extra_float_digits = 3; set local datestyle = iso;
 set local intervalstyle = postgres; set local jit = off
 """
@@ -116,7 +116,7 @@ class PostgresqlReader(PostgresqlDatabase):
 
     def _begin(self) -> None:
         if self._open.info.transaction_status == TransactionStatus.IDLE:
-            self.execute(_SETTINGS)
+            self.execute(VALUE_SETTINGS)
 
     def select(self, statement: str, values: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
         self._begin()

@@ -50,7 +50,7 @@ class Cursor(Protocol):
 C = TypeVar("C", bound=Cursor)
 
 
-class _Positions(Sequence[Position]):
+class LazyPositions(Sequence[Position]):
     """Computes the position after a row on demand; most batches need only their last one."""
 
     def __init__(self, after: Callable[[int], Position], counts: range) -> None:
@@ -65,15 +65,15 @@ class _Positions(Sequence[Position]):
     def __getitem__(self, index: slice) -> Sequence[Position]: ...
     def __getitem__(self, index: int | slice) -> Position | Sequence[Position]:
         if isinstance(index, slice):
-            return _Positions(self._after, self._counts[index])
+            return LazyPositions(self._after, self._counts[index])
         return self._after(self._counts[index])
 
 
 def batches(scan: Scan, cursor: C, rows: Sequence[Row], advance: Callable[[C, Sequence[Row]], C]) -> Iterator[Batch]:
     """Split a page into batches. An empty page yields an empty batch, which carries the cursor."""
 
-    def positions(start: C, chunk: Sequence[Row]) -> _Positions:
-        return _Positions(lambda count: advance(start, chunk[:count]).position(), range(1, len(chunk) + 1))
+    def positions(start: C, chunk: Sequence[Row]) -> LazyPositions:
+        return LazyPositions(lambda count: advance(start, chunk[:count]).position(), range(1, len(chunk) + 1))
 
     position = cursor.position()
     if not rows:

@@ -13,14 +13,16 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 from headworks.errors import Conflict, Error, Refused
-from headworks.stage.database import NO_UNIQUE_INDEX
+from headworks.stage.database import NO_UNIQUE_INDEX, table_name
 from headworks.stage.interface import Position, RolledBack
+from headworks.stage.positions.table_slots import TableSlots
 from headworks.stage.route import Route
 from headworks.stage.table_positions import TablePositions
 from headworks.stage.table_rows import RowMapper
 from headworks.stage.table_schema import TableSchema
 from headworks.stage.table_writer import TableWriter, delete_statement, insert_statement
-from headworks.streams.log.record_batch import Record
+from headworks.stage.truncation import TRUNCATE, marker_indexes
+from headworks.streams.log.record_batch import Record, header_text
 
 
 class TableTarget:
@@ -31,6 +33,7 @@ class TableTarget:
         self._positions = TablePositions(database, route)
         self._schema = TableSchema(database, route.target.name, self._positions)
         self._mapper = RowMapper(database, self._schema, route.target.options)
+        self._route, self._is_ordered = route, True
         self._reported: set[str] = set()
         self.written: dict[int, Position] = {}
         self.delay_s, self.takes_several, self.throttled_until = 0.0, True, 0.0
@@ -42,6 +45,7 @@ class TableTarget:
 
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
         self._database.connect()
+        self._is_ordered = len(partitions) == self._route.spec.instances == 1
         positions = self._positions.claim(partitions)
         self._schema.refresh()
         self._database.commit()
@@ -95,6 +99,30 @@ class TableTarget:
         self._database.commit()
 
     def _apply(self, records: Sequence[Record]) -> None:
+        start = 0
+        for index in marker_indexes(records) if "upsert" in self._route.target.options else ():
+            self._apply_rows(records[start:index])
+            self._truncate(records[index])
+            start = index + 1
+        self._apply_rows(records[start:])
+
+    def _truncate(self, marker: Record) -> None:
+        """Delete all rows. If some may have another origin, the user decides."""
+        table, option = self._schema.table, self._route.target.options.get("truncate")
+        name, problem = table_name(self._database, table.name), f"cannot empty {table.name} as its source requires"
+        if option == "false":
+            self._mapper.warnings.add(f"{table.name} may keep rows that its source no longer has (`truncate=false`)")
+        elif not self._is_ordered:
+            raise Refused(f"{problem}: the records of several partitions have no order")
+        elif table.columns and self._database.select(f"select 1 from {name} limit 1"):
+            has_same_key = header_text(marker, TRUNCATE) == str(len(self._mapper.key_columns()))
+            is_replica = self._schema.is_managed and has_same_key
+            if not option and (not is_replica or TableSlots(self._database, self._route).has_other_writers()):
+                hint = "add `&truncate=true` to the target to delete all of its rows, or `&truncate=false` to keep them"
+                raise Conflict(f"{problem}: it may have rows from elsewhere", hint=hint)
+            self._database.execute(f"delete from {name}")
+
+    def _apply_rows(self, records: Sequence[Record]) -> None:
         database, runs = self._database, self._mapper.runs(records)
         table, key = self._schema.table, self._mapper.key_columns()
         if not key:

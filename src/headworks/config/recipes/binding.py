@@ -12,6 +12,8 @@ from headworks.config.building.declared import Declared
 from headworks.config.reading.layers import MAIN
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.stages import Stage
+from headworks.connectors.declaration import split_options
+from headworks.connectors.table_sources import CAPTURE
 from headworks.model.bindings import bound
 from headworks.model.provisions import REPLICATED, Binding, Client, Provision
 from headworks.model.releases import OF_PLATFORM
@@ -44,7 +46,10 @@ class Binder:
             service, suffix = reference
             provision = self.provisions[service]
             implicit = Binding(self._client(service, declared, declared.app), None, provision.node)
-            return _join(bindings.setdefault(service, implicit).client.fill(provision.address), suffix)
+            binding = bindings.setdefault(service, implicit)
+            if path == ("from",) and split_options(suffix, [CAPTURE])[1]:
+                bindings[service] = replace(binding, client=replace(binding.client, captures=True))
+            return _join(binding.client.fill(provision.address), suffix)
 
         if isinstance(settings, Stage):
             source = settings.from_ and resolve(settings.from_, "from")

@@ -10,6 +10,7 @@ CREATE TEMPORARY TABLE account AS
     SELECT 'app_' || split_part(line, ' ', 1) AS login,
            split_part(line, ' ', 2) AS password,
            'app_' || split_part(line, ' ', 3) AS database,
+           'capture' = ANY ((string_to_array(line, ' '))[4:]) AS captures,
            CASE split_part(line, ' ', 4) WHEN 'read' THEN 'read_app_' ELSE 'app_' END || split_part(line, ' ', 3) AS owner
     FROM unnest(string_to_array(:'accounts', E'\n')) AS line;
 
@@ -40,7 +41,7 @@ SELECT format('REVOKE %I FROM %I', client.owner, login)
     WHERE client.owner <> account.owner AND client.owner IN (SELECT rolname FROM pg_roles) \gexec
 SELECT format('CREATE ROLE %I', login) FROM account WHERE login NOT IN (SELECT rolname FROM pg_roles) \gexec
 SELECT format('GRANT headworks_clients, %I TO %I', owner, login),
-       format('ALTER ROLE %I LOGIN PASSWORD %L', login, password),
+       format('ALTER ROLE %I LOGIN %sREPLICATION PASSWORD %L', login, CASE WHEN NOT captures THEN 'NO' END, password),
        format('ALTER ROLE %I SET role = %L', login, owner)
     FROM account \gexec
 COMMIT;

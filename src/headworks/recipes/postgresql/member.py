@@ -77,7 +77,7 @@ def _shared_settings(options: tuple[str, ...]) -> dict[str, Any]:
         "synchronous_mode_strict": True,
         "synchronous_node_count": len(MEMBERS) // 2,
         "max_timelines_history": 100,
-        "ignore_slots": [{"name": "headworks_backup"}],
+        "ignore_slots": [{"name": "headworks_backup"}, {"type": "logical", "plugin": "pgoutput"}],
         "postgresql": {"parameters": {"unix_socket_directories": "", "max_replication_slots": 20, **parameters}},
     }
 

@@ -14,6 +14,7 @@ ports: {port: 5432}
 vars:
   max_connections: 100
   max_slot_wal_keep_size: 2GB
+  wal_level: logical
   shared_buffers: auto
   pgbouncer: false
   extensions: ""
@@ -25,6 +26,7 @@ service:
     - ${recipe_dir}/run.sh
     - --max_connections=${max_connections}
     - --max_slot_wal_keep_size=${max_slot_wal_keep_size}
+    - --wal_level=${wal_level}
     - --shared_buffers=${shared_buffers}
   env:
     PGDATA: ${data_dir}/pgdata
@@ -80,6 +82,7 @@ when:
         - run
         - --max_connections=${max_connections}
         - --max_slot_wal_keep_size=${max_slot_wal_keep_size}
+        - --wal_level=${wal_level}
         - --shared_buffers=${shared_buffers}
       # Every client with this environment connects to the primary.
       env: {PGHOST: "${hosts}", PGPORT: "${ports}", PGTARGETSESSIONATTRS: read-write, PGCONNECT_TIMEOUT: "3"}

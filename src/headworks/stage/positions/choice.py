@@ -184,6 +184,8 @@ def _check_copy(writer: Writer, slot: Slot, held: Slot | None) -> Choice:
     is_restored = bool(own.restore) and claim.restore != own.restore
     if not is_known and not is_restored:
         return Choice(slot, question="another copy of this home has used it")
+    if own.table and not own.by:  # change capture detects a restored database itself
+        return Choice(slot)
     if is_restored or (claim.machine != own.machine and any(position.offset for position in slot.positions.values())):
         warning = (
             f"this home was {'restored' if is_restored else 'moved or cloned'}; if {own.table} was copied with it, "

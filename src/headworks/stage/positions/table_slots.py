@@ -54,6 +54,11 @@ class TableSlots:
             return True
         return not self._database.columns(f"{schema}.{self._table}")
 
+    def has_other_writers(self) -> bool:
+        """Whether another slot, of any stage, was claimed for this table. Uses the open transaction."""
+        rows = self._database.select(f"select stage, note from {POSITIONS} where partition = {CLAIM}")
+        return any(key != self._default_key and Slot(key, note, {}).claim.target == self._table for key, note in rows)
+
     def key_with(self, tag: str) -> str:
         return self._default_key + tag
 

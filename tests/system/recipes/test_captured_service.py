@@ -1,0 +1,49 @@
+"""Change capture from `use: postgresql`."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+
+import psycopg
+
+from support.ports import free_port
+from support.recipes import LOGIN, database, environment_of, service_site
+from support.waiting import wait_for
+
+STAGES = """
+topics: {changes: {}}
+stages:
+  capture: {from: "service:db?table=t&capture=changes", to: changes}
+  apply: {from: changes, sql: "select id, 2 * n as n from records", to: "sqlite:replica.db?table=t&upsert=id"}
+"""
+
+
+def test_a_table_is_replicated_and_replayed_through_a_topic() -> None:
+    with service_site() as here:
+
+        def expect(*rows: tuple[int, int]) -> None:
+            with closing(sqlite3.connect(wait_for(lambda: next(here.root.rglob("replica.db"), None)))) as replica:
+                wait_for(lambda: replica.execute("select id, n from t order by 1").fetchall() == list(rows), "the rows")
+
+        here.up(base := database(free_port()) + f"  api: {{{LOGIN}}}\n")
+        with psycopg.connect(environment_of(here, "api")["DATABASE_URL"], autocommit=True) as app:
+            app.execute("create table t (id int primary key, n int); insert into t values (1, 1), (2, 2), (3, 3)")
+            here.up(base + STAGES)
+            expect((1, 2), (2, 4), (3, 6))
+            app.execute("delete from t where id = 1")
+            expect((2, 4), (3, 6))
+            privileged = app.execute("select rolname from pg_roles where rolreplication and not rolsuper")
+            assert privileged.fetchall() == [("app_main.capture",)]
+            assert "in commit order" in here.hw("why", "capture").out
+            here.hw("stage", "try", "capture").good()
+
+            here.hw("stop", "capture").good()
+            app.execute("delete from t where id = 2")
+            here.hw("stage", "replay", "capture", "--from", "earliest", "--yes").good()
+            here.hw("start", "capture").good()
+            expect((3, 6))
+            assert len(app.execute("table pg_replication_slots").fetchall()) == 1
+
+            app.execute("alter table t add note text default 'x'")
+            wait_for(lambda: "is copied again" in here.hw("status").out, "the incident")
