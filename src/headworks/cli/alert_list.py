@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from headworks.cli.text import Display, age, cut, wrapped
-from headworks.client import Answer
+from headworks.client.responses import Alerts, AlertShape
 from headworks.control_characters import without_controls
 from headworks.names import short, short_names
 from headworks.operations.times import clock
@@ -11,14 +11,14 @@ from headworks.operations.times import clock
 OUTPUT_LINES = 3
 
 
-def view(answer: Answer, display: Display) -> list[str]:
+def view(answer: Alerts, display: Display) -> list[str]:
     """Render `hw.alerts/1`, oldest first."""
     if not answer["alerts"]:
         return ["no alerts; `hw status` also shows problems that are too recent to raise one"]
     return [line for alert in answer["alerts"] for line in lines_of(alert, display)]
 
 
-def lines_of(one: Answer, display: Display) -> list[str]:
+def lines_of(one: AlertShape, display: Display) -> list[str]:
     """Render one alert with its age and acknowledgement."""
     mark = display.paint("✗", "red" if one["failed"] else "yellow")
     waiting = f"; blocking {one['waiting']} more" if one["waiting"] else ""

@@ -9,15 +9,16 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
 import click
 
 from headworks.cli.text import Display, wrapped
-from headworks.client import AWAY_S, Answer, Client
+from headworks.client import AWAY_S, Client, Shape
 from headworks.client.find_home import find_home, label
+from headworks.client.responses import Unreachable
 from headworks.client.waiting import trouble_of
 from headworks.control_characters import json_text, one_line, terminal_line
 from headworks.errors import Unavailable
@@ -29,7 +30,7 @@ from headworks.names import EVERY
 # Responses that `-o jsonl` prints as a single line, even if they contain lists.
 ALONE = ("hw.request/1", "hw.error/1", "hw.validate/1", "hw.status/1", "hw.version/1")
 REASONS_MAX, NAMED_MAX = 3, 10  # limits for reporting unreachable nodes
-View = Callable[[Answer, Display], Iterable[str]]
+View = Callable[[Shape, Display], Iterable[str]]
 
 
 class CliContext:
@@ -99,7 +100,7 @@ class CliContext:
         """Whether the output format is human-readable text."""
         return self.form in ("table", "wide")
 
-    def show(self, answer: Answer, view: View, names: Callable[[Answer], Iterable[str]] | None = None) -> None:
+    def show(self, answer: Shape, view: View[Shape], names: Callable[[Shape], Iterable[str]] | None = None) -> None:
         """Print a response in the requested format. Exits with status 69 if it is stale."""
         if self.form == "name" and names is not None:
             lines: Iterable[str] = names(answer)
@@ -112,7 +113,7 @@ class CliContext:
         print_lines(lines)
         self.finish(answer)
 
-    def finish(self, answer: Answer) -> None:
+    def finish(self, answer: Mapping[str, Any]) -> None:
         """Warn on stderr if the platform cannot persist its state. Exits with status 69 if the response is stale."""
         if missing := answer.get("unreachable"):
             sys.stdout.flush()
@@ -135,12 +136,12 @@ class CliContext:
         print(display.paint("\n".join(lines), colour), file=sys.stderr, flush=True)
 
 
-def unreachable_servers(answer: Answer) -> list[Answer]:
+def unreachable_servers(answer: Mapping[str, Any]) -> list[Unreachable]:
     """The nodes whose absence from a response is a failure. Edge nodes are expected to be offline at times."""
     return [node for node in answer.get("unreachable") or () if not node.get("edge")]
 
 
-def missing_nodes(unreachable: Sequence[Answer]) -> str:
+def missing_nodes(unreachable: Sequence[Unreachable]) -> str:
     """Describe the nodes that are missing from a response."""
     if len(unreachable) <= REASONS_MAX:
         return "\n".join(node["reason"] for node in unreachable)
@@ -157,7 +158,7 @@ def cannot_write(trouble: str) -> str:
     )
 
 
-def format_answer(answer: Answer, form: str, *, pretty: bool = False) -> list[str]:
+def format_answer(answer: Mapping[str, Any], form: str, *, pretty: bool = False) -> list[str]:
     """Serialize a response. `jsonl` yields one line for each entry of the response's list."""
     if form == "yaml":
         from headworks.cli.yaml_text import yaml_lines

@@ -23,8 +23,9 @@ from headworks.cli.commands.configuration import spec_in
 from headworks.cli.commands.down import stop_platform
 from headworks.cli.commands.logs import Printer
 from headworks.cli.context import CliContext
-from headworks.client import Answer, Client, name_of
+from headworks.client import Client, name_of
 from headworks.client.boot import pid_of
+from headworks.client.responses import EventShape, UnitShape
 from headworks.client.store_file import stored_units
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import Error
@@ -127,7 +128,7 @@ def _wait(cli: CliContext, client: Client, wanted: ExitWith, follower: Follower,
             for note in () if units_at else outlook.notes(named, any_service=wanted.any_service):
                 cli.message(note, "yellow")
             blocker = outlook.never_starts(named)
-            seen.update(unit["run"] for unit in answer["units"] if unit["pid"])
+            seen.update(unit["run"] for unit in answer["units"] if unit["pid"] and unit["run"])
             units_at = time.monotonic() + UNITS_S
         page = retry_unavailable(client, partial(client.events, kind=ENDS, limit=EVENTS_MAX, **position))
         position = {"after": page["next"]}
@@ -147,7 +148,7 @@ def _wait(cli: CliContext, client: Client, wanted: ExitWith, follower: Follower,
     return Exit.TIMEOUT
 
 
-def exit_code(event: Answer) -> int:
+def exit_code(event: EventShape) -> int:
     """The exit status of the run that this event reports; never 0 for a failed run. Pure."""
     code, name = event["data"]["code"], event["data"]["signal"]
     if name and (number := name if name.isdecimal() else getattr(signal, f"SIG{name}", 0)):
@@ -161,7 +162,7 @@ class Outlook:
     Failures before `since` belong to an earlier start of the platform and are ignored.
     """
 
-    def __init__(self, units: Iterable[Answer], specs: Mapping[str, UnitSpec], since: float) -> None:
+    def __init__(self, units: Iterable[UnitShape], specs: Mapping[str, UnitSpec], since: float) -> None:
         self._units, self._specs, self._since = {name_of(unit): unit for unit in units}, specs, since
         self._reasons: dict[str, str] = {}
         self._early: dict[str, bool] = {}
@@ -198,7 +199,7 @@ class Outlook:
                 self._reasons[name] = self._obstacle(self._units[name], spec, depth + 1)
         return self._reasons[name]
 
-    def _obstacle(self, instance: Answer, spec: UnitSpec, depth: int) -> str:
+    def _obstacle(self, instance: UnitShape, spec: UnitSpec, depth: int) -> str:
         if instance["found"] == "skipped" and not self._is_early(name_of(instance), depth):
             return str(instance["reason"])
         if instance["found"] in ("waiting", "skipped"):
@@ -230,7 +231,7 @@ class Outlook:
                 return f"depends on {name} ({condition}), which {reason}"
         return ""
 
-    def _is_old(self, instance: Answer) -> bool:
+    def _is_old(self, instance: UnitShape) -> bool:
         return instance["found"] in ("failed", "done") and instance["since_at"] < self._since
 
     def _is_early(self, name: str, depth: int) -> bool:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from headworks.cli.text import Display, columns
-from headworks.client import Answer
+from headworks.client.responses import Fleet, FleetRelease
 from headworks.control_characters import one_line
 from headworks.durations import span
 
 
-def fleet_view(response: Answer, display: Display) -> list[str]:
+def fleet_view(response: Fleet, display: Display) -> list[str]:
     """Render `hw.fleet/1`: a row for each node, followed by the errors of failed releases."""
     if not response["nodes"]:
         return ["this platform has a single node; run `hw node invite` to add another"]
@@ -26,7 +26,7 @@ def _age(at: float | None, now: float) -> str:
     return "unknown" if at is None else "now" if now - at < 2 else f"{span(round(now - at))} ago"
 
 
-def _release(app: Answer) -> str:
+def _release(app: FleetRelease) -> str:
     change = "pending" if app["release"] != app["desired"] else ""
     change = "failed" if app["error"] else change
     subject = app["desired"] or ("preparation" if app["error"] else "removal")

@@ -10,11 +10,12 @@ import yaml
 
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
+from headworks.client.responses import InventoryList, NodeShape
 from headworks.nodes.identity import host_and_port
 from headworks.sizes import size
 
 
-def inventory_view(response: Answer, display: Display) -> Iterator[str]:
+def inventory_view(response: InventoryList, display: Display) -> Iterator[str]:
     """Render `hw.inventory/1`."""
     for index, node in enumerate(response["nodes"]):
         if index:
@@ -67,7 +68,7 @@ def _capabilities(capabilities: Answer, display: Display) -> Iterator[str]:
             yield display.paint(f"              hint: {hint}", "dim")
 
 
-def ansible_inventory(nodes: Sequence[Answer]) -> Iterator[str]:
+def ansible_inventory(nodes: Sequence[NodeShape]) -> Iterator[str]:
     """Render nodes as a YAML inventory. Labels are tagged `!unsafe`, so Ansible does not evaluate them as templates."""
     yield from ("headworks_nodes:", "  hosts:")
     if not nodes:

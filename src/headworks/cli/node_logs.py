@@ -6,7 +6,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from headworks.cli.context import CliContext, missing_nodes
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import Units, Unreachable
 from headworks.errors import Error, Unavailable
 from headworks.names import EVERY, split_node
 from headworks.nodes.identity import Peer, load
@@ -29,12 +30,12 @@ class OtherNodes:
         identity = load(client.home)
         if identity is None:
             raise Unavailable("cannot read logs from other nodes: this platform has a single node")
-        listed = client.call("GET", "/v1/units", names=1, node=client.node or EVERY)
+        listed = client.fetch(Units, "GET", "/v1/units", names=1, node=client.node or EVERY)
         addresses = {} if identity.edge else client.node_addresses()
         self._is_single = client.node not in (None, EVERY)
         self.here, self.instances = identity.name, [name for name in listed["names"] if "@" in name]
         self._tell, self._identity = tell, identity
-        self.missing: list[Answer] = listed["unreachable"]
+        self.missing: list[Unreachable] = listed["unreachable"]
         missing = [] if follow else self.missing
         if missing:
             tell(missing_nodes(missing))

@@ -12,6 +12,7 @@ import click
 from headworks.cli.context import CliContext
 from headworks.client import Client
 from headworks.client.find_home import home_with_node, known_homes, name_of
+from headworks.client.responses import Units
 from headworks.durations import duration
 from headworks.errors import Error
 from headworks.model.selection import Selector, read_label
@@ -179,7 +180,7 @@ def fitting(client: Client, choice: Selector, names: Sequence[str]) -> list[str]
         return list(names)
     labels, others = _labels_of(client) if choice.labels else {}, set[str]()
     if any("@" in name for name in names):  # only its own node stores a unit's labels
-        others.update(client.call("GET", "/v1/units", names=1, label=choice.labels, app=choice.app)["names"])
+        others.update(client.fetch(Units, "GET", "/v1/units", names=1, label=choice.labels, app=choice.app)["names"])
     return [
         name for name in names if (name in others if "@" in name else choice.fits(name, labels.get(unit_of(name), {})))
     ]

@@ -17,7 +17,8 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.text import cut
-from headworks.client import Answer, Client, name_of
+from headworks.client import Client, name_of
+from headworks.client.responses import Request, UnitShape, Why
 from headworks.client.waiting import check_writable, retry_unavailable
 from headworks.control_characters import one_line
 from headworks.durations import span
@@ -47,7 +48,7 @@ class Progress:
         self._display = cli.display(sys.stderr)
         self._shown = False
 
-    def update(self, units: Iterable[Answer]) -> None:
+    def update(self, units: Iterable[UnitShape]) -> None:
         """Report the changes since the last call."""
         chosen = {name_of(unit): unit for unit in units if not self._names or name_of(unit) in self._names}
         states = {name: unit["found"] for name, unit in chosen.items()}
@@ -97,7 +98,7 @@ def print_pending(cli: CliContext, client: Client, names: Sequence[str]) -> None
         cli.message(f"  … and {len(names) - PENDING_MAX} more")
 
 
-def pending(why: Answer) -> str:
+def pending(why: Why) -> str:
     """Format `web is starting: not ready yet: …` from the run's own status or else the state's reason. Pure."""
     first, *more = why["because"]
     run = re.compile(re.escape(why["instance"]) + r"#\d+ (?:reports|says): (.*)", re.DOTALL)
@@ -137,7 +138,7 @@ def rest_s(asked_at: float, least_s: float) -> float:
     return min(max(least_s, REST_SHARE * (time.monotonic() - asked_at)), POLL_S_MAX)
 
 
-def until_closed(cli: CliContext, client: Client, request: Answer, *, timeout_s: float | None) -> Answer:
+def until_closed(cli: CliContext, client: Client, request: Request, *, timeout_s: float | None) -> Request:
     """Wait for a request to complete, and return it.
 
     After `timeout_s`, exits with status 124; machine-readable formats print the open request first.

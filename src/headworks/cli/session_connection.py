@@ -19,6 +19,7 @@ from typing import Any
 from headworks.cli.context import terminal_width, wants_colour
 from headworks.client import Client
 from headworks.client.calls import connect
+from headworks.client.responses import Opened
 from headworks.client.waiting import retry_unavailable
 from headworks.config.reading.applied_from import current_folder
 from headworks.errors import Error, Unavailable
@@ -67,13 +68,13 @@ class SessionConnection:
                 log = Path(opened["socket"]).with_name("log")
                 raise Unavailable(f"cannot reach the session {self.id}: it is not responding", hint=f"see {log}")
 
-    def _ask(self) -> Message:
+    def _ask(self) -> Opened:
         """Start a session, or restart ours. Harmless if it is already running."""
         body: Message = {"pid": os.getpid(), "start": stat(os.getpid()).start_ticks, "terminal": _terminal()}
         if self.id:
             body.update(id=self.id, token=self._token)
         return retry_unavailable(
-            self._client, lambda: self._client.call("POST", "/v1/sessions", body, timeout_s=START_S)
+            self._client, lambda: self._client.fetch(Opened, "POST", "/v1/sessions", body, timeout_s=START_S)
         )
 
     async def _greet(self, path: str) -> asyncio.StreamReader:

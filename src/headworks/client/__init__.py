@@ -19,13 +19,28 @@ from __future__ import annotations
 import json
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 from urllib.parse import quote
 
 from headworks.client import find_home
 from headworks.client.calls import exchange
+from headworks.client.responses import (
+    Config,
+    Events,
+    HealthReport,
+    LogPart,
+    Next,
+    NodeList,
+    Platform,
+    Request,
+    Requests,
+    UnitDetail,
+    Units,
+    UnitShape,
+    Why,
+)
 from headworks.errors import Corrupt, Unavailable, from_dict
 from headworks.home import Layout
 from headworks.http_client import with_query
@@ -38,6 +53,7 @@ if TYPE_CHECKING:
 __all__ = ["ANY_BYTES", "CHANGE_S", "Answer", "Client", "find_home"]
 
 Answer = dict[str, Any]
+Shape = TypeVar("Shape", bound=Mapping[str, Any])
 READ_S = 10.0  # a system process that is silent for this long counts as unavailable
 REMOTE_S = 30.0  # added for a request to one other node, which may have a slow link
 CHANGE_S = 60.0
@@ -102,6 +118,10 @@ class Client:
             raise refusal
         return response if isinstance(response, dict) else {"items": response}
 
+    def fetch(self, shape: type[Shape], method: str, target: str, body: Any = None, **options: Any) -> Shape:
+        """Like `call`, with the endpoint's type from `responses.py`. The response is not validated or converted."""
+        return cast(Shape, self.call(method, target, body, **options))
+
     def exchange(
         self, method: str, target: str, body: bytes | None = None, *, timeout_s: float | None = None
     ) -> tuple[int, bytes]:
@@ -122,30 +142,30 @@ class Client:
 
     def node_addresses(self) -> dict[str, str]:
         """Return the address at which this machine reaches each node."""
-        nodes = self.call("GET", "/v1/nodes", node=None)["nodes"]
+        nodes = self.fetch(NodeList, "GET", "/v1/nodes", node=None)["nodes"]
         return {node["name"]: node.get("tunnel") or node["address"] for node in nodes}
 
-    def platform(self) -> Answer:
+    def platform(self) -> Platform:
         """Return the platform summary (`hw.status/1`)."""
         try:
-            return self.at_once().call("GET", "/v1/platform")
+            return self.at_once().fetch(Platform, "GET", "/v1/platform")
         except Unavailable as error:
             from headworks.client.offline import platform, reason_of
 
-            return platform(self.home, reason_of(error))
+            return cast(Platform, platform(self.home, reason_of(error)))
 
-    def units(self) -> Answer:
+    def units(self) -> Units:
         """Return the desired and actual state of all instances (`hw.ps/1`)."""
         try:
-            return self.at_once().call("GET", "/v1/units")
+            return self.at_once().fetch(Units, "GET", "/v1/units")
         except Unavailable as error:
             if self.node not in (None, EVERY):
                 raise
             from headworks.client.offline import reason_of, units
 
-            return units(self.home, reason_of(error))
+            return cast(Units, units(self.home, reason_of(error)))
 
-    def units_or_none(self) -> Answer | None:
+    def units_or_none(self) -> Units | None:
         """Like `units`, but return None if the platform is not running."""
         try:
             return self.units()
@@ -158,7 +178,7 @@ class Client:
         Only a client that cannot wait falls back to the boot process, which lacks instances that have never run.
         """
         try:
-            response = self.call("GET", "/v1/units", names=1)
+            response = self.fetch(Units, "GET", "/v1/units", names=1)
         except Unavailable:
             if self._away_s:
                 raise
@@ -167,52 +187,52 @@ class Client:
 
     def resolve(self, *words: str) -> list[str]:
         """Expand abbreviations to full instance names. Raises NotFound or Refused."""
-        response = self.call("GET", "/v1/units", names=1, name=words)
+        response = self.fetch(Units, "GET", "/v1/units", names=1, name=words)
         if "names" not in response:  # an older system process still runs
             known = [name_of(unit) for unit in response["units"]]
             return list(resolve_all(words, known)) if words else known
         return list(response["names"])
 
-    def unit(self, name: str) -> Answer:
+    def unit(self, name: str) -> UnitDetail:
         """Return a unit and its instances (`hw.unit/1`)."""
-        return self.call("GET", f"/v1/units/{quote(name, errors=ANY_BYTES)}")
+        return self.fetch(UnitDetail, "GET", f"/v1/units/{quote(name, errors=ANY_BYTES)}")
 
-    def why(self, name: str) -> Answer:
+    def why(self, name: str) -> Why:
         """Explain the state of an instance (`hw.why/1`)."""
-        return self.call("GET", f"/v1/why/{quote(name, errors=ANY_BYTES)}")
+        return self.fetch(Why, "GET", f"/v1/why/{quote(name, errors=ANY_BYTES)}")
 
-    def health(self, *, part: str | None = None, at: float | None = None, everything: bool = False) -> Answer:
+    def health(self, *, part: str | None = None, at: float | None = None, everything: bool = False) -> HealthReport:
         """Return the health report (`hw.health/1`). `at` selects a past time; `everything` includes all units."""
         client = self if at is not None else self.at_once()
         try:
-            return client.call("GET", "/v1/health", part=part, at=at, all=1 if everything else None)
+            return client.fetch(HealthReport, "GET", "/v1/health", part=part, at=at, all=1 if everything else None)
         except Unavailable as error:
             if at is not None:
                 raise
             from headworks.client.offline import reason_of
             from headworks.client.offline_health import health
 
-            return health(self.home, reason_of(error), part)
+            return cast(HealthReport, health(self.home, reason_of(error), part))
 
-    def events(self, *, wait_s: float | None = None, **query: Any) -> Answer:
+    def events(self, *, wait_s: float | None = None, **query: Any) -> Events:
         """Return events (`hw.events/1`), waiting up to `wait_s` for new ones.
 
         Query parameters: after, limit, about, kind, since.
         """
-        return self.call("GET", "/v1/events", wait=wait_s, timeout_s=self._read_s + (wait_s or 0), **query)
+        return self.fetch(Events, "GET", "/v1/events", wait=wait_s, timeout_s=self._read_s + (wait_s or 0), **query)
 
-    def requests(self, *, only_open: bool = False, old_too: bool = False, of_sessions: bool = False) -> Answer:
+    def requests(self, *, only_open: bool = False, old_too: bool = False, of_sessions: bool = False) -> Requests:
         """Return change requests (`hw.requests/1`), optionally including old and session requests."""
         flags = {"open": only_open, "all": old_too, "sessions": of_sessions}
-        return self.call("GET", "/v1/requests", **{name: 1 for name, given in flags.items() if given})
+        return self.fetch(Requests, "GET", "/v1/requests", **{name: 1 for name, given in flags.items() if given})
 
-    def next(self, name: str | None = None, count: int | None = None, **query: Any) -> Answer:
+    def next(self, name: str | None = None, count: int | None = None, **query: Any) -> Next:
         """Return upcoming scheduled runs (`hw.next/1`). Query parameters: since, until, suppressed."""
-        return self.call("GET", "/v1/next", name=name, count=count, **query)
+        return self.fetch(Next, "GET", "/v1/next", name=name, count=count, **query)
 
-    def config(self, *, everything: bool = False) -> Answer:
+    def config(self, *, everything: bool = False) -> Config:
         """Return the applied configuration (`hw.config/1`). `everything` includes deployed apps."""
-        return self.call("GET", "/v1/config", all=1 if everything else None)
+        return self.fetch(Config, "GET", "/v1/config", all=1 if everything else None)
 
     def statistics(self) -> Answer:
         """Return the internal counters of the system process."""
@@ -254,7 +274,7 @@ class Client:
         level: str = "",
         redact: Redactor | None = None,
         **place: Any,
-    ) -> Answer:
+    ) -> LogPart:
         """Read a page of an instance's log (`hw.log_part/1`).
 
         Like `GET /v1/logs/{name}`, but reads the files directly to keep load off the system process. `redact` removes
@@ -267,9 +287,9 @@ class Client:
         if "@" in instance:
             query = {"find": find or None, "stream": stream or None, "level": level or None, **place}
             query["redacted"] = 1  # secrets never leave a node, so a remote search must not match them either
-            return self.call("GET", f"/v1/logs/{quote(instance, errors=ANY_BYTES)}", None, node=None, **query)
+            return self.fetch(LogPart, "GET", f"/v1/logs/{quote(instance, errors=ANY_BYTES)}", None, node=None, **query)
         instance = self._expand(instance)[0]
-        page: Answer = to_builtins(
+        page: LogPart = to_builtins(
             read_part(self.home, instance, part_query(find, stream, level, redact), LogRange(**place))
         )
         return page
@@ -329,7 +349,7 @@ class Client:
 
     def ask(
         self, verb: str, targets: Sequence[str], *, id: str | None = None, node: str | None = None, **args: Any
-    ) -> Answer:
+    ) -> Request:
         """Submit a change request. It is durable on return and is carried out asynchronously.
 
         `id` is an idempotency key; the response contains the ID to use afterwards. `node` is the node for names without
@@ -338,12 +358,13 @@ class Client:
         selectors: Answer = {name: args.pop(name) for name in ("labels", "app") if name in args}
         request = {"id": id or os.urandom(6).hex(), "verb": verb, "targets": list(targets), "args": args, **selectors}
         body = {**request, **request_chain(os.environ.get("HEADWORKS_REQUEST", ""))}
-        return request_of(self.call("POST", "/v1/requests", body, timeout_s=CHANGE_S, node=node))
+        return request_of(self.fetch(Request, "POST", "/v1/requests", body, timeout_s=CHANGE_S, node=node))
 
-    def request(self, id: str, *, wait_s: float | None = None) -> Answer:
+    def request(self, id: str, *, wait_s: float | None = None) -> Request:
         """Return a request, waiting up to `wait_s` for it to complete."""
         return request_of(
-            self.call(
+            self.fetch(
+                Requests,
                 "GET",
                 f"/v1/requests/{quote(id, errors=ANY_BYTES)}",
                 wait=wait_s,
@@ -351,13 +372,13 @@ class Client:
             )
         )
 
-    def apply(self, spec: Any, *, by: str = "", **expect: str | None) -> Answer:
+    def apply(self, spec: Any, *, by: str = "", **expect: str | None) -> Config:
         """Atomically apply a configuration, given as a `PlatformSpec` in built-in types.
 
         Raises Conflict if `expect` is given and differs from the applied digest; None expects no configuration.
         """
         body = {**new_config(spec, by), **expect}
-        return self.call("PUT", "/v1/config", body, timeout_s=CHANGE_S + UNIT_S * len(spec.get("units", ())))
+        return self.fetch(Config, "PUT", "/v1/config", body, timeout_s=CHANGE_S + UNIT_S * len(spec.get("units", ())))
 
 
 def new_config(spec: Any, by: str) -> Answer:
@@ -378,17 +399,17 @@ def _is_number(word: str) -> bool:
     return word.removeprefix("-").isdecimal()
 
 
-def name_of(unit: Answer) -> str:
+def name_of(unit: UnitShape) -> str:
     """Return the full instance name of a `hw.ps/1` entry."""
     number = unit.get("instance")
     name = f"{unit['app']}/{unit['name']}" + (f".{number}" if number is not None else "")
     return name if unit.get("here", True) else on_node(name, unit["node"])
 
 
-def request_of(answer: Answer) -> Answer:
+def request_of(answer: Mapping[str, Any]) -> Request:
     """Extract the single request from a `hw.requests/1` or `hw.request/1` response."""
     listed = answer.get("requests")
-    return listed[0] if isinstance(listed, list) else answer
+    return cast(Request, listed[0] if isinstance(listed, list) else answer)
 
 
 class SystemWait:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
-from typing import TypeVar
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
 
-from headworks.client import AWAY_S, Answer, Client
+from headworks.client import AWAY_S, Client
 from headworks.errors import Unavailable
 
 T = TypeVar("T")
@@ -31,13 +31,13 @@ def retry_unavailable(client: Client, call: Callable[[], T], *, away_s: float = 
             time.sleep(0.1)
 
 
-def trouble_of(answer: Answer) -> str:
+def trouble_of(answer: Mapping[str, Any]) -> str:
     """The reason in an API response why the platform cannot persist its state, or an empty string."""
     store = answer.get("store")
     return str(answer.get("trouble") or (store.get("trouble") if isinstance(store, dict) else "") or "")
 
 
-def check_writable(units: Answer, hint: str) -> None:
+def check_writable(units: Mapping[str, Any], hint: str) -> None:
     """Raise Unavailable if the platform cannot persist its state, since the awaited change then cannot happen."""
     if trouble := trouble_of(units):
         raise Unavailable(f"cannot persist the platform's state: {trouble}", hint=hint)

@@ -21,7 +21,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import headworks
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import Platform, Units, UnitShape
 from headworks.config.reading.applied_from import (
     AppliedFrom,
     FileState,
@@ -45,7 +46,7 @@ STARTED_S = 10.0  # a younger process may not have recorded its code digest yet
 def warn_of_edits(report: Reporter, client: Client) -> None:
     """Warn about unapplied edits. An unreachable platform is left for the command itself to report."""
     with suppress(Error):
-        answer: Answer = Client(client.home, read_s=2.0).call("GET", "/v1/platform")
+        answer: Platform = Client(client.home, read_s=2.0).fetch(Platform, "GET", "/v1/platform")
         if text := edited(client.home, answer["digest"]):
             report(text, "yellow")
 
@@ -64,7 +65,7 @@ def outdated(client: Client, restarted: Collection[str] = ()) -> list[str]:
         for path, readers in _read_by_apps(client).items():
             reads[path] = (*reads.get(path, ()), *readers)
         if reads:
-            units = client.at_once().call("GET", "/v1/units")["units"]
+            units = client.at_once().fetch(Units, "GET", "/v1/units")["units"]
             return list(sentences(noted._replace(reads=reads), units, restarted))
     return []
 
@@ -84,7 +85,7 @@ def _read_by_apps(client: Client) -> dict[str, list[str]]:
     return {path: readers for path, readers in reads.items() if not path.startswith(("${", *releases))}
 
 
-def sentences(noted: AppliedFrom, units: Iterable[Answer], restarted: Collection[str]) -> Iterator[str]:
+def sentences(noted: AppliedFrom, units: Iterable[UnitShape], restarted: Collection[str]) -> Iterator[str]:
     """The warnings of `outdated` for these entries of `hw.ps/1`."""
     from headworks.file_timeouts import each_in_time  # slow to import
 
@@ -121,7 +122,7 @@ def missed_files(home: Path, unit: str) -> list[str]:
 
 def refuse_first_version(client: Client, action: str) -> None:
     """Raises Refused if the system process is the 0.1.0 preview, which ignores parameters such as `names`."""
-    if "names" not in client.call("GET", "/v1/units", names=1, limit=1):
+    if "names" not in client.fetch(Units, "GET", "/v1/units", names=1, limit=1):
         hint = "run `hw self-update --installed`; units keep running"
         raise Refused(f"cannot {action}: the system process runs older code that does not support this", hint=hint)
 

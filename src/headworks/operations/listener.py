@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from headworks.client import Answer, Client
+from headworks.client.responses import LogLines
 from headworks.control_characters import (
     one_line,
 )
@@ -43,7 +44,7 @@ def print_output_of(listener: Listener, client: Client, run: str, redact: Callab
 
     if "@" in run:
         params: Answer = {"name": instance_of(run), "run": split_node(run)[0], "tail": WORDS_MAX}
-        lines = [line["text"] for line in client.call("GET", "/v1/logs", node=None, **params)["lines"]]
+        lines = [line["text"] for line in client.fetch(LogLines, "GET", "/v1/logs", node=None, **params)["lines"]]
     else:
         wait_for_output(client.home, run)
         query = LogQuery(tail=WORDS_MAX, run=run, unread=True)

@@ -17,8 +17,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from headworks.client import Answer, Client, new_config
+from headworks.client import Client, new_config
 from headworks.client.boot import connect_to_boot, pid_of
+from headworks.client.responses import Config, Platform
 from headworks.disk_space import DISK_FULL
 from headworks.errors import Error, Refused, Unavailable
 from headworks.home import Layout
@@ -35,12 +36,12 @@ ROOM_BYTES = 64 * 1024
 _BOOT_SAYS = re.compile(r"^cannot start the system process: (cannot start system#\d+: )?")
 
 
-def start(client: Client) -> Answer:
+def start(client: Client) -> Platform:
     """Ensure that the boot and system processes run, and return the response of `GET /v1/platform`."""
     return wait_for_system(client, start_boot(client.home))
 
 
-def start_with(client: Client, loaded: Loaded, by: str, early: EarlyBoot | None) -> Answer:
+def start_with(client: Client, loaded: Loaded, by: str, early: EarlyBoot | None) -> Platform:
     """Like `start`, but a platform that is down, or that `early` is starting, begins with this configuration."""
     import msgspec
 
@@ -191,7 +192,7 @@ def _drop_removed_paths(error: Error, directory: Path) -> None:
 def _has_units(home: Path) -> bool | None:
     """Whether a configuration is applied; None if the system process does not respond."""
     try:
-        return bool(Client(home).call("GET", "/v1/config")["spec"])
+        return bool(Client(home).fetch(Config, "GET", "/v1/config")["spec"])
     except Error:
         return None
 
@@ -210,7 +211,7 @@ def system_argv(home: Path) -> list[str]:
     return _launcher_argv(home) or [sys.executable, "-X", "utf8", "-m", "headworks.system", str(home.absolute())]
 
 
-def wait_for_system(client: Client, platform_start: int) -> Answer:
+def wait_for_system(client: Client, platform_start: int) -> Platform:
     """Wait until the system process has seen this platform start; earlier responses describe the previous one.
 
     Raises Unavailable with the tail of its stderr if it keeps crashing.
@@ -219,7 +220,7 @@ def wait_for_system(client: Client, platform_start: int) -> Answer:
     before: int | None = None  # its restart count when we began to wait
     while True:
         try:
-            response = client.call("GET", "/v1/platform")
+            response = client.fetch(Platform, "GET", "/v1/platform")
             if response["platform_start"] >= platform_start:
                 return response
         except Unavailable:

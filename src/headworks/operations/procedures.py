@@ -20,7 +20,8 @@ from typing import Generic, TypeVar
 import msgspec
 
 from headworks import files
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import Request
 from headworks.client.waiting import check_writable, retry_unavailable
 from headworks.errors import NotFound
 from headworks.host.procedures import Record, exclusive, read_record
@@ -82,7 +83,7 @@ class Procedure(Generic[State]):
         self.record = None
 
 
-def await_request(client: Client, request: Answer) -> Answer:
+def await_request(client: Client, request: Request) -> Request:
     """Return a request once it is closed."""
     client = client.with_nodes_of(request.get("targets") or ())
     while request["status"] == "open":

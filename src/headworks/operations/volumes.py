@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.client import Answer, Client
+from headworks.client.responses import VolumeList, VolumeShape
 from headworks.errors import Denied, NotFound, Refused
 from headworks.host.accounts import acting_as, user_of
 from headworks.host.volumes.allocations import Allocation, Allocator, allocate
@@ -95,11 +96,12 @@ class VolumeChanges:
         return {"name": spec.name, "action": action if record.complete else "create", "size_bytes": spec.size_bytes}
 
     def _running(self, name: str) -> list[str]:
-        return list(self._rows().get(name, {}).get("running", ()))
+        row = self._rows().get(name)
+        return list(row.get("running", ())) if row else []
 
-    def _rows(self) -> dict[str, Answer]:
+    def _rows(self) -> dict[str, VolumeShape]:
         with acting_as(self._user):
-            return {row["name"]: row for row in Client(self._home).call("GET", "/v1/volumes")["volumes"]}
+            return {row["name"]: row for row in Client(self._home).fetch(VolumeList, "GET", "/v1/volumes")["volumes"]}
 
 
 def _platform_user(home: Path) -> pwd.struct_passwd | None:

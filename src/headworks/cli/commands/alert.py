@@ -10,7 +10,8 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, known_names, of_platform
 from headworks.cli.text import Display
-from headworks.client import ANY_BYTES, Answer, Client
+from headworks.client import ANY_BYTES, Client
+from headworks.client.responses import Alerts, AlertShape, NotificationTest
 from headworks.control_characters import without_controls
 from headworks.errors import Error
 from headworks.exit_codes import Exit
@@ -61,7 +62,9 @@ def ls(cli: CliContext) -> None:
     from headworks.cli.alert_list import view
 
     cli.show(
-        cli.client().call("GET", "/v1/alerts"), view, lambda answer: [entry["about"] for entry in answer["alerts"]]
+        cli.client().fetch(Alerts, "GET", "/v1/alerts"),
+        view,
+        lambda answer: [entry["about"] for entry in answer["alerts"]],
     )
 
 
@@ -82,7 +85,7 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
     from headworks.cli.alert_list import lines_of
 
     body = {"note": note, "release": release}
-    answer = cli.client().call("POST", f"/v1/alerts/{quote(name, errors=ANY_BYTES)}", body)
+    answer = cli.client().fetch(AlertShape, "POST", f"/v1/alerts/{quote(name, errors=ANY_BYTES)}", body)
     cli.show(answer, lines_of, lambda entry: [entry["about"]])
 
 
@@ -94,13 +97,13 @@ def test(cli: CliContext) -> None:
 
     Exits with status 1 if a delivery fails.
     """
-    response = Client(cli.home, read_s=TEST_S).call("POST", "/v1/notifications/test")
+    response = Client(cli.home, read_s=TEST_S).fetch(NotificationTest, "POST", "/v1/notifications/test")
     cli.show(response, _test_view)
     if any(result["error"] for result in response["destinations"]):
         raise click.exceptions.Exit(Exit.FAILED)
 
 
-def _test_view(response: Answer, display: Display) -> list[str]:
+def _test_view(response: NotificationTest, display: Display) -> list[str]:
     lines = []
     for result in response["destinations"]:
         mark = display.paint("✗", "red") if result["error"] else display.paint("✓", "green")

@@ -18,6 +18,7 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, timeout
 from headworks.client import Answer, Client
+from headworks.client.responses import Apps
 from headworks.errors import NotFound, Refused
 from headworks.model.releases import source_label
 
@@ -63,7 +64,7 @@ def test(cli: CliContext, source: str, units: tuple[str, ...], deployed: bool, t
         tested = run_tests(
             replace(app_source, path=path, deadline=deadline), platform_context(client), Listener(cli.message), units
         )
-    answer = {
+    answer: Answer = {
         "schema": "hw.test/1", "app": tested.app, "release": tested.release, "source": app_source.origin,
         "commands": tested.commands, "units": dict(tested.units),
     }  # fmt: skip
@@ -75,7 +76,7 @@ def _current_release(client: Client, app: str) -> Source:
     from headworks.host.releases.folders import AppFolder
     from headworks.operations.releases.preparation import Source
 
-    deployed = next((entry for entry in client.call("GET", "/v1/apps")["apps"] if entry["name"] == app), None)
+    deployed = next((entry for entry in client.fetch(Apps, "GET", "/v1/apps")["apps"] if entry["name"] == app), None)
     if deployed is None:
         hint = "specify an app directory, an archive, or an app listed by `hw app ls`"
         raise NotFound(f"cannot find {app}", hint=hint)

@@ -11,10 +11,10 @@ from __future__ import annotations
 import shlex
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import click
 
@@ -26,6 +26,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import allow_move, answer_options, timeout, upgrade_options
 from headworks.cli.text import Display, columns
 from headworks.client import CHANGE_S, Answer, Client
+from headworks.client.responses import Apps, AppShape, CandidateShape, Releases, ReleaseShape, Request, Upgrade
 from headworks.control_characters import without_controls
 from headworks.errors import Error, NotFound, Refused
 from headworks.exit_codes import Exit
@@ -47,7 +48,7 @@ def _known_apps(context: click.Context, _: click.Parameter, incomplete: str) -> 
     """App names for shell completion; empty if the platform does not respond promptly."""
     cli = context.find_object(CliContext) or CliContext()
     try:
-        apps = cli.client(read_s=1.0).at_once().call("GET", "/v1/apps")["apps"]
+        apps = cli.client(read_s=1.0).at_once().fetch(Apps, "GET", "/v1/apps")["apps"]
     except Error:
         return []
     return [entry["name"] for entry in apps if entry["name"].startswith(incomplete)]
@@ -86,10 +87,12 @@ def app() -> None:
 @click.pass_obj
 def list_apps(cli: CliContext) -> None:
     """List apps and their current releases."""
-    cli.show(cli.client().call("GET", "/v1/apps"), app_table, lambda shown: [entry["name"] for entry in shown["apps"]])
+    cli.show(
+        cli.client().fetch(Apps, "GET", "/v1/apps"), app_table, lambda shown: [entry["name"] for entry in shown["apps"]]
+    )
 
 
-def app_table(answer: Answer, display: Display) -> list[str]:
+def app_table(answer: Apps, display: Display) -> list[str]:
     """`hw.apps/1` as a table."""
     rows = [
         [
@@ -115,7 +118,7 @@ def app_table(answer: Answer, display: Display) -> list[str]:
     return [*columns(head, rows, display), *([""] if reasons else []), *reasons]
 
 
-def _nodes(app: Answer) -> str:
+def _nodes(app: AppShape) -> str:
     """How many instances each node reports, and its release if that differs: `first 2, edge 1 (1.3)`."""
     if "nodes" not in app:  # an older system process has only the assignments
         counts = Counter(node for nodes in app.get("instances", {}).values() for node in nodes)
@@ -127,14 +130,14 @@ def _nodes(app: Answer) -> str:
     return ", ".join(cells)
 
 
-def _missing_notes(app: Answer) -> Iterator[str]:
+def _missing_notes(app: AppShape) -> Iterator[str]:
     """A line for each instance that is assigned to a node but is not running."""
     for name, reason in app.get("missing", {}).items():
         if name not in app["reasons"]:
             yield f"{app['name']}/{name} is missing: {without_controls(reason)}"
 
 
-def _node_notes(app: Answer) -> Iterator[str]:
+def _node_notes(app: AppShape) -> Iterator[str]:
     """A line for each live node that runs another release than the current one, or cannot run the current one."""
     for name, node in app.get("nodes", {}).items():
         error = f": {without_controls(node['error'])}" if node["error"] else ""
@@ -153,7 +156,7 @@ def _check_nodes(cli: CliContext, client: Client, name: str) -> None:
             raise click.exceptions.Exit(Exit.FAILED)
 
 
-def _candidate(candidate: Answer, known: Collection[str]) -> list[str]:
+def _candidate(candidate: CandidateShape, known: Collection[str]) -> list[str]:
     """The table row for an undeployed archive in the apps directory."""
     file = Path(candidate["path"]).name
     if candidate["trouble"]:
@@ -162,7 +165,7 @@ def _candidate(candidate: Answer, known: Collection[str]) -> list[str]:
     return [candidate["app"], "", "", "", f"candidate: `hw app start {shlex.quote(name)}` deploys {file}"]
 
 
-def _state(app: Answer) -> str:
+def _state(app: AppShape) -> str:
     upgrade = app["upgrade"]
     if upgrade is None:
         return f"rolled back {short_names(app['rolled_back'])}" if app["rolled_back"] else ""
@@ -182,7 +185,7 @@ def _hold_or_unhold(cli: CliContext, app: str, verb: str, timeout_s: float | Non
 
     client = cli.client()
     if any(entry["several_nodes"] for entry in _apps(client) if entry["name"] == app):
-        submitted = client.call("POST", target(app, "hold"), {"held": verb == "hold"})
+        submitted = client.fetch(Request, "POST", target(app, "hold"), {"held": verb == "hold"})
         answer(cli, until_closed(cli, client, submitted, timeout_s=timeout_s))
         return
     names = [name for name in client.names() if name.startswith(f"{app}/")]
@@ -203,7 +206,7 @@ def start_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
     Restores the app's services to their previous state and resumes its schedules. A candidate is an archive in the apps
     directory that has not been deployed yet.
     """
-    answer = cli.client().call("GET", "/v1/apps")
+    answer = cli.client().fetch(Apps, "GET", "/v1/apps")
     known = {entry["name"] for entry in answer["apps"]}
     matches = (entry for entry in answer.get("candidates", ()) if app in (entry["app"], Path(entry["path"]).name))
     if app not in known and (candidate := next(matches, None)) is not None:
@@ -239,7 +242,7 @@ def remove_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
     `hw upgrade APP` deploys the app again.
     """
     client = cli.client()
-    _follow(cli, client, client.call("DELETE", f"/v1/apps/{app}"), timeout_s)
+    _follow(cli, client, client.fetch(Upgrade, "DELETE", f"/v1/apps/{app}"), timeout_s)
 
 
 app.add_command(rebuild)
@@ -284,7 +287,7 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
     if control is not None and (release is not None or options["only_plan"]):
         raise Refused(f"cannot combine --{control} with RELEASE or --plan", hint=f"run `hw upgrade {app} --{control}`")
     if control == "pause":
-        answer = cli.client().call("POST", target(app, "upgrade"), {"control": control})
+        answer = cli.client().fetch(Upgrade, "POST", target(app, "upgrade"), {"control": control})
         cli.show(answer, lambda shown, _: [f"the deployment of {app} {shown['to']} is paused"])
         return
     _change(cli, app, "upgrade", {"control": control} if control else body, options)
@@ -299,26 +302,25 @@ def _wait(cli: CliContext, app: str, release: str | None, timeout_s: float | Non
     while upgrade := next((entry["upgrade"] for entry in _apps(client) if entry["name"] == app), None):
         remaining_s = None if deadline is None else deadline - time.monotonic()
         wait_for_rollout(Listener(cli.message), client, app, upgrade["request"], timeout_s=remaining_s)
-    history = client.call("GET", target(app, "releases"))["releases"]
+    history = client.fetch(Releases, "GET", target(app, "releases"))["releases"]
     match = next((entry for entry in reversed(history) if release in (None, entry["name"], str(entry["number"]))), None)
     if match is None:
         raise NotFound(f"cannot find {app} {release}", hint=f"run `hw releases {app}` to list releases")
     answer = {"schema": "hw.release/1", "app": app, **match}
-    cli.show(answer, lambda entry, _: [_outcome_line(entry)], lambda entry: [entry["name"]])
+    cli.show(answer, lambda *_: [_outcome_line(app, match)], lambda _: [match["name"]])
     if match["state"] != "current":
         raise click.exceptions.Exit(Exit.ROLLED_BACK if match["state"] == "rolled back" else Exit.FAILED)
     wait_for_revocation(Listener(cli.message), client, app, deadline)
     _check_nodes(cli, client, app)
 
 
-def _apps(client: Client) -> list[Answer]:
-    apps: list[Answer] = client.call("GET", "/v1/apps")["apps"]
-    return apps
+def _apps(client: Client) -> list[AppShape]:
+    return client.fetch(Apps, "GET", "/v1/apps")["apps"]
 
 
-def _outcome_line(release: Answer) -> str:
+def _outcome_line(app: str, release: ReleaseShape) -> str:
     outcomes = {"current": "is running", "rolled back": f"was rolled back: {short_names(release['reason'])}"}
-    return f"{release['app']} {release['name']} {outcomes.get(release['state'], 'was superseded by another release')}"
+    return f"{app} {release['name']} {outcomes.get(release['state'], 'was superseded by another release')}"
 
 
 @click.command()
@@ -357,7 +359,7 @@ def _change(cli: CliContext, app: str, verb: str, body: Answer, options: Answer)
     """Start an upgrade or rollback, print its plan and wait for it to finish."""
     client = cli.client()
     payload = {**body, **({"plan": True} if options["only_plan"] else {})}
-    request = partial(client.call, "POST", target(app, verb), payload, timeout_s=CHANGE_S)
+    request = partial(client.fetch, Upgrade, "POST", target(app, verb), payload, timeout_s=CHANGE_S)
     deployment = request() if options["only_plan"] else with_rebuild(cli, app, request)
     if options["only_plan"]:
         cli.show(deployment, plan_lines, lambda shown: [shown["to"]])
@@ -370,22 +372,22 @@ def _change(cli: CliContext, app: str, verb: str, body: Answer, options: Answer)
     _follow(cli, client, deployment, options["timeout_s"])
 
 
-def _follow(cli: CliContext, client: Client, deployment: Answer, timeout_s: float | None) -> None:
+def _follow(cli: CliContext, client: Client, deployment: Upgrade, timeout_s: float | None) -> None:
     """Wait for a deployment to finish, and report its result."""
     from headworks.operations.listener import Listener
-    from headworks.operations.releases.rollout import exit_code, wait_for_rollout
+    from headworks.operations.releases.rollout import exit_code, rollout_request, wait_for_rollout
 
     request = wait_for_rollout(
-        Listener(cli.message), client, deployment["app"], deployment["request"], timeout_s=timeout_s
+        Listener(cli.message), client, deployment["app"], rollout_request(deployment), timeout_s=timeout_s
     )
-    outcome = {**deployment, "status": request["status"], "result": request["result"]}
+    outcome: Answer = {**deployment, "status": request["status"], "result": request["result"]}
     cli.show(outcome, lambda shown, _: [short_names(shown["result"])], lambda shown: [shown["to"]])
     if code := exit_code(Listener(cli.message), client, deployment["app"], request):
         raise click.exceptions.Exit(code)
     _check_nodes(cli, client, deployment["app"])
 
 
-def plan_lines(answer: Answer, display: Display) -> list[str]:
+def plan_lines(answer: Upgrade, display: Display) -> list[str]:
     """`hw.upgrade/1` as a table of the changes in each wave, with their reasons."""
     from headworks.cli.commands.configuration import STEP_COLOURS
 
@@ -409,13 +411,13 @@ def releases(cli: CliContext, app: str) -> None:
     """
     installed = versions_of(cli.home) if app == OF_PLATFORM else None
     if installed is not None:  # works even if the platform is down or runs an older version
-        answer: Answer = {"schema": "hw.releases/1", "app": app, "releases": platform_history(installed)}
+        answer = cast(Releases, {"schema": "hw.releases/1", "app": app, "releases": platform_history(installed)})
     else:
-        answer = cli.client().call("GET", target(app, "releases"))
+        answer = cli.client().fetch(Releases, "GET", target(app, "releases"))
     cli.show(answer, release_table, lambda shown: [entry["name"] for entry in shown["releases"]])
 
 
-def release_table(answer: Answer, display: Display) -> list[str]:
+def release_table(answer: Releases, display: Display) -> list[str]:
     """`hw.releases/1` as a table."""
     rows = [
         [
@@ -435,7 +437,7 @@ def release_table(answer: Answer, display: Display) -> list[str]:
     return columns(head, rows, display)
 
 
-def _release_state(release: Answer, display: Display) -> str:
+def _release_state(release: ReleaseShape, display: Display) -> str:
     state = release["state"]
     if release.get("removed"):
         return "deleted" if state == "released" else f"{state}, deleted"
@@ -452,7 +454,7 @@ def versions(cli: CliContext) -> None:
     """
     client = cli.client()
     try:
-        entries = client.call("GET", "/v1/apps")["apps"]
+        entries = client.fetch(Apps, "GET", "/v1/apps")["apps"]
     except NotFound:  # the platform runs an older version of Headworks
         entries = []
     apps = [_versions_of(client, entry) for entry in entries if entry["release"] is not None]
@@ -463,7 +465,7 @@ def versions(cli: CliContext) -> None:
         if installed
         else []
     )
-    answer = {
+    answer: Answer = {
         "schema": "hw.versions/1", "headworks": running or client.platform()["version"], "others": others,
         "note": note(installed), "command": headworks.__version__, "apps": apps, "plugins": _plugins(cli.home),
     }  # fmt: skip
@@ -479,13 +481,13 @@ def _plugins(home: Path) -> list[Answer]:
     return list(listed(installed(home))["plugins"])
 
 
-def _versions_of(client: Client, app: Answer) -> Answer:
-    releases: Sequence[Answer] = client.call("GET", target(app["name"], "releases"))["releases"]
+def _versions_of(client: Client, app: AppShape) -> Answer:
+    releases = client.fetch(Releases, "GET", target(app["name"], "releases"))["releases"]
     releases = [release for release in releases if not release.get("removed") or release["name"] == app["release"]]
     others = dict.fromkeys(release["name"] for release in reversed(releases) if release["name"] != app["release"])
     digests = {release["name"]: release["digest"] for release in releases}
     return {
-        "name": app["name"], "release": app["release"], "digest": digests.get(app["release"], ""),
+        "name": app["name"], "release": app["release"], "digest": digests.get(app["release"] or "", ""),
         "others": list(others), "digests": digests, "stale": app.get("stale", ""), "nodes": app.get("nodes", {}),
     }  # fmt: skip
 
@@ -505,6 +507,6 @@ def version_table(answer: Answer, display: Display) -> list[str]:
     return [*table, *filter(None, [answer["note"]]), *_stale_notes(answer["apps"])]
 
 
-def _stale_notes(apps: Sequence[Answer]) -> list[str]:
+def _stale_notes(apps: Sequence[Mapping[str, Any]]) -> list[str]:
     """A note for each app that other nodes may have upgraded in the meantime."""
     return [f"{app['name']} {app['release']} may be stale: {app['stale']}" for app in apps if app.get("stale")]

@@ -27,6 +27,7 @@ from headworks.cli.replicated_services import (
 )
 from headworks.cli.text import Display, columns, wrapped
 from headworks.client import Answer, Client, find_home
+from headworks.client.responses import Config
 from headworks.config.reading.applied_from import as_typed
 from headworks.config.reading.locate import file_in, file_of
 from headworks.config.reading.platform_name import name_of_platform
@@ -295,9 +296,11 @@ def _planned(cli: CliContext, loaded: Loaded) -> Plan:
 
     find_home.check_platform(cli.home, loaded.spec.name, move=cli.move)
     print_warnings(cli, loaded)
-    answer = {} if _is_new(cli) else cli.client().config()
-    refuse_deployed(loaded, answer)
-    old = spec_in(answer)
+    old = None
+    if not _is_new(cli):
+        config = cli.client().config()
+        refuse_deployed(loaded, config)
+        old = spec_in(config)
     check_renamed(old.units if old else {}, loaded.spec.units)
     warn_of_abandoned_data(cli, old, loaded.spec)
     return with_replica_token(compare(old, loaded.spec), loaded)
@@ -323,7 +326,7 @@ def move_apps(cli: CliContext, loaded: Loaded, *, runs: bool) -> None:
         cli.message(f"moved {many(moved, 'app')} to {loaded.spec.apps_directory or home / Layout.APPS}")
 
 
-def refuse_deployed(loaded: Loaded, answer: Answer) -> None:
+def refuse_deployed(loaded: Loaded, answer: Config) -> None:
     """Raise Refused if the files declare an app that is already deployed: each app has one source."""
     deployed = answer.get("deployed") or {}
     for unit in loaded.spec.units.values():
@@ -342,7 +345,7 @@ def print_warnings(cli: CliContext, loaded: Loaded) -> None:
         cli.message(hint, "yellow")
 
 
-def print_note(cli: CliContext, answer: Answer) -> None:
+def print_note(cli: CliContext, answer: Config) -> None:
     """Print the note on parts of an applied configuration that are not in effect yet."""
     if note := answer.get("note"):
         cli.message(note, "yellow")
@@ -462,7 +465,7 @@ def _settings(answer: Answer, display: Display) -> list[str]:
     )
 
 
-def _applied(answer: Answer, display: Display) -> list[str]:
+def _applied(answer: Config, display: Display) -> list[str]:
     """The applied configuration as YAML, omitting empty fields."""
     from headworks.cli.yaml_text import yaml_lines
 
@@ -489,7 +492,7 @@ def applied(client: Client, *, everything: bool = False) -> Any:
     return spec_in(client.config(everything=everything))
 
 
-def spec_in(answer: Answer) -> Any:
+def spec_in(answer: Config) -> Any:
     """The `PlatformSpec` in a `hw.config/1`."""
     import msgspec
 

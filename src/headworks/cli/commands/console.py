@@ -10,7 +10,8 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, of_platform
 from headworks.cli.text import Display, age, columns
-from headworks.client import ANY_BYTES, Answer
+from headworks.client import ANY_BYTES
+from headworks.client.responses import AccessList, GivenAccess
 
 START_S = 60.0  # allows for a first start on a busy machine
 VIEWER = click.option("--viewer", is_flag=True, help="Grant read-only access.")
@@ -31,7 +32,7 @@ def console(context: click.Context, viewer: bool) -> None:
     cli = context.find_object(CliContext) or CliContext()
     client = cli.client()
     client.call("POST", "/v1/console", timeout_s=START_S)
-    answer = client.call("POST", "/v1/console/access", {"role": "viewer" if viewer else "operator"})
+    answer = client.fetch(GivenAccess, "POST", "/v1/console/access", {"role": "viewer" if viewer else "operator"})
     cli.show(answer, lambda shown, _: [shown["url"]], lambda shown: [shown["url"]])
     if cli.is_person:
         is_local = answer["url"].startswith(("http://127.", "http://localhost", "http://[::1]"))
@@ -50,7 +51,7 @@ def token(cli: CliContext, name: str, viewer: bool) -> None:
     The token is printed only once and is valid until you remove it. Requests made with it are recorded under NAME.
     """
     body = {"name": name, "role": "viewer" if viewer else "operator"}
-    answer = cli.client().call("POST", "/v1/console/access", body)
+    answer = cli.client().fetch(GivenAccess, "POST", "/v1/console/access", body)
     cli.show(answer, lambda shown, _: [shown["secret"]], lambda shown: [shown["secret"]])
 
 
@@ -59,11 +60,11 @@ def token(cli: CliContext, name: str, viewer: bool) -> None:
 @click.pass_obj
 def tokens(cli: CliContext) -> None:
     """List tokens and open sessions."""
-    answer = cli.client().call("GET", "/v1/console/access")
+    answer = cli.client().fetch(AccessList, "GET", "/v1/console/access")
     cli.show(answer, _table, lambda shown: [grant["name"] for grant in shown["access"] if grant["kind"] == "token"])
 
 
-def _table(answer: Answer, display: Display) -> list[str]:
+def _table(answer: AccessList, display: Display) -> list[str]:
     if not answer["access"]:
         return ["no tokens and no sessions"]
     rows = [

@@ -15,6 +15,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
+from headworks.client.responses import Disk, KeptItem
 from headworks.names import short
 from headworks.sizes import size
 
@@ -27,11 +28,11 @@ def disk(cli: CliContext) -> None:
 
     Set `disk_limit` in platform.yaml to limit it. Use `hw keep` to protect data from cleanup.
     """
-    answer = cli.client().call("GET", "/v1/disk")
+    answer = cli.client().fetch(Disk, "GET", "/v1/disk")
     cli.show(answer, disk_lines, lambda shown: [entry["name"] for entry in shown["kept"]])
 
 
-def disk_lines(answer: Answer, display: Display) -> list[str]:
+def disk_lines(answer: Disk, display: Display) -> list[str]:
     """`hw.disk/1` as a table, followed by notes on the limit."""
     lines = columns(
         ["CATEGORY", "SIZE"], [[part["name"], size(part["size_bytes"])] for part in answer["parts"]], display
@@ -113,12 +114,16 @@ def keep_backup(cli: CliContext, file: Path, undo: bool) -> None:
 
 
 def _mark(cli: CliContext, kind: str, name: str, *, undo: bool) -> None:
-    _show(cli, cli.client().call("POST", "/v1/disk/kept", {"kind": kind, "name": name, "keep": not undo}), undo=undo)
+    _show(
+        cli,
+        cli.client().fetch(KeptItem, "POST", "/v1/disk/kept", {"kind": kind, "name": name, "keep": not undo}),
+        undo=undo,
+    )
 
 
-def _show(cli: CliContext, marked: Answer, *, undo: bool) -> None:
+def _show(cli: CliContext, marked: KeptItem, *, undo: bool) -> None:
     outcome = "is no longer protected from cleanup" if undo else "is protected from cleanup"
-    answer = {"schema": "hw.kept/1", **marked, "kept": not undo}
+    answer: Answer = {"schema": "hw.kept/1", **marked, "kept": not undo}
     cli.show(
         answer, lambda entry, _: [f"{entry['kind']} {short(entry['name'])} {outcome}"], lambda entry: [entry["name"]]
     )

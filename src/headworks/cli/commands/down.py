@@ -16,6 +16,7 @@ from headworks.cli.replicated_services import check_shutdown
 from headworks.client import Client
 from headworks.client.boot import connect_to_boot, pid_of, wait_gone
 from headworks.client.find_home import not_running
+from headworks.client.responses import NodeList
 from headworks.durations import span
 from headworks.errors import Error, Unavailable
 from headworks.exit_codes import Exit
@@ -95,7 +96,7 @@ def _other_nodes(home: Path) -> str:
     if not (home / Layout.NODE_IDENTITY).exists():
         return ""
     try:
-        nodes = Client(home).call("GET", "/v1/nodes", timeout_s=SLOW_S)["nodes"]
+        nodes = Client(home).fetch(NodeList, "GET", "/v1/nodes", timeout_s=SLOW_S)["nodes"]
     except Error:
         return "the other nodes keep running"
     running = sum(node["state"] != "down" and not node["here"] for node in nodes)

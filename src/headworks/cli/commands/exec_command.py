@@ -15,7 +15,7 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import of_platform, unit_name
-from headworks.client import Answer
+from headworks.client.responses import ExecSettings
 from headworks.errors import Error
 from headworks.host.accounts import become, user_of
 from headworks.host.cgroups.run_group import group_name
@@ -52,7 +52,7 @@ def exec_in_unit(
     keeps_directory: bool = False,
 ) -> NoReturn:
     """Replace this process with the command. `env` overrides variables of the unit."""
-    settings = cli.client().call("POST", "/v1/exec", {"name": name})
+    settings = cli.client().fetch(ExecSettings, "POST", "/v1/exec", {"name": name})
     for word, unit in abbreviations([name], [settings["instance"]]).items():
         cli.message(f"interpreting {word} as {short(unit)}", "yellow")
     terminal = {variable: os.environ[variable] for variable in TERMINAL_VARIABLES if variable in os.environ}
@@ -88,11 +88,12 @@ def _own_file(word: str, directory: str) -> str:
     return path if os.path.isfile(path) and not os.path.lexists(word) else word
 
 
-def _enter(settings: Answer, owner: pwd.struct_passwd | None, *, keeps_directory: bool) -> None:
+def _enter(settings: ExecSettings, owner: pwd.struct_passwd | None, *, keeps_directory: bool) -> None:
     """Switch to the unit's user, directory and umask. `owner` is the platform's user, unless that is root."""
     if owner is not None and os.geteuid() == 0:
         become(owner)
     elif settings["user"] is not None:
+        assert settings["group"] is not None
         os.setgroups(settings["extra_groups"])
         os.setgid(settings["group"])
         os.setuid(settings["user"])

@@ -12,6 +12,7 @@ from headworks.cli.context import CliContext, print_lines
 from headworks.cli.options import answer_options
 from headworks.cli.text import Display
 from headworks.client import Answer
+from headworks.client.responses import Config
 from headworks.connectors.table import shown_address
 from headworks.model.stages import without_topic_options
 from headworks.names import short
@@ -38,7 +39,7 @@ def graph(cli: CliContext, style: str | None) -> None:
         cli.show(answer, tree, lambda shown: shown["units"])
 
 
-def edges(config: Answer) -> Answer:
+def edges(config: Config) -> Answer:
     """`hw.graph/1`, from `hw.config/1`."""
     units = (config.get("spec") or {}).get("units") or {}
     links = []

@@ -11,7 +11,7 @@ import click
 from headworks.cli.context import CliContext, unreachable_servers
 from headworks.cli.options import answer_options, which_node
 from headworks.cli.text import Display, age, wrapped
-from headworks.client import Answer
+from headworks.client.responses import HealthPart, HealthReport
 from headworks.control_characters import without_controls
 from headworks.errors import Refused
 from headworks.exit_codes import Exit
@@ -44,7 +44,7 @@ def health(cli: CliContext, part: str | None, at: str | None) -> None:
         raise click.exceptions.Exit(Exit.UNMET)
 
 
-def is_healthy(answer: Answer, *, whole: bool = True) -> bool:
+def is_healthy(answer: HealthReport, *, whole: bool = True) -> bool:
     """Whether the platform, or the requested part, is healthy. Transient problems are ignored."""
     parts = [part for part in answer["parts"] if part["counted"] or not whole]
     return all(part["state"] == "ok" or part.get("transient") for part in parts)
@@ -60,11 +60,11 @@ def past(text: str, now: float) -> float:
     return at
 
 
-def view(answer: Answer, display: Display) -> list[str]:
+def view(answer: HealthReport, display: Display) -> list[str]:
     """`hw.health/1` as a line per group, followed by its problems. Healthy groups of other nodes are omitted."""
     lines = [headline(answer, display)]
     groups = [group for group in answer["parts"] if group.get("node") == answer.get("node") or group["state"] != "ok"]
-    healthy_nodes = {group.get("node") for group in answer["parts"]} - {group.get("node") for group in groups}
+    healthy_nodes = {group.get("node", "") for group in answer["parts"]} - {group.get("node", "") for group in groups}
     width = max((len(group["name"]) for group in groups), default=0)
     for group in groups:
         faults = list(problems(group))
@@ -83,7 +83,7 @@ def view(answer: Answer, display: Display) -> list[str]:
     return [*lines, *(["", f"  try     {display.paint(suggestions[0], 'cyan')}"] if suggestions else [])]
 
 
-def headline(answer: Answer, display: Display) -> str:
+def headline(answer: HealthReport, display: Display) -> str:
     """The platform, its state, and the time of an old report."""
     name = display.paint(answer["platform"] or "unconfigured platform", "bold")
     if not answer["enabled"]:
@@ -93,24 +93,24 @@ def headline(answer: Answer, display: Display) -> str:
     return f"{name}  {when}{display.state(answer['state'])}{since}"
 
 
-def reason_text(one: Answer, display: Display) -> str:
+def reason_text(one: HealthPart, display: Display) -> str:
     """A problem's reason and start time."""
     since = f" (since {clock(one['since_at'], now=display.now)})" if one["since_at"] else ""
     return f"{short_names(without_controls(one['reason']))}{display.paint(since, 'dim')}"
 
 
-def problems(part: Answer) -> Iterator[Answer]:
+def problems(part: HealthPart) -> Iterator[HealthPart]:
     """Yield the unhealthy leaves under a part."""
     for child in part["parts"]:
         if child["state"] != "ok" and child["counted"] and not child.get("transient"):
             yield from problems(child) if child["parts"] else [child]
 
 
-def part_view(answer: Answer, display: Display) -> list[str]:
+def part_view(answer: HealthReport, display: Display) -> list[str]:
     """One part and its descendants."""
     lines = [headline(answer, display)]
 
-    def add_part(part: Answer, depth: int) -> None:
+    def add_part(part: HealthPart, depth: int) -> None:
         state = display.state(part["state"]) + " " * (9 - len(part["state"]))
         start = f"  {state} {'  ' * depth}{short(part['name'])}: "
         text = short_names(without_controls(part["reason"])).removeprefix(f"{short(part['name'])}: ")

@@ -8,14 +8,15 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from queue import SimpleQueue
 from threading import Thread
-from typing import Any
+from typing import Any, cast
 
 import click
 
 from headworks.cli.context import CliContext, format_answer, print_lines
 from headworks.cli.options import answer_options, unit_name, which_node
 from headworks.cli.text import Display, columns
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import Archives, Events, EventShape, Request, Requests
 from headworks.control_characters import without_controls
 from headworks.errors import Error, Refused
 from headworks.names import instance_of, number_of, on_node, short, short_names, spellings, split_node, unit_of
@@ -73,7 +74,7 @@ def events(cli: CliContext, name: str | None, follow: bool, limit: int, since: s
     from headworks.cli.broken_pipe import until_output_closes
     from headworks.client.waiting import retry_unavailable
 
-    def show(answer: Answer) -> None:
+    def show(answer: Events) -> None:
         is_table = cli.form in ("table", "wide")
         print_lines(event_lines(answer, cli.display()) if is_table else format_answer(answer, "jsonl"))
 
@@ -81,18 +82,18 @@ def events(cli: CliContext, name: str | None, follow: bool, limit: int, since: s
         show(answer)
         if "next_of" in answer:
             for events in _follow_nodes(client, answer, query):
-                show({"events": events})
+                show(cast(Events, {"events": events}))
         while True:
             answer = retry_unavailable(client, partial(client.events, after=answer["next"], wait_s=WAIT_S, **query))
             show(answer)
 
 
-def _follow_nodes(client: Client, answer: Answer, query: dict[str, Any]) -> Iterator[list[Answer]]:
+def _follow_nodes(client: Client, answer: Events, query: dict[str, Any]) -> Iterator[list[EventShape]]:
     """Yield new events from several nodes as they arrive.
 
     Each node has its own sequence numbers, so each is polled by its own thread. Unreachable nodes are retried.
     """
-    batches = SimpleQueue[list[Answer]]()
+    batches = SimpleQueue[list[EventShape]]()
 
     def follow(node: str, after: int | None) -> None:
         while True:
@@ -136,12 +137,12 @@ def _about(client: Client, name: str | None) -> str | None:
     return on_node(split_node(subject)[0], node) if node else subject
 
 
-def event_lines(answer: Answer, display: Display) -> list[str]:
+def event_lines(answer: Events, display: Display) -> list[str]:
     """`hw.events/1`, one line each."""
     return [event_line(event, display) for event in answer["events"]]
 
 
-def event_line(event: Answer, display: Display) -> str:
+def event_line(event: EventShape, display: Display) -> str:
     """An event as one line, with the date unless it is from today."""
     colour = next((colour for part, colour in KIND_COLOURS if part in event["kind"]), "")
     at, kind = display.paint(clock(event["at"], now=display.now), "dim"), display.paint(event["kind"], colour)
@@ -177,33 +178,34 @@ def requests(cli: CliContext, id: str | None, only_open: bool, old_too: bool, of
     else:
         answer = client.requests(only_open=only_open, old_too=old_too or tree, of_sessions=of_sessions or tree)
         matches = relatives(answer["requests"], client.request(id)) if id else answer["requests"]
+    listing: Requests = {"schema": "hw.requests/1", "requests": matches}
     cli.show(
-        {"schema": "hw.requests/1", "requests": matches},
+        listing,
         request_tree if tree else request_table,
         lambda shown: [request["id"] for request in shown["requests"]],
     )
 
 
-def relatives(requests: Sequence[Answer], one: Answer) -> list[Answer]:
+def relatives(requests: Sequence[Request], one: Request) -> list[Request]:
     """A request with its ancestors and descendants."""
     return [
         other for other in requests if other["id"] in (one["id"], *one["ancestors"]) or one["id"] in other["ancestors"]
     ]
 
 
-def request_table(answer: Answer, display: Display) -> list[str]:
+def request_table(answer: Requests, display: Display) -> list[str]:
     """`hw.requests/1` as a table."""
     return _rows([(0, request) for request in answer["requests"]], display)
 
 
-def request_tree(answer: Answer, display: Display) -> list[str]:
+def request_tree(answer: Requests, display: Display) -> list[str]:
     """`hw.requests/1` as a table, with each request nested under its parent."""
-    children: dict[str | None, list[Answer]] = {}
+    children: dict[str | None, list[Request]] = {}
     known = {request["id"] for request in answer["requests"]}
     for request in answer["requests"]:
         children.setdefault(request["parent"] if request["parent"] in known else None, []).append(request)
 
-    def descendants(id: str | None, depth: int) -> Iterator[tuple[int, Answer]]:
+    def descendants(id: str | None, depth: int) -> Iterator[tuple[int, Request]]:
         for request in children.get(id, ()):
             yield depth, request
             yield from descendants(request["id"], depth + 1)
@@ -211,14 +213,14 @@ def request_tree(answer: Answer, display: Display) -> list[str]:
     return _rows(list(descendants(None, 0)), display)
 
 
-def _rows(requests: Sequence[tuple[int, Answer]], display: Display) -> list[str]:
+def _rows(requests: Sequence[tuple[int, Request]], display: Display) -> list[str]:
     if not requests:
         return ["no requests"]
     rows = [_request_row(depth, request, display) for depth, request in requests]
     return columns(["ID", "AT", "BY", "VERB", "STATUS", "DETAILS"], rows, display)
 
 
-def _request_row(depth: int, request: Answer, display: Display) -> list[str]:
+def _request_row(depth: int, request: Request, display: Display) -> list[str]:
     id = f"{'  ' * (depth - 1)}└ {request['id']}" if depth else request["id"]
     status = display.paint(request["status"], STATUS_COLOURS.get(request["status"], ""))
     return [
@@ -231,7 +233,7 @@ def _request_row(depth: int, request: Answer, display: Display) -> list[str]:
     ]
 
 
-def _outcome(request: Answer, display: Display) -> str:
+def _outcome(request: Request, display: Display) -> str:
     """The targets, times and result; for a session command, the command and, if it failed, its last line of output."""
     result = request.get("result") or ""
     if request["verb"] != "do":
@@ -254,13 +256,13 @@ def archive(cli: CliContext, only_list: bool, restore: str | None) -> None:
     Archives are stored under `runtime/backup` in the platform's home directory, where you can copy or delete them.
     """
     body = {} if restore is None else {"restore": restore}
-    answer = cli.client().call("GET" if only_list else "POST", "/v1/archives", None if only_list else body)
+    answer = cli.client().fetch(Archives, "GET" if only_list else "POST", "/v1/archives", None if only_list else body)
     if answer["done"] is not None:
         cli.message(f"restored {answer['done']}" if restore else f"archived as {answer['done']}")
     cli.show(answer, archive_table, lambda shown: shown["archives"])
 
 
-def archive_table(answer: Answer, display: Display) -> list[str]:
+def archive_table(answer: Archives, display: Display) -> list[str]:
     """`hw.archives/1` as a table. Archive names are milliseconds since the epoch."""
     if not answer["archives"]:
         return ["no archives"]

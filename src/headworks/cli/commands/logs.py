@@ -242,7 +242,7 @@ def _check_run_exists(cli: CliContext, run: str) -> None:
         ]
     except Error:
         return  # only the log files are available
-    runs = [instance[key]["id"] for instance in known for key in ("run", "last") if instance[key]]
+    runs = [run["id"] for instance in known for run in (instance["run"], instance["last"]) if run]
     newest = max(map(run_number, runs), default=0)
     if not number.isdecimal() or not 0 < int(number) <= newest:
         hint = f"for the latest run, use `hw logs '{short(name)}#{newest}'`" if newest else "the unit has not run yet"

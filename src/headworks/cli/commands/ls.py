@@ -38,7 +38,7 @@ def ls(cli: CliContext) -> None:
                 "boot_pid": boot,
             }
         )
-    answer = {"schema": "hw.ls/1", "platforms": platforms}
+    answer: Answer = {"schema": "hw.ls/1", "platforms": platforms}
     cli.show(answer, view, lambda shown: [entry["name"] for entry in shown["platforms"]])
     if cli.is_person and not platforms:
         cli.message("no platforms yet; create one with `hw init DIRECTORY` and start it with `hw up DIRECTORY`")

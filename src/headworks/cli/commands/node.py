@@ -18,7 +18,16 @@ import click
 from headworks.cli.context import CliContext, print_lines
 from headworks.cli.options import answer_options, timeout
 from headworks.cli.text import Display, columns
-from headworks.client import ANY_BYTES, Answer, Client, find_home
+from headworks.client import ANY_BYTES, Client, find_home
+from headworks.client.responses import (
+    Assignments,
+    AssignmentShape,
+    Fleet,
+    InventoryList,
+    InvitationShape,
+    NodeList,
+    NodeTopicsShape,
+)
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import Conflict, Denied, NotFound, Unavailable
 from headworks.exit_codes import Exit
@@ -151,9 +160,13 @@ def add(cli: CliContext, /, host: str, **given: Any) -> None:
 
     def invite() -> str:
         return str(
-            client.call("POST", "/v1/nodes/invitations", {"edge": True} if given["edge"] else {}, timeout_s=JOIN_S)[
-                "word"
-            ]
+            client.fetch(
+                InvitationShape,
+                "POST",
+                "/v1/nodes/invitations",
+                {"edge": True} if given["edge"] else {},
+                timeout_s=JOIN_S,
+            )["word"]
         )
 
     machine, code = NewMachine(given["ssh"], host, invite), 0
@@ -165,7 +178,7 @@ def add(cli: CliContext, /, host: str, **given: Any) -> None:
         cli.message(f"{name} joined the cluster; run `hw install-service` on it to start it at boot")
         if joined["warning"]:
             cli.message(f"the node is not yet visible to the cluster: {joined['warning']}; retrying", "yellow")
-    cli.show(client.call("GET", "/v1/nodes"), _table, _names)
+    cli.show(client.fetch(NodeList, "GET", "/v1/nodes"), _table, _names)
     if code:
         raise click.exceptions.Exit(code)
 
@@ -215,7 +228,7 @@ def join(cli: CliContext, /, word: str, **options: Any) -> None:
             early.join()
         client = cli.client().at_once()
         start(client)
-        answer = client.call("POST", "/v1/nodes/membership", {**options, "word": word}, timeout_s=JOIN_S)
+        answer = client.fetch(NodeList, "POST", "/v1/nodes/membership", {**options, "word": word}, timeout_s=JOIN_S)
     cli.show(answer, _table, _names)
     if cli.is_person:
         hw = find_home.command(cli.home)
@@ -238,10 +251,10 @@ def show(cli: CliContext, name: str | None) -> None:
     from headworks.cli.node_inventory import inventory_view
 
     client = cli.client()
-    if name == os.uname().nodename and not client.call("GET", "/v1/nodes")["nodes"]:
+    if name == os.uname().nodename and not client.fetch(NodeList, "GET", "/v1/nodes")["nodes"]:
         name = None
     try:
-        response = client.call("GET", "/v1/inventory", node=name, timeout_s=JOIN_S)
+        response = client.fetch(InventoryList, "GET", "/v1/inventory", node=name, timeout_s=JOIN_S)
     except Denied as error:
         error.hint = error.hint or "nodes of version 0.1.0 report no inventory or capabilities; see `hw node ls`"
         raise
@@ -260,7 +273,7 @@ def status(cli: CliContext) -> None:
     """
     from headworks.cli.fleet_status import fleet_view
 
-    response = cli.client().call("GET", "/v1/fleet")
+    response = cli.client().fetch(Fleet, "GET", "/v1/fleet")
     cli.show(response, fleet_view, _names)
     _warn(cli, response)
 
@@ -273,7 +286,7 @@ def ls(cli: CliContext, ansible: bool) -> None:
     """List the nodes of the cluster and their status."""
     if ansible and not cli.is_person:
         raise click.UsageError("--ansible cannot be combined with another output format")
-    answer = cli.client().call("GET", "/v1/nodes")
+    answer = cli.client().fetch(NodeList, "GET", "/v1/nodes")
     if ansible:
         from headworks.cli.node_inventory import ansible_inventory
 
@@ -307,7 +320,7 @@ def rm(cli: CliContext, name: str, force: bool) -> None:
 
     The remaining nodes reject its connections. Its units keep running until you run `hw down` on that node.
     """
-    answer = cli.client().call("DELETE", _path(name), force=1 if force else None, timeout_s=JOIN_S)
+    answer = cli.client().fetch(NodeList, "DELETE", _path(name), force=1 if force else None, timeout_s=JOIN_S)
     cli.show(answer, _table, _names)
     _warn(cli, answer)
 
@@ -322,7 +335,7 @@ def label(cli: CliContext, name: str, labels: dict[str, str]) -> None:
 
     `LABEL=` removes a label.
     """
-    cli.show(cli.client().call("PUT", f"{_path(name)}/labels", {"labels": labels}), _table, _names)
+    cli.show(cli.client().fetch(NodeList, "PUT", f"{_path(name)}/labels", {"labels": labels}), _table, _names)
 
 
 @node.command()
@@ -341,7 +354,7 @@ def address(cli: CliContext, /, **options: str) -> None:
     """
     if not any(options.values()):
         raise click.UsageError("specify an address, --listen or --first")
-    cli.show(cli.client().call("PUT", "/v1/nodes/address", options, timeout_s=JOIN_S), _table, _names)
+    cli.show(cli.client().fetch(NodeList, "PUT", "/v1/nodes/address", options, timeout_s=JOIN_S), _table, _names)
 
 
 def _path(name: str, kind: str = "nodes") -> str:
@@ -373,29 +386,29 @@ def drain(cli: CliContext, name: str, ends: bool, force: bool, timeout_s: float 
         cli.show(answer, lambda *_: [f"{name} accepts instances again"], lambda _: [name])
         return
     share = _until_empty(cli, client, name, timeout_s)
-    cli.show({"schema": "hw.share/1", **share}, _left, lambda shown: [shown["node"]])
-    if retry_unavailable(client, lambda: client.call("GET", "/v1/nodes")).get("topics") == name:
+    cli.show({"schema": "hw.share/1", **share}, lambda _, display: _left(share, display), lambda _: [name])
+    if retry_unavailable(client, lambda: client.fetch(NodeList, "GET", "/v1/nodes")).get("topics") == name:
         cli.message(f"{name} still stores the topics, which are unavailable to all nodes while it is down", "yellow")
     if share["refuses"] or any(reason != EVERYWHERE for reason in share["instances"].values()):
         raise click.exceptions.Exit(Exit.NO_PLACE)
 
 
-def _until_empty(cli: CliContext, client: Client, name: str, timeout_s: float | None) -> Answer:
+def _until_empty(cli: CliContext, client: Client, name: str, timeout_s: float | None) -> AssignmentShape:
     """Wait until no instance is moving or stopping, and return the assignment. Exits with 124 after `timeout_s`."""
     deadline, reported = None if timeout_s is None else time.monotonic() + timeout_s, set[str]()
     has_started = False
     while True:
-        shares = retry_unavailable(client, lambda: client.call("GET", "/v1/shares"))["shares"]
-        share: Answer = next((entry for entry in shares if entry["node"] == name), {"draining": False})
-        if has_started and not share["draining"]:
+        shares = retry_unavailable(client, lambda: client.fetch(Assignments, "GET", "/v1/shares"))["shares"]
+        share = next((entry for entry in shares if entry["node"] == name and entry["draining"]), None)
+        if has_started and share is None:
             raise Conflict(
                 f"cannot drain {name}: the drain was cancelled or the node was removed",
                 hint="check the node with `hw node ls`",
             )
-        has_started, pending = share["draining"], _waits(share)
-        if pending is None:
+        has_started, pending = share is not None, _waits(share) if share else []
+        if share and pending is None:
             return share
-        for text in pending:
+        for text in pending or ():
             if text not in reported:
                 cli.message(text)
                 reported.add(text)
@@ -407,10 +420,8 @@ def _until_empty(cli: CliContext, client: Client, name: str, timeout_s: float | 
         time.sleep(DRAIN_POLL_S)
 
 
-def _waits(share: Answer) -> list[str] | None:
+def _waits(share: AssignmentShape) -> list[str] | None:
     """Progress lines for the instances that a drain is waiting for; None once it has finished."""
-    if not share["draining"]:
-        return []
     if leaving := sorted(instance for instance, reason in share["instances"].items() if not reason):
         return [f"{instance} is moving to another node" for instance in leaving]
     if not share["up"] or share["refuses"] or (share["taken"] and not share["ending"]):
@@ -418,7 +429,7 @@ def _waits(share: Answer) -> list[str] | None:
     return [f"{instance} is stopping on {share['node']}" for instance in share["ending"]]
 
 
-def _left(share: Answer, _: Display) -> list[str]:
+def _left(share: AssignmentShape, _: Display) -> list[str]:
     """The instances that remain on a drained node, with the reasons."""
     name, remaining = share["node"], share["instances"]
     reasons = [f"  {instance}: {reason}" for instance, reason in remaining.items()]
@@ -444,8 +455,12 @@ def accept(cli: CliContext, name: str | None) -> None:
     stop or start units or revert to earlier releases. Defaults to this node.
     """
     client = cli.client()
-    here = next((entry["name"] for entry in client.call("GET", "/v1/nodes")["nodes"] if entry["here"]), "this")
-    answer = client.call("POST", f"/v1/shares/{quote(name or here, safe='', errors=ANY_BYTES)}/accepted")
+    here = next(
+        (entry["name"] for entry in client.fetch(NodeList, "GET", "/v1/nodes")["nodes"] if entry["here"]), "this"
+    )
+    answer = client.fetch(
+        AssignmentShape, "POST", f"/v1/shares/{quote(name or here, safe='', errors=ANY_BYTES)}/accepted"
+    )
     cli.show(answer, lambda shown, _: [f"{shown['node']} follows the cluster store"], lambda shown: [shown["node"]])
 
 
@@ -462,9 +477,9 @@ def topics(cli: CliContext, use: str | None, yes: bool) -> None:
     after `hw topic migrate`. Records are never copied or deleted.
     """
     client, path = cli.client(), "/v1/nodes/topics"
-    answer = before = client.call("GET", path)
+    answer = before = client.fetch(NodeTopicsShape, "GET", path)
     if use is not None:
-        answer = client.call("PUT", path, {"use": use, "yes": yes}, timeout_s=JOIN_S)
+        answer = client.fetch(NodeTopicsShape, "PUT", path, {"use": use, "yes": yes}, timeout_s=JOIN_S)
     cli.show(answer, _topics_view, lambda shown: [shown["node"]])
     if (answer["node"], answer["role"]) != (before["node"], before["role"]):
         where = " --node every" * (use == "here")
@@ -473,7 +488,7 @@ def topics(cli: CliContext, use: str | None, yes: bool) -> None:
         cli.message(answer["trouble"], "yellow")
 
 
-def _topics_view(answer: Answer, _: Display) -> list[str]:
+def _topics_view(answer: NodeTopicsShape, _: Display) -> list[str]:
     """A summary of `hw.node-topics/1`."""
     node, here = answer["node"], answer["here"]
     lines = [f"{node} stores the topics" if node else "topics will be stored on whichever node needs them first"]
@@ -493,20 +508,20 @@ def _topics_view(answer: Answer, _: Display) -> list[str]:
     return lines
 
 
-def _warn(cli: CliContext, answer: Answer) -> None:
+def _warn(cli: CliContext, answer: NodeList | Fleet) -> None:
     if answer["warning"]:
         cli.message(answer["warning"], "yellow")
     for node in answer["nodes"]:
-        if node.get("refuses"):
-            text = f"{node['name']} is ignoring the cluster store and keeps its current units: {node['refuses']}"
+        if reason := node.get("refuses"):
+            text = f"{node['name']} is ignoring the cluster store and keeps its current units: {reason}"
             cli.message(f"{text}; run `hw node accept {node['name']}` to accept the store", "yellow")
 
 
-def _names(answer: Answer) -> list[str]:
+def _names(answer: NodeList | InventoryList | Fleet) -> list[str]:
     return [node["name"] for node in answer["nodes"]]
 
 
-def _table(answer: Answer, display: Display) -> list[str]:
+def _table(answer: NodeList, display: Display) -> list[str]:
     """`hw.nodes/1` as a table."""
     rows = []
     for node in answer["nodes"]:

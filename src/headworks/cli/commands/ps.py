@@ -10,7 +10,8 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import NO_UNIT, answer_options, fitting, selection_options, unit_names, which_node
 from headworks.cli.text import Display, age, columns, times
-from headworks.client import Answer, Client, name_of
+from headworks.client import Client, name_of
+from headworks.client.responses import ExitShape, Units, UnitShape
 from headworks.durations import span
 from headworks.errors import Error
 from headworks.model.selection import Selector
@@ -52,7 +53,7 @@ def ps(cli: CliContext, names: tuple[str, ...], labels: tuple[str, ...], app: st
     cli.show(answer, view, lambda shown: [name_of(unit) for unit in shown["units"]])
 
 
-def _add_next_starts(client: Client, units: Sequence[Answer]) -> None:
+def _add_next_starts(client: Client, units: Sequence[UnitShape]) -> None:
     """Add each unit's next scheduled start, which is the most useful fact about an idle task."""
     if len(units) > STARTS_MAX:
         return
@@ -62,7 +63,7 @@ def _add_next_starts(client: Client, units: Sequence[Answer]) -> None:
             unit["next_at"] = next_starts.get(unit_of(name_of(unit)))
 
 
-def view(answer: Answer, display: Display) -> list[str]:
+def view(answer: Units, display: Display) -> list[str]:
     """`hw.ps/1` as a table."""
     units = answer["units"]
     if not units:
@@ -75,7 +76,7 @@ def view(answer: Answer, display: Display) -> list[str]:
     return lines if display.width is None else [*lines, "", summary(units, display)]
 
 
-def _row(unit: Answer, display: Display) -> list[str]:
+def _row(unit: UnitShape, display: Display) -> list[str]:
     cpu = unit.get("cpu_percent")
     row = [
         short(name_of(unit)),
@@ -93,7 +94,7 @@ def _row(unit: Answer, display: Display) -> list[str]:
     return row
 
 
-def info(unit: Answer, display: Display) -> str:
+def info(unit: UnitShape, display: Display) -> str:
     """The INFO column: why the instance is down, its last exit and next start, or its description if it is healthy."""
     parts = ["bypassed"] if unit.get("bypass") else []
     reason = unit.get("reason") if unit["found"] not in ("ready", "done") else ""
@@ -108,12 +109,12 @@ def info(unit: Answer, display: Display) -> str:
         parts.append(f"hung: {unit['hangs']}")
     if reason:
         parts.append(reason)
-    elif unit["found"] not in ("ready", "starting") and unit.get("exit"):
-        parts.append(ending(unit["exit"]))
+    elif unit["found"] not in ("ready", "starting") and (last_exit := unit.get("exit")):
+        parts.append(ending(last_exit))
     if unit.get("update"):
         parts.append(f"update {unit['update']}: {short(unit['update_reason']) or 'next in line'}")
-    if unit.get("again_at"):
-        parts.append(f"retry in {span(max(0.0, unit['again_at'] - display.now))}")
+    if again_at := unit.get("again_at"):
+        parts.append(f"retry in {span(max(0.0, again_at - display.now))}")
     if next_at:
         parts.append(f"next in {span(max(0.0, next_at - display.now))}")
     if unit.get("backlog"):
@@ -123,7 +124,7 @@ def info(unit: Answer, display: Display) -> str:
     return "; ".join(" ".join(part.split()) for part in parts)
 
 
-def ending(exit: Answer) -> str:
+def ending(exit: ExitShape) -> str:
     """A short description of how a run ended."""
     if not exit.get("known", True):
         return "exit status unknown"
@@ -132,7 +133,7 @@ def ending(exit: Answer) -> str:
     return f"exit {exit.get('code')}"
 
 
-def summary(units: Iterable[Answer], display: Display) -> str:
+def summary(units: Iterable[UnitShape], display: Display) -> str:
     """Instance counts by state, such as `3 ready, 1 backoff`."""
     counts: dict[str, int] = {}
     for unit in units:

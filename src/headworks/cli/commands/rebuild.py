@@ -11,7 +11,7 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
-from headworks.client import Answer
+from headworks.client.responses import Upgrade
 from headworks.errors import Error, NotFound, Refused
 from headworks.model.limits import NAME
 from headworks.operations.listener import Listener
@@ -49,7 +49,7 @@ def rebuild(cli: CliContext, app: str, release: str | None) -> None:
     cli.show(result, lambda *_: [f"rebuilt {app} {name}"], lambda _: [name])
 
 
-def with_rebuild(cli: CliContext, app: str, request: Callable[[], Answer]) -> Answer:
+def with_rebuild(cli: CliContext, app: str, request: Callable[[], Upgrade]) -> Upgrade:
     """Request an upgrade or rollback. If its target is stale, rebuild it while the current release keeps running."""
     try:
         return request()

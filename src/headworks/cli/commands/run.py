@@ -16,7 +16,8 @@ from headworks.cli.context import CliContext
 from headworks.cli.node_logs import follower_of
 from headworks.cli.options import answer_options, other_node, timeout, unit_name
 from headworks.cli.progress import REQUEST, print_output_of_cause
-from headworks.client import Answer, Client, name_of
+from headworks.client import Client, name_of
+from headworks.client.responses import InstanceShape, Request
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
@@ -130,7 +131,7 @@ def readable(argument: str) -> str:
 class _Turn:
     """Reports what a requested run is waiting for, or which run it replaces."""
 
-    def __init__(self, cli: CliContext, client: Client, name: str, request: Answer) -> None:
+    def __init__(self, cli: CliContext, client: Client, name: str, request: Request) -> None:
         self._cli, self._client, self._name, self.request = cli, client, name, request
         self._told = ""
         self._next_at = 0.0  # infinite once the run has started
@@ -152,7 +153,7 @@ class _Turn:
             self._told = status
 
 
-def turn_of(instances: Iterable[Answer], request: Answer) -> tuple[bool, str]:
+def turn_of(instances: Iterable[InstanceShape], request: Request) -> tuple[bool, str]:
     """Whether the requested run has started, and a note on what it replaces or waits for. Pure."""
     prefixes = (f"run requested by {request['by']}", f"run asked by {request['by']}")  # the latter in version 0.1.0
     for instance in instances:
@@ -172,7 +173,7 @@ def turn_of(instances: Iterable[Answer], request: Answer) -> tuple[bool, str]:
     return False, ""
 
 
-def _follow(cli: CliContext, client: Client, turn: _Turn, timeout_s: float | None) -> Answer:
+def _follow(cli: CliContext, client: Client, turn: _Turn, timeout_s: float | None) -> Request:
     """Stream the output of the request's runs until they have ended."""
     from headworks.host.output.reader import LogQuery
     from headworks.host.output.written import all_taken_over
@@ -201,7 +202,7 @@ def _follow(cli: CliContext, client: Client, turn: _Turn, timeout_s: float | Non
         while request["status"] == "open":
             if deadline is not None and time.monotonic() > deadline:
                 if not cli.is_person:
-                    cli.show({"schema": REQUEST, **request}, lambda *_: (), lambda shown: [shown["id"]])
+                    cli.show({"schema": REQUEST, **request}, lambda *_: (), lambda shown: [str(shown["id"])])
                 cli.message(f"timed out after {timeout_s:g} s; the run continues, see `hw requests {request['id']}`")
                 raise click.exceptions.Exit(Exit.TIMEOUT)
             turn.update()

@@ -23,7 +23,8 @@ from headworks.cli.options import (
 )
 from headworks.cli.progress import until_closed
 from headworks.cli.text import Display, columns
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import Next
 from headworks.durations import span
 from headworks.errors import Error, NotFound, Refused
 from headworks.model.selection import Selector
@@ -207,7 +208,7 @@ def _print_zones(cli: CliContext, client: Client) -> None:
             cli.message(f"times are shown in {here}; schedules use {', '.join(others[:3])}", "dim")
 
 
-def firing_table(answer: Answer, display: Display) -> list[str]:
+def firing_table(answer: Next, display: Display) -> list[str]:
     """`hw.next/1` as a table."""
     if not answer["firings"]:
         return ["no scheduled runs in this period; `hw why NAME` shows a unit's triggers"]

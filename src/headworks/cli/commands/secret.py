@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from typing import Any
+from typing import Any, cast
 
 import click
 import msgspec
@@ -14,15 +14,17 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, of_platform, timeout
 from headworks.cli.progress import until_closed
 from headworks.cli.text import Display, columns
-from headworks.client import CHANGE_S, Answer
+from headworks.client import CHANGE_S
 from headworks.client.find_home import is_running
+from headworks.client.responses import SecretChange, SecretCopies, SecretEntry, SecretList
 from headworks.config.reading.text_files import FILE_BYTES_MAX
 from headworks.config.secret_files import SecretFiles, check_name, check_value, random_value
 from headworks.errors import Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.home import Layout
+from headworks.model import secrets
 from headworks.model.limits import NODE_NAME
-from headworks.model.secrets import RESTART_PHASES, SecretChange, next_version, status_of
+from headworks.model.secrets import RESTART_PHASES, next_version, status_of
 from headworks.names import EVERY
 from headworks.operations.applied_files import note_states
 from headworks.operations.platform_start import home_mode
@@ -91,11 +93,11 @@ def ls(cli: CliContext) -> None:
     Exits with status 3 if a server is unreachable, or a node has an outdated or conflicting copy.
     """
     if is_running(cli.home):
-        answer = cli.client().call("GET", "/v1/secrets", timeout_s=CHANGE_S)
+        answer = cli.client().fetch(SecretList, "GET", "/v1/secrets", timeout_s=CHANGE_S)
     else:
         cli.message("the platform is not running, so users and other nodes are not shown", "yellow")
         files = SecretFiles(cli.home)
-        entries = [
+        entries: list[SecretEntry] = [
             {"name": name, "node": "", "status": status_of(copy, []), "used_by": []}
             for name in sorted(files.names())
             if (copy := files.copy(name)).exists
@@ -118,7 +120,7 @@ def rm(cli: CliContext, name: str, local: bool, force: bool, node: str | None) -
     """Remove a secret that is not in use."""
     check_name(name)
     flags = {"local": 1 if local else None, "force": 1 if force else None} if node is None else {}
-    _report(cli, "removed", cli.client().call("DELETE", _path(name, node), timeout_s=CHANGE_S, **flags))
+    _report(cli, "removed", cli.client().fetch(SecretChange, "DELETE", _path(name, node), timeout_s=CHANGE_S, **flags))
 
 
 @secret.command()
@@ -131,7 +133,9 @@ def pull(cli: CliContext, name: str) -> None:
     Use this before referring to it in this node's platform.yaml. Apps get their secrets automatically.
     """
     check_name(name)
-    copy = cli.client().call("POST", "/v1/secrets", {"names": [name]}, timeout_s=CHANGE_S)["copies"][name]
+    copy = cli.client().fetch(SecretCopies, "POST", "/v1/secrets", {"names": [name]}, timeout_s=CHANGE_S)["copies"][
+        name
+    ]
     if not copy.get("exists"):
         message = f"cannot pull the secret {name}: no reachable node shares it, or their copies conflict"
         raise NotFound(message, hint="see `hw secret ls`")
@@ -172,7 +176,7 @@ def _set(
     check_value(name, value)
     if node is not None or is_running(cli.home):
         body = {"value": value, "local": local, "force": force, "restart": not no_restart}
-        change = cli.client().call("PUT", _path(name, node), body, timeout_s=CHANGE_S)
+        change = cli.client().fetch(SecretChange, "PUT", _path(name, node), body, timeout_s=CHANGE_S)
     else:
         change = _set_while_stopped(cli, name, value, local=local, restart=not no_restart)
     if change["affected"] and no_restart:
@@ -187,7 +191,7 @@ def _set(
     _report(cli, "set", change)
 
 
-def _set_while_stopped(cli: CliContext, name: str, value: str, *, local: bool, restart: bool) -> Answer:
+def _set_while_stopped(cli: CliContext, name: str, value: str, *, local: bool, restart: bool) -> SecretChange:
     """A platform may need the secret in order to start."""
     cli.home.mkdir(mode=home_mode(), parents=True, exist_ok=True)
     files = SecretFiles(cli.home)
@@ -195,7 +199,7 @@ def _set_while_stopped(cli: CliContext, name: str, value: str, *, local: bool, r
     files.write(name, value, None if local else msgspec.structs.replace(version, restart=restart))
     has_peers = not local and (cli.home / Layout.NODE_IDENTITY).exists()
     pending = {EVERY: "cannot contact other nodes: this node is not running"} if has_peers else {}
-    return msgspec.structs.asdict(SecretChange(name, not local, [], pending))
+    return cast(SecretChange, msgspec.structs.asdict(secrets.SecretChange(name, not local, [], pending)))
 
 
 def _restart(cli: CliContext, affected: dict[str, int], timeout_s: float | None) -> None:
@@ -210,7 +214,7 @@ def _restart(cli: CliContext, affected: dict[str, int], timeout_s: float | None)
     note_states(cli.home)
 
 
-def _report(cli: CliContext, verb: str, change: Answer) -> None:
+def _report(cli: CliContext, verb: str, change: SecretChange) -> None:
     nodes = f" on {', '.join(change['nodes'])}{'' if change['shared'] else ' only'}" if change["nodes"] else ""
     cli.show(change, lambda *_: [f"{verb} secret {change['name']}{nodes}"], lambda _: [change["name"]])
     if offline := ", ".join(change.get("offline", ())):
@@ -220,16 +224,16 @@ def _report(cli: CliContext, verb: str, change: Answer) -> None:
         raise click.exceptions.Exit(Exit.UNMET)
 
 
-def _warn_of_pending(cli: CliContext, change: Answer) -> None:
+def _warn_of_pending(cli: CliContext, change: SecretChange) -> None:
     if change["pending"]:
         advice = "distribution is incomplete; nodes catch up when they reconnect, which `hw secret ls` confirms"
         cli.message("\n".join([*change["pending"].values(), advice]), "yellow")
 
 
-def _table(answer: Answer, display: Display) -> list[str]:
+def _table(answer: SecretList, display: Display) -> list[str]:
     entries = answer["secrets"]
     if not entries:
         return ["no secrets; create one with `hw secret set NAME`"]
     keys = ("name", "node", "status") if entries[0]["node"] else ("name", "status")
-    rows = [[*(entry[key] for key in keys), ", ".join(entry["used_by"]) or "-"] for entry in entries]
+    rows = [[*(str(entry.get(key)) for key in keys), ", ".join(entry["used_by"]) or "-"] for entry in entries]
     return columns([*map(str.upper, keys), "USED BY"], rows, display)

@@ -15,6 +15,7 @@ from headworks.cli.replicated_services import find_replicated, remove_replicated
 from headworks.cli.service_lookup import find_service, unknown_service
 from headworks.cli.text import Display, age, columns
 from headworks.client import Answer
+from headworks.client.responses import ReplicatedServices, ServiceList, ServiceShape, Units
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.names import short
 from headworks.sizes import size
@@ -30,18 +31,18 @@ def service() -> None:
 @click.pass_obj
 def ls(cli: CliContext) -> None:
     """List services, and data that no unit uses."""
-    response = cli.all_nodes().call("GET", "/v1/services")
+    response = cli.all_nodes().fetch(ServiceList, "GET", "/v1/services")
     cli.show(response, _table, lambda _: [row["name"] for row in response["services"]])
 
 
-def _table(response: Answer, display: Display) -> list[str]:
+def _table(response: ServiceList, display: Display) -> list[str]:
     rows, notes = [], []
     for row in response["services"]:
         name = f"{row['name']}@{row['node']}" if row.get("node") else row["name"]
         port = row["ports"].get("port") or ",".join(map(str, row["ports"].values()))
         cells = [name, row["recipe"], row["version"], row["state"], str(port), size(row["size_bytes"])]
         saved_at = row["last_backup_at"]
-        cells += [saved_at and f"{age(saved_at, display)} ago", ", ".join(map(short, row["bindings"]))]
+        cells += [f"{age(saved_at, display)} ago" if saved_at else "", ", ".join(map(short, row["bindings"]))]
         rows.append([cell or "-" for cell in cells])
         notes += [display.paint(warning, "yellow") for warning in row["warnings"]]
         notes += [f"old data of {name}: {path}" for path in row["old_data"]]
@@ -136,7 +137,7 @@ def replace_member(cli: CliContext, name: str, node: str, new_node: str) -> None
     if new_node not in ("", node):
         cli.message(f"set `nodes: [{nodes}]` in every platform.yaml that declares {name}", "yellow")
     replicated.wait(client, name, cli.message)
-    cli.show(client.call("GET", f"/v1/replicated/{name}"), lambda *_: [f"{name} runs on {nodes}"])
+    cli.show(client.fetch(ReplicatedServices, "GET", f"/v1/replicated/{name}"), lambda *_: [f"{name} runs on {nodes}"])
 
 
 @service.command()
@@ -157,7 +158,7 @@ def recover(cli: CliContext, name: str, node: str, empty: bool, yes: bool) -> No
         raise NotFound(f"cannot find the replicated service {name!r}", hint="list services with `hw service ls`")
     node = recover_replicated(cli, definition, node, empty=empty, confirmed=yes)
     text = f"{name} runs on {node} alone; to add members, list {node} and them in `nodes:`, and run `hw apply`"
-    cli.show(cli.client().call("GET", f"/v1/replicated/{name}"), lambda *_: [text])
+    cli.show(cli.client().fetch(ReplicatedServices, "GET", f"/v1/replicated/{name}"), lambda *_: [text])
 
 
 @service.command()
@@ -176,7 +177,7 @@ def rm(cli: CliContext, name: str, old: bool, yes: bool) -> None:
     from headworks.model.volumes import DATA_SUFFIX, VolumeSpec
     from headworks.operations.services import removal
 
-    rows = {row["name"]: row for row in cli.client().call("GET", "/v1/services")["services"]}
+    rows = {row["name"]: row for row in cli.client().fetch(ServiceList, "GET", "/v1/services")["services"]}
     definition = find_replicated(cli, name := short(name))
     if definition is not None and not old:
         remove_replicated(cli, definition, confirmed=yes)
@@ -201,7 +202,7 @@ def rm(cli: CliContext, name: str, old: bool, yes: bool) -> None:
                 cli.message(f"its empty volume is still allocated; run `sudo hw volume rm {volume.name} --yes`")
 
 
-def _old_data(cli: CliContext, row: Answer) -> list[Path]:
+def _old_data(cli: CliContext, row: ServiceShape) -> list[Path]:
     from headworks.host.service_data import upgrade_file
 
     name = row["name"]
@@ -213,7 +214,7 @@ def _old_data(cli: CliContext, row: Answer) -> list[Path]:
     return list(map(Path, row["old_data"]))
 
 
-def _unused_data(cli: CliContext, row: Answer) -> list[Path]:
+def _unused_data(cli: CliContext, row: ServiceShape) -> list[Path]:
     from headworks.host.data_directories import DataDirectory
     from headworks.operations.services.removal import data_paths
 
@@ -222,7 +223,7 @@ def _unused_data(cli: CliContext, row: Answer) -> list[Path]:
         cause = f"bound to {', '.join(map(short, row['bindings']))}" if row["bindings"] else "still declared"
         hint = "remove the service and its bindings from the configuration, and run `hw apply`"
         raise Refused(f"cannot remove {name}: it is {cause}", hint=hint)
-    if any((unit["app"], unit["name"]) == ("main", name) for unit in client.call("GET", "/v1/units")["units"]):
+    if any((unit["app"], unit["name"]) == ("main", name) for unit in client.fetch(Units, "GET", "/v1/units")["units"]):
         raise Refused(f"cannot remove {name}: it is still stopping", hint="try again when `hw ps` no longer lists it")
     paths, platform = data_paths(cli.home, name), applied(client, everything=True)
     for unit in platform.units.values() if platform else ():

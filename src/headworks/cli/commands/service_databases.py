@@ -14,6 +14,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import of_platform
 from headworks.cli.service_lookup import find_service
 from headworks.client import name_of
+from headworks.client.responses import Units
 from headworks.errors import Error, Refused
 from headworks.model.limits import NAME
 from headworks.names import short
@@ -114,7 +115,7 @@ def _restart_clients(cli: CliContext, name: str, app: str) -> None:
     units = {item.unit for item in clients_of(platform.units, service.full_name) if item.namespace == app}
     running = [
         name_of(row)
-        for row in cli.all_nodes().call("GET", "/v1/units")["units"]
+        for row in cli.all_nodes().fetch(Units, "GET", "/v1/units")["units"]
         if row["kind"] == "service" and row["wanted"] == "up"
         if units & {f"{row['app']}/{row['name']}{suffix}" for suffix in ("", f".{row.get('node')}")}
     ]

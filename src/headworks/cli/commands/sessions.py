@@ -10,7 +10,7 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, of_platform
 from headworks.cli.text import Display, age, columns
-from headworks.client import Answer
+from headworks.client.responses import Sessions
 from headworks.errors import Refused
 
 
@@ -52,11 +52,11 @@ def session(cli: CliContext, lines: tuple[str, ...], for_s: float | None) -> int
 @click.pass_obj
 def sessions(cli: CliContext, ended_too: bool) -> None:
     """List interactive sessions."""
-    answer = cli.client().call("GET", "/v1/sessions", all=1 if ended_too else None)
+    answer = cli.client().fetch(Sessions, "GET", "/v1/sessions", all=1 if ended_too else None)
     cli.show(answer, session_table, lambda shown: [entry["id"] for entry in shown["sessions"]])
 
 
-def session_table(answer: Answer, display: Display) -> list[str]:
+def session_table(answer: Sessions, display: Display) -> list[str]:
     """`hw.sessions/1` as a table."""
     if not answer["sessions"]:
         return ["no sessions"]

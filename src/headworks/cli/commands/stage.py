@@ -8,6 +8,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
+from headworks.client.responses import AcknowledgedIncidents
 from headworks.sizes import many
 
 
@@ -25,7 +26,7 @@ def ack(cli: CliContext, name: str) -> None:
 
     Incidents, such as lost records, appear in `hw status` until they are acknowledged. Run this on the stage's node.
     """
-    answer = cli.client().call("DELETE", "/v1/stages/incidents", stage=name)
+    answer = cli.client().fetch(AcknowledgedIncidents, "DELETE", "/v1/stages/incidents", stage=name)
     cli.show(answer, lambda shown, _: [f"acknowledged {many(len(shown['incidents']), 'incident')} of {name}"])
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import time
+from collections.abc import Sequence
 from typing import Any
 from urllib.parse import quote
 
@@ -15,6 +16,18 @@ from headworks.cli.options import answer_options, unit_name, which_node
 from headworks.cli.text import Display, age, cut, wrapped
 from headworks.client import Answer, Client, name_of
 from headworks.client.find_home import label
+from headworks.client.responses import (
+    Condition,
+    Fault,
+    FaultTolerance,
+    InstanceShape,
+    LogLines,
+    OffsiteSummary,
+    Platform,
+    PoolShape,
+    UnitDetail,
+    Why,
+)
 from headworks.client.waiting import trouble_of
 from headworks.control_characters import without_controls
 from headworks.durations import span
@@ -60,18 +73,18 @@ def status(cli: CliContext, name: str | None, at: str | None, strict: bool) -> N
     if at is not None:
         _status_at(cli, name, at)
         return
-    answer = client.platform() if name is None else {**client.unit(name), **_unit_conditions(client, name)}
-    view = platform_view if name is None else unit_view
-    cli.show(answer, lambda shown, display: view(shown, display, _more(client.at_once(), name, answer)))
-    unmet = (
-        answer.get("unmet")
-        if name is None
-        else [instance for instance in answer["instances"] if not instance["unit"]["ok"]]
-    )
+    answer: Platform | UnitDetail
+    if name is None:
+        answer = platform = client.platform()
+        cli.show(platform, lambda shown, display: platform_view(shown, display, _more(client.at_once(), None, shown)))
+        is_unmet = bool(platform.get("unmet") or _degraded(platform))
+    else:
+        answer = unit = _unit_with_conditions(client, name)
+        cli.show(unit, lambda shown, display: unit_view(shown, display, _more(client.at_once(), name)))
+        is_unmet = not all(instance["unit"]["ok"] for instance in unit["instances"])
     if (
-        unmet
+        is_unmet
         or trouble_of(answer)
-        or _degraded(answer)
         or unreachable_servers(answer)
         or any(map(answer.get, UNHEALTHY))
         or (strict and any(map(answer.get, WARNINGS)))
@@ -79,13 +92,16 @@ def status(cli: CliContext, name: str | None, at: str | None, strict: bool) -> N
         raise click.exceptions.Exit(Exit.UNMET)
 
 
-def _unit_conditions(client: Client, name: str) -> Answer:
-    """The faults and conditions that name a unit or its app, such as an instance that is missing on another node."""
+def _unit_with_conditions(client: Client, name: str) -> UnitDetail:
+    """A unit with the faults and conditions that name it or its app, such as an instance missing on another node."""
+    unit = client.unit(name)
     try:
-        answer = client.at_once().call("GET", f"/v1/why/{quote(name)}", brief=1)
+        why = client.at_once().fetch(Why, "GET", f"/v1/why/{quote(name)}", brief=1)
     except Error:  # the system process is unavailable, which the unit's status already reports
-        answer = {}
-    return {field: [item for item in answer.get(field, ()) if item["affects"]] for field in ("faults", "conditions")}
+        return {**unit, "faults": [], "conditions": []}
+    unit["faults"] = [fault for fault in why.get("faults", ()) if fault["affects"]]
+    unit["conditions"] = [condition for condition in why.get("conditions", ()) if condition["affects"]]
+    return unit
 
 
 def _status_at(cli: CliContext, name: str | None, at: str) -> None:
@@ -100,15 +116,15 @@ def _status_at(cli: CliContext, name: str | None, at: str) -> None:
         raise click.exceptions.Exit(Exit.UNMET)
 
 
-def _more(client: Client, name: str | None, answer: Answer) -> Answer:
+def _more(client: Client, name: str | None, platform: Platform | None = None) -> Answer:
     """Fetch recent events and output, plus configuration drift for the platform or the explanation for a unit."""
     from headworks.host.output.reader import LogQuery, read_logs
 
-    digest = "" if name else answer.get("digest") or ""
+    digest = (platform.get("digest") or "") if platform else ""
     details: dict[str, Any] = {"events": [], "lines": [], "edited": edited(client.home, digest)}
-    if name is None:
+    if platform is not None:
         details |= {"label": label(client.home), "outdated": [*outdated(client), *without_folder(client.home)]}
-        details["older"] = older_system(client.home, answer.get("system_pid"))
+        details["older"] = older_system(client.home, platform.get("system_pid"))
     try:
         about = client.unit(name)["name"] if name else None
         details["events"] = client.events(limit=EVENTS, about=about)["events"]
@@ -119,7 +135,7 @@ def _more(client: Client, name: str | None, answer: Answer) -> Answer:
     try:
         names = [_name(instance) for instance in client.unit(name)["instances"]] if name else []
         if client.node is not None:
-            entries = client.call("GET", "/v1/logs", name=name, tail=LINES)["lines"]
+            entries = client.fetch(LogLines, "GET", "/v1/logs", name=name, tail=LINES)["lines"]
             details["lines"] = [(instance_of(line["run"]), line["text"]) for line in entries]
         else:
             lines = read_logs(client.home, names, LogQuery(tail=LINES, unread=True))
@@ -129,11 +145,11 @@ def _more(client: Client, name: str | None, answer: Answer) -> Answer:
     return details
 
 
-def _name(instance: Answer) -> str:
+def _name(instance: InstanceShape) -> str:
     return name_of(instance["unit"])
 
 
-def _verdict(answer: Answer) -> tuple[str, str]:
+def _verdict(answer: Platform) -> tuple[str, str]:
     """The headline and its colour."""
     unmet = answer.get("unmet") or []
     count = sum(answer["counts"].values())
@@ -168,11 +184,11 @@ def _verdict(answer: Answer) -> tuple[str, str]:
     return headline, colour
 
 
-def platform_view(answer: Answer, display: Display, more: Answer) -> list[str]:
+def platform_view(answer: Platform, display: Display, more: Answer) -> list[str]:
     """`hw.status/1` as text."""
     headline, colour = _verdict(answer)
-    title = more.get("label") or answer["platform"]
-    name = display.paint(title if answer["platform"] else "unconfigured platform", "bold")
+    title = answer["platform"] and (more.get("label") or answer["platform"])
+    name = display.paint(title or "unconfigured platform", "bold")
     lines = [f"{name}  {display.paint(headline, colour)}"]
     lines.append("  " + ", ".join(f"{number} {display.state(word)}" for word, number in answer["counts"].items()))
     if instances := answer.get("instances"):
@@ -212,7 +228,7 @@ def platform_view(answer: Answer, display: Display, more: Answer) -> list[str]:
     return [*lines, "", f"  try     {display.paint(_suggested_command(answer), 'cyan')}"]
 
 
-def _fault_tolerance(tolerance: Answer | None, display: Display) -> list[str]:
+def _fault_tolerance(tolerance: FaultTolerance | None, display: Display) -> list[str]:
     if not tolerance:
         return []
     summary = display.paint(tolerance["summary"], "green" if tolerance["survives_node_loss"] else "yellow")
@@ -223,7 +239,7 @@ def _fault_tolerance(tolerance: Answer | None, display: Display) -> list[str]:
     ]
 
 
-def _offsite(summaries: list[Answer], display: Display) -> list[str]:
+def _offsite(summaries: list[OffsiteSummary], display: Display) -> list[str]:
     """`last off-site backup 40s ago, last drill 2d ago`; the oldest first."""
 
     def ago(at: float | None) -> str:
@@ -237,9 +253,10 @@ def _offsite(summaries: list[Answer], display: Display) -> list[str]:
     return lines
 
 
-def _degraded(answer: Answer) -> int:
+def _degraded(answer: Platform) -> int:
     """The number of replicated services with a member that is not in sync."""
-    services = (answer.get("fault_tolerance") or {}).get("services", ())
+    tolerance = answer.get("fault_tolerance")
+    services = tolerance.get("services", []) if tolerance else []
     return sum(any(member["state"] != "synced" for member in service["members"]) for service in services)
 
 
@@ -249,7 +266,7 @@ def _nodes(instances: dict[str, int]) -> str:
     return f"on {many(len(instances), 'node')}" + (f": {named}" if len(instances) <= NODES_MAX else "")
 
 
-def _pools(pools: list[Answer], with_nodes: bool) -> list[str]:
+def _pools(pools: list[PoolShape], with_nodes: bool) -> list[str]:
     """`pool database: 2 of 2 slots in use, 3 waiting`; the busiest first."""
     lines = []
     for pool in sorted(pools, key=lambda pool: (-pool["waiting"], -pool["used"]))[:POOLS_MAX]:
@@ -269,7 +286,7 @@ def _skipped(tasks: list[str]) -> list[str]:
     return [f"skipped because of `skip: true`: {', '.join(map(short, tasks[:SKIPPED_MAX]))}{more}"] if tasks else []
 
 
-def _unmet(answer: Answer, display: Display) -> list[str]:
+def _unmet(answer: Platform, display: Display) -> list[str]:
     """The unhealthy instances, with the last output of those that failed."""
     unmet, output = _causes_first(answer), {entry["instance"]: entry["lines"] for entry in answer.get("output") or ()}
     lines = [""] if unmet else []
@@ -282,7 +299,7 @@ def _unmet(answer: Answer, display: Display) -> list[str]:
     return [*lines, f"  … and {len(unmet) - UNMET_MAX} more: hw ps"] if len(unmet) > UNMET_MAX else lines
 
 
-def _upgrade_notes(answer: Answer) -> list[str]:
+def _upgrade_notes(answer: Platform) -> list[str]:
     """The notes on deployments, without the placement failures that a listed fault repeats."""
     listed = " ".join(fault["text"] for fault in (answer.get("faults") or [])[:UNMET_MAX])
     notes = []
@@ -293,7 +310,7 @@ def _upgrade_notes(answer: Answer) -> list[str]:
     return notes
 
 
-def _other_conditions(answer: Answer) -> list[Answer]:
+def _other_conditions(answer: Platform) -> list[Condition]:
     """The conditions that no other field describes, including the last ones reported by unreachable nodes."""
     unreachable = {node["node"] for node in answer.get("unreachable") or ()}
     return [
@@ -303,7 +320,7 @@ def _other_conditions(answer: Answer) -> list[Answer]:
     ]
 
 
-def _faults(faults: list[Answer], display: Display) -> list[str]:
+def _faults(faults: Sequence[Fault | Condition], display: Display) -> list[str]:
     lines = [""] if faults else []
     for fault in faults[:UNMET_MAX]:
         mark = display.paint("✗", "red") if fault.get("failed", True) else display.paint("!", "yellow")
@@ -324,7 +341,7 @@ def _stage_problems(problems: list[str], display: Display) -> list[str]:
     return [*lines, f"  … and {more} more: hw ps"] if more > 0 else lines
 
 
-def _causes_first(answer: Answer) -> list[str]:
+def _causes_first(answer: Platform) -> list[str]:
     """The unhealthy instances, with those that only wait for others last."""
     return sorted(answer.get("unmet") or (), key=lambda reason: reason.split(" ", 3)[2] in ("waiting:", "skipped:"))
 
@@ -333,7 +350,7 @@ def _process(pid: int | None) -> str:
     return f"pid {pid}" if pid else "not running"
 
 
-def _suggested_command(answer: Answer) -> str:
+def _suggested_command(answer: Platform) -> str:
     if "stale" in answer:
         return "hw doctor" if answer["boot"].get("pid") else "hw up"
     if trouble_of(answer) or answer.get("damages"):
@@ -357,7 +374,7 @@ def _suggested_command(answer: Answer) -> str:
     return "hw top" if answer["counts"] else "hw up DIRECTORY"
 
 
-def unit_view(answer: Answer, display: Display, more: Answer) -> list[str]:
+def unit_view(answer: UnitDetail, display: Display, more: Answer) -> list[str]:
     """`hw.unit/1` as text."""
     spec = answer.get("spec") or {}
     lines = [f"{display.paint(short(answer['name']), 'bold')}  {spec.get('kind', 'no longer in the configuration')}"]
@@ -386,7 +403,7 @@ def unit_view(answer: Answer, display: Display, more: Answer) -> list[str]:
     return [*lines, "", f"  try     {display.paint(try_next, 'cyan')}"]
 
 
-def _instance(instance: Answer, display: Display) -> list[str]:
+def _instance(instance: InstanceShape, display: Display) -> list[str]:
     unit, run, last = instance["unit"], instance["run"], instance["last"]
     state = f"{display.state(unit['found'])} for {age(unit['since_at'], display)} (desired: {unit['wanted']})"
     line = f"  {name_of(unit).partition('/')[2]}  {state}"

@@ -17,7 +17,8 @@ from headworks.cli.broken_pipe import until_output_closes
 from headworks.cli.context import CliContext, format_answer, print_lines
 from headworks.cli.options import ValueCommand, answer_options, of_platform
 from headworks.cli.text import Display, columns
-from headworks.client import ANY_BYTES, Answer
+from headworks.client import ANY_BYTES
+from headworks.client.responses import Changed, Entries, StorePlaceShape
 from headworks.client.waiting import retry_unavailable
 from headworks.config.hosted_store import ADDRESSES, PORT
 from headworks.errors import from_dict
@@ -44,10 +45,10 @@ def store() -> None:
 def ls(cli: CliContext, prefix: str) -> None:
     """List the keys under PREFIX (default: /user)."""
     client = cli.client()
-    answer = client.call("GET", "/v1/store", prefix=_rooted(prefix))
+    answer = client.fetch(Entries, "GET", "/v1/store", prefix=_rooted(prefix))
     while answer.get("more"):
         after = answer["entries"][-1]["key"]
-        following = client.call("GET", "/v1/store", prefix=_rooted(prefix), after=after)
+        following = client.fetch(Entries, "GET", "/v1/store", prefix=_rooted(prefix), after=after)
         answer = {**following, "entries": answer["entries"] + following["entries"]}
     cli.show(answer, view, lambda shown: [entry["key"] for entry in shown["entries"]])
 
@@ -103,14 +104,14 @@ def move(cli: CliContext, address: str, replace: bool, force: bool) -> None:
     store is in effect; run the command again to resume.
     """
     body = {"address": address, "replace": replace, **({"force": True} if force else {})}
-    answer = cli.client().call("PUT", "/v1/nodes/store", body, timeout_s=MOVE_S)
+    answer = cli.client().fetch(StorePlaceShape, "PUT", "/v1/nodes/store", body, timeout_s=MOVE_S)
     from headworks.operations.hosted_store.hosting import remove_superseded
 
     remove_superseded(cli.client(), cli.message)
     _show_location(cli, answer)
 
 
-def _show_location(cli: CliContext, answer: Answer) -> None:
+def _show_location(cli: CliContext, answer: StorePlaceShape) -> None:
     location = f"on node {answer['node']}" if answer["node"] else f"at {answer['address']}"
     cli.show(answer, lambda _, __: [f"the cluster store is {location}"], lambda _: [location])
     if warning := answer.get("warning"):
@@ -142,7 +143,7 @@ def host(
         raise click.UsageError("--clean cannot be combined with NODES, --engine, --port or --rebuild.")
     if clean:
         hosting.clean_up(cli.client(), cli.message)
-        _show_location(cli, cli.client().call("GET", "/v1/nodes/store/server"))
+        _show_location(cli, cli.client().fetch(StorePlaceShape, "GET", "/v1/nodes/store/server"))
         return
     result = hosting.host_store(cli.client(), nodes, cli.message, engine=engine or "", port=port or 0, rebuild=rebuild)
     summary = f"the cluster store is replicated on {', '.join(result['nodes'])} ({result['engine']})"
@@ -175,7 +176,7 @@ def recover(cli: CliContext, file: Path | None, yes: bool) -> None:
     from headworks.client.store_file import saved_entries
 
     saved = saved_entries(cli.home, file)
-    existing = {entry["key"] for entry in cli.client().call("GET", "/v1/store", prefix="/user")["entries"]}
+    existing = {entry["key"] for entry in cli.client().fetch(Entries, "GET", "/v1/store", prefix="/user")["entries"]}
     missing = {key: value for key, value in saved.items() if key not in existing}
     for key, value in missing.items():
         _exchange(cli, "PUT", key, value)
@@ -191,7 +192,9 @@ def watch(cli: CliContext, prefix: str) -> None:
     client, after, prefix = cli.client(), None, _rooted(prefix)
     with until_output_closes():
         while True:
-            answer = retry_unavailable(client, partial(client.call, "GET", "/v1/changes", prefix=prefix, after=after))
+            answer = retry_unavailable(
+                client, partial(client.fetch, Changed, "GET", "/v1/changes", prefix=prefix, after=after)
+            )
             after = answer["revision"]
             for change in answer["changes"]:
                 if cli.form in ("table", "wide"):
@@ -217,7 +220,7 @@ def _exchange(cli: CliContext, method: str, key: str, value: bytes | None = None
     return body
 
 
-def view(answer: Answer, display: Display) -> list[str]:
+def view(answer: Entries, display: Display) -> list[str]:
     """`hw.store/1` as a table."""
     if not answer["entries"]:
         return ["no matching entries"]

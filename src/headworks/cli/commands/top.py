@@ -24,6 +24,7 @@ from headworks.cli.progress import Progress
 from headworks.cli.text import wrapped
 from headworks.client import Client
 from headworks.client.find_home import command
+from headworks.client.responses import Units
 from headworks.client.waiting import trouble_of
 from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
@@ -141,7 +142,7 @@ def _print_changes(cli: CliContext, client: Client) -> None:
     try:
         while not received:
             try:
-                answer = client.call("GET", "/v1/units")
+                answer = client.fetch(Units, "GET", "/v1/units")
                 progress.update(answer["units"])
                 if (trouble := trouble_of(answer)) != last_trouble:
                     cli.message(

@@ -16,6 +16,7 @@ import click
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, of_platform
 from headworks.client import Answer
+from headworks.client.responses import AcknowledgedIncidents, Stages, Topics
 from headworks.errors import Error, NotFound, Refused
 from headworks.operations.topics.connection import (
     connected,
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 
 
 @contextmanager
-def _connected_for(cli: CliContext, name: str) -> Iterator[tuple[KafkaClient, Answer, str]]:
+def _connected_for(cli: CliContext, name: str) -> Iterator[tuple[KafkaClient, Topics, str]]:
     """Like `connected`, for a name that may be `shared:TOPIC`. Also yields the name without the prefix."""
     shared = _shared_name(name)
     with connected(cli.client(), shared=shared is not None) as (cluster, about):
@@ -62,7 +63,7 @@ def _own_name(cli: CliContext, name: str) -> str:
     return shared or name
 
 
-def _require_local_broker(about: Answer, action: str) -> None:
+def _require_local_broker(about: Topics, action: str) -> None:
     """Refuse an action that needs the broker's files if they are on another node."""
     if node := about.get("node"):
         raise Refused(f"cannot {action} here: {node} stores the topics", hint=f"run this command on {node}")
@@ -210,7 +211,7 @@ def lag(cli: CliContext, groups: tuple[str, ...], name: str | None, over_s: floa
         answer = tables.lag_of_groups(cluster, groups, name, over_s)
     answer["stages"] = []
     with suppress(Error):  # the broker responds even while the system process is unavailable
-        stages = cli.client().at_once().call("GET", "/v1/stages")["stages"]
+        stages = cli.client().at_once().fetch(Stages, "GET", "/v1/stages")["stages"]
         answer["stages"] = tables.stage_targets(stages, groups, name)
     cli.show(answer, tables.lag_view)
 
@@ -236,7 +237,7 @@ def ack(cli: CliContext, name: str) -> None:
 
     NAME is the unit or topic that `hw status` shows with the incident. Run this on the node that reports it.
     """
-    answer = cli.client().call("DELETE", "/v1/stages/incidents", stage=name)
+    answer = cli.client().fetch(AcknowledgedIncidents, "DELETE", "/v1/stages/incidents", stage=name)
     cli.show(answer, lambda shown, _: [f"acknowledged {many(len(shown['incidents']), 'incident')} of {name}"])
 
 

@@ -14,7 +14,7 @@ import uuid
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import click
 
@@ -22,7 +22,8 @@ from headworks.cli.context import CliContext, missing_nodes
 from headworks.cli.options import answer_options, other_node, selection_options, timeout, unit_names
 from headworks.cli.progress import REQUEST, print_last_output, until_closed
 from headworks.cli.text import Display, scalar
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import PushesSent, Request, Units
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import NODE_AWAY, Error, NotFound, Refused
 from headworks.exit_codes import Exit
@@ -148,7 +149,7 @@ def warn_of_schedules(cli: CliContext, client: Client, targets: Sequence[str], t
             cli.message(f"schedules will still start {named}; use `hw hold {typed}` to prevent that", "yellow")
 
 
-def ask(cli: CliContext, client: Client, verb: str, names: Sequence[str], **args: Any) -> Answer:
+def ask(cli: CliContext, client: Client, verb: str, names: Sequence[str], **args: Any) -> Request:
     """Submit a request, and report which unit each abbreviated name resolved to."""
     if os.environ.get(EXACT_NAMES, "") not in ("", "0") and names:
         _refuse_abbreviations(cli, client, verb, names)
@@ -172,7 +173,7 @@ def _refuse_abbreviations(cli: CliContext, client: Client, verb: str, names: Seq
 
 def ask_selected(
     cli: CliContext, client: Client, verb: str, names: Sequence[str], choice: Selector, **args: Any
-) -> Answer:
+) -> Request:
     """Submit a request with a selector that each node evaluates, since only it has the labels of its units."""
     chosen = {"labels": list(choice.labels), "app": choice.app} if any(choice) else {"everything": True}
     try:
@@ -185,7 +186,7 @@ def ask_selected(
 
 def request_startable(
     cli: CliContext, client: Client, verb: str, names: Sequence[str], **args: Any
-) -> tuple[Answer, Refused | None]:
+) -> tuple[Request, Refused | None]:
     """Submit a request, omitting the units that could not start again unless no others remain.
 
     Omitted units keep running, and the returned error explains why.
@@ -200,15 +201,18 @@ def request_startable(
         return ask(cli, client, verb, remaining, **args), error
 
 
-def nothing_selected(verb: str) -> Answer:
+def nothing_selected(verb: str) -> Request:
     """The result of a request that selects no units."""
     outcome = {"status": "done", "result": NONE[verb], "ended_at": time.time()}
-    return {"id": "", "verb": verb, "targets": [], "by": "", "at": outcome["ended_at"], "args": {}, **outcome}
+    request = {"id": "", "verb": verb, "targets": [], "by": "", "at": outcome["ended_at"], "args": {}}
+    return cast(Request, {**request, **outcome})
 
 
-def answer(cli: CliContext, request: Answer) -> None:
+def answer(cli: CliContext, request: Request) -> None:
     """Print a request's result. If it failed, print the last output of the failed units and exit with status 1."""
-    cli.show({"schema": REQUEST, **request}, request_lines, lambda shown: [shown["id"]])
+    cli.show(
+        {"schema": REQUEST, **request}, lambda _, display: request_lines(request, display), lambda _: [request["id"]]
+    )
     if request["status"] == "failed":
         if cli.is_person:
             failed = {line.partition(" ")[0] for line in sentences(request)}
@@ -216,14 +220,14 @@ def answer(cli: CliContext, request: Answer) -> None:
         raise click.exceptions.Exit(Exit.FAILED)
 
 
-def request_lines(request: Answer, display: Display) -> list[str]:
+def request_lines(request: Request, display: Display) -> list[str]:
     """The result of a request, or its ID if it is still open."""
     if request["status"] == "open":
         return [f"{request['verb']} submitted as request {request['id']}"]
     return [display.paint(line, "red" if request["status"] == "failed" else "") for line in sentences(request)]
 
 
-def sentences(request: Answer) -> list[str]:
+def sentences(request: Request) -> list[str]:
     """Split a request's result into a sentence per target. A reason may itself contain the separator `; `."""
     targets = "|".join(map(re.escape, request["targets"]))
     return re.split(rf"; (?=(?:{targets})(?:\.\d+)? |and \d+ more$)", request.get("result") or request["status"])
@@ -243,7 +247,7 @@ def select(verb: str, client: Client, names: Sequence[str], choice: Selector) ->
     from headworks.host.output.files import was_unit
 
     spec = applied(client, everything=True)
-    instances = client.call("GET", "/v1/units")["units"]
+    instances = client.fetch(Units, "GET", "/v1/units")["units"]
     units = {} if spec is None else spec.units
     return targets(verb, names, choice, Candidates(instances, units, time.time(), partial(was_unit, client.home)))
 
@@ -266,10 +270,12 @@ def send(cli: CliContext, name: str, kind: str, data: tuple[str, ...]) -> None:
     payload = {key: scalar(value) for key, _, value in (part.partition("=") for part in data)}
     body = {"targets": [name], "kind": kind, "data": payload}
     cli.show(
-        client.call("POST", "/v1/pushes", body), push_lines, lambda shown: [entry["run"] for entry in shown["sent"]]
+        client.fetch(PushesSent, "POST", "/v1/pushes", body),
+        push_lines,
+        lambda shown: [entry["run"] for entry in shown["sent"]],
     )
 
 
-def push_lines(answer: Answer, display: Display) -> list[str]:
+def push_lines(answer: PushesSent, display: Display) -> list[str]:
     """`hw.pushes-sent/1` as a line per run."""
     return [f"queued `{entry['push']['kind']}` for {short(entry['run'])}" for entry in answer["sent"]]

@@ -36,7 +36,8 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, move_option, timeout
 from headworks.cli.progress import Progress, print_last_output, print_pending, rest_s
 from headworks.cli.replicated_services import await_replicas, replica_lines, submit_replicas
-from headworks.client import Answer, Client, find_home, name_of
+from headworks.client import Client, find_home, name_of
+from headworks.client.responses import Platform, Units, UnitShape
 from headworks.client.waiting import check_writable, retry_unavailable
 from headworks.errors import NotFound, Refused
 from headworks.exit_codes import Exit
@@ -189,14 +190,14 @@ def _after_apply(cli: CliContext, client: Client, timeout_s: float | None, *, wa
         _answer(cli)
 
 
-def counted(units: Answer) -> str:
+def counted(units: Units) -> str:
     """The number of instances, with stopped, held and manual services counted separately."""
     down = sum(unit["kind"] == "service" and unit["wanted"] in ("down", "held") for unit in units["units"])
     count = many(len(units["units"]) - down, "instance")
     return f"{count}, {down} stopped" if down else count
 
 
-def _print_stopped(cli: CliContext, platform: Answer) -> None:
+def _print_stopped(cli: CliContext, platform: Platform) -> None:
     """List the manually stopped services, which `up` does not start."""
     names = [short(name) for name in platform.get("stopped", ())]
     if names:
@@ -207,7 +208,7 @@ def _print_stopped(cli: CliContext, platform: Answer) -> None:
         )
 
 
-def _warn_of_kafka_outage(cli: CliContext, client: Client, platform: Answer) -> None:
+def _warn_of_kafka_outage(cli: CliContext, client: Client, platform: Platform) -> None:
     """Warn if the external Kafka cluster is unreachable, waiting briefly for the first probe."""
     deadline = time.monotonic() + CLUSTER_S
     while platform.get("cluster") == "asked" and time.monotonic() < deadline:
@@ -315,7 +316,7 @@ def wait_until_ready(cli: CliContext, client: Client, timeout_s: float | None = 
     try:
         while True:
             polled_at = time.monotonic()
-            answer = retry_unavailable(client, lambda: client.call("GET", "/v1/units"))
+            answer = retry_unavailable(client, lambda: client.fetch(Units, "GET", "/v1/units"))
             check_writable(answer, "free disk space; the units then start automatically")
             units = [unit for unit in answer["units"] if is_awaited(unit)]
             pending, failed = verdict(units, patience.failing(units, polled_at))
@@ -356,7 +357,7 @@ def _wait_for_topics(cli: CliContext, client: Client, deadline: float) -> None:
         time.sleep(rest_s(polled_at, LOOK_S))
 
 
-def _print_failures(cli: CliContext, client: Client, failed: Sequence[Answer], pending: Sequence[Answer]) -> None:
+def _print_failures(cli: CliContext, client: Client, failed: Sequence[UnitShape], pending: Sequence[UnitShape]) -> None:
     """Print the failed instances with their last output, and those that are still pending."""
     for unit in failed:
         state = unit["found"] if unit["found"] in BAD else "failing"
@@ -376,7 +377,7 @@ class WaitForFailing:
         self._failing: dict[str, float] = {}  # when each service's current run of failures was first seen
         self._stopped_at = self._bad_at = 0.0
 
-    def failing(self, units: Sequence[Answer], now: float) -> set[str]:
+    def failing(self, units: Sequence[UnitShape], now: float) -> set[str]:
         """The services that have kept failing for a while. A few failures are normal while a dependency starts."""
         failures = {name_of(unit): unit.get("failures") or 0 for unit in units if unit["kind"] == "service"}
         ready = {name_of(unit) for unit in units if unit["found"] == "ready"}
@@ -385,7 +386,9 @@ class WaitForFailing:
         }
         return {name for name, at in self._failing.items() if now - at >= FAILING_S and failures[name] >= FAILURES_MANY}
 
-    def is_over(self, moving: Sequence[Answer], bad: Sequence[Answer], stopped: Sequence[Answer], now: float) -> bool:
+    def is_over(
+        self, moving: Sequence[UnitShape], bad: Sequence[UnitShape], stopped: Sequence[UnitShape], now: float
+    ) -> bool:
         """Whether to give up although some instances are pending.
 
         That is the case if an update has stopped, or if some instances have failed and the rest are blocked or slow.
@@ -400,7 +403,7 @@ class WaitForFailing:
         )
 
 
-def is_awaited(unit: Answer) -> bool:
+def is_awaited(unit: UnitShape) -> bool:
     """Whether `--wait` waits for an instance: a service that should be up, or an on-start task.
 
     An older system process does not report which tasks are on-start, so all of them count.
@@ -408,7 +411,7 @@ def is_awaited(unit: Answer) -> bool:
     return bool(unit["wanted"] == "up" if unit["kind"] == "service" else unit.get("on_start", True))
 
 
-def verdict(units: Sequence[Answer], failing: Collection[str] = ()) -> tuple[list[Answer], list[Answer]]:
+def verdict(units: Sequence[UnitShape], failing: Collection[str] = ()) -> tuple[list[UnitShape], list[UnitShape]]:
     """Return the pending and the failed instances. Those in `failing` count as failed. Pure."""
     pending, failed = [], []
     for unit in filter(is_awaited, units):

@@ -25,6 +25,7 @@ from headworks.cli.options import ValueCommand, answer_options
 from headworks.cli.text import Display, age, columns, cut, scalar
 from headworks.client import Answer, Client
 from headworks.client.calls import stream
+from headworks.client.responses import SetResult, Value, Values
 from headworks.client.waiting import retry_unavailable
 from headworks.control_characters import without_controls
 from headworks.errors import Error, NotFound, Refused, Unavailable
@@ -70,7 +71,7 @@ def get(cli: CliContext, names: tuple[str, ...]) -> None:
     by_name = {value["name"]: value for value in _all(cli.client(), names)["values"]}
     if missing := [name for name in names if name not in by_name and not set(name) & set("*?[")]:
         raise NotFound(f"cannot find a value named `{missing[0]}`", hint="run `hw values ls` to list values")
-    answer = {"schema": "hw.values/1", "values": list(by_name.values())}
+    answer: Values = {"schema": "hw.values/1", "values": list(by_name.values())}
     cli.show(
         answer,
         lambda shown, display: [line for entry in shown["values"] for line in value_text(entry).split("\n")],
@@ -91,7 +92,7 @@ def write(cli: CliContext, name: str, value: str, quality: str) -> None:
 
     Put `--` before a string that starts with `-`.
     """
-    answer = cli.client().call("PUT", "/v1/values", {name: {"value": reading(value), "quality": quality}})
+    answer = cli.client().fetch(SetResult, "PUT", "/v1/values", {name: {"value": reading(value), "quality": quality}})
     if answer["refused"]:
         raise Refused(f"cannot set `{name}`", hint=next(iter(answer["refused"].values())))
     if cli.form not in ("table", "wide", "name"):
@@ -135,14 +136,14 @@ def watch(cli: CliContext, patterns: tuple[str, ...]) -> None:
                     f"{clock(entry['at'])}  {entry['name']}  {value_text(entry)}" for entry in changes["values"]
                 )
             elif cli.form == "name":
-                print_lines(_names(changes))
+                print_lines(entry["name"] for entry in changes["values"])
             else:
                 print_lines(line for entry in changes["values"] for line in format_answer(entry, "json"))
 
 
 def follow(client: Client, patterns: tuple[str, ...]) -> Iterator[Answer]:
     """Yield batches of changes without duplicates, reconnecting when the system process restarts."""
-    latest: dict[str, Answer] = {}
+    latest: dict[str, Value] = {}
     target = with_query("/v1/values/watch", {"name": patterns})
     silent = 0  # consecutive connections that delivered nothing
     while silent < TRIES:
@@ -160,13 +161,13 @@ def follow(client: Client, patterns: tuple[str, ...]) -> Iterator[Answer]:
             retry_unavailable(client, partial(client.call, "GET", "/v1/values", limit=0))
 
 
-def _same(entry: Answer, other: Answer | None) -> bool:
+def _same(entry: Value, other: Value | None) -> bool:
     return other is not None and all(entry[part] == other[part] for part in ("value", "at", "quality"))
 
 
 def _draw(cli: CliContext, client: Client, patterns: tuple[str, ...]) -> None:
     """Redraw a live table of the values until Ctrl-C."""
-    seen: dict[str, Answer] = {}
+    seen: dict[str, Value] = {}
     moves: dict[str, deque[tuple[float, float]]] = {}
     errors: list[Error] = []
 
@@ -193,7 +194,7 @@ def _draw(cli: CliContext, client: Client, patterns: tuple[str, ...]) -> None:
     raise errors[0]
 
 
-def picture(found: list[Answer], moves: dict[str, list[tuple[float, float]]], display: Display) -> list[str]:
+def picture(found: list[Value], moves: dict[str, list[tuple[float, float]]], display: Display) -> list[str]:
     """The values as a table, with sparklines of the last minute."""
     if not found:
         return ["no values yet"]
@@ -226,7 +227,7 @@ def curve(points: list[tuple[float, float]], now: float) -> str:
     return text
 
 
-def view(answer: Answer, display: Display) -> list[str]:
+def view(answer: Values, display: Display) -> list[str]:
     """`hw.values/1` as a table."""
     if not answer["values"]:
         return ["no values"]
@@ -237,29 +238,29 @@ def view(answer: Answer, display: Display) -> list[str]:
     return columns(["NAME", "VALUE", "QUALITY", "AGE", "BY"], rows, display)
 
 
-def value_text(one: Answer) -> str:
+def value_text(one: Value) -> str:
     """A string without quotes, or any other value as JSON."""
     value = one["value"]
     return without_controls(value) if isinstance(value, str) else json.dumps(value)
 
 
-def _quality(entry: Answer, display: Display) -> str:
+def _quality(entry: Value, display: Display) -> str:
     return display.paint(entry["quality"], QUALITY_COLOURS.get(entry["quality"], ""))
 
 
-def _age(entry: Answer, display: Display) -> str:
+def _age(entry: Value, display: Display) -> str:
     return age(entry["at"], display)
 
 
-def _all(client: Client, patterns: tuple[str, ...]) -> Answer:
+def _all(client: Client, patterns: tuple[str, ...]) -> Values:
     """Fetch all pages of the matching values."""
-    answer = client.call("GET", "/v1/values", name=patterns, limit=PAGE)
+    answer = client.fetch(Values, "GET", "/v1/values", name=patterns, limit=PAGE)
     page = answer["values"]
     while len(page) == PAGE:
-        page = client.call("GET", "/v1/values", name=patterns, limit=PAGE, after=page[-1]["name"])["values"]
+        page = client.fetch(Values, "GET", "/v1/values", name=patterns, limit=PAGE, after=page[-1]["name"])["values"]
         answer["values"] += page
     return answer
 
 
-def _names(answer: Answer) -> list[str]:
+def _names(answer: Values) -> list[str]:
     return [value["name"] for value in answer["values"]]

@@ -10,6 +10,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, of_platform
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
+from headworks.client.responses import VolumeList, VolumeShape
 from headworks.config.reading import value_parsers
 from headworks.host import systemd
 from headworks.host.volumes.allocations import DEFAULT_ROOT
@@ -37,15 +38,15 @@ def volume() -> None:
 @click.pass_obj
 def ls(cli: CliContext) -> None:
     """List volumes, including orphans."""
-    response = cli.all_nodes().call("GET", "/v1/volumes")
+    response = cli.all_nodes().fetch(VolumeList, "GET", "/v1/volumes")
     cli.show(response, _table, lambda _: [_name(row) for row in response["volumes"]])
 
 
-def _name(row: Answer) -> str:
+def _name(row: VolumeShape) -> str:
     return on_node(short(row["name"].partition("@")[0]), row.get("node", ""))
 
 
-def _table(response: Answer, display: Display) -> list[str]:
+def _table(response: VolumeList, display: Display) -> list[str]:
     rows, notes = [], []
     for row in response["volumes"]:
         sizes = [size(row[key]) for key in ("size_bytes", "used_bytes", "free_bytes")]

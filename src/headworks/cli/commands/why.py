@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 import click
 
 from headworks.cli.commands.history import event_line
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options, unit_name, which_node
 from headworks.cli.text import Display, age, cut, wrapped
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import Apps, Condition, Fault, Why
 from headworks.control_characters import without_controls
 from headworks.errors import NotFound
 from headworks.names import EVERY, short, short_names, spellings, split_node, unit_of
@@ -36,7 +39,7 @@ def why(cli: CliContext, name: str) -> None:
             raise
         instance, reasons = next(iter(missing.items()))
         explanation = {"instance": instance, "wanted": "up", "found": "waiting", "because": reasons}
-        cli.show({"schema": "hw.why/1", **explanation}, view, lambda shown: [shown["instance"]])
+        cli.show(cast(Why, {"schema": "hw.why/1", **explanation}), view, lambda shown: [shown["instance"]])
         return
     unit = unit_of(instances[0])
     is_whole_unit = len(instances) > 1 and not any(
@@ -54,7 +57,7 @@ def why(cli: CliContext, name: str) -> None:
 def _missing(client: Client, name: str) -> dict[str, list[str]]:
     """The matching instances that no node runs, with the reasons. Only cluster apps have any."""
     try:
-        apps = client.call("GET", "/v1/apps")["apps"]
+        apps = client.fetch(Apps, "GET", "/v1/apps")["apps"]
     except NotFound:  # a system process of the 0.1.0 preview has no deployed apps
         return {}
     (wanted, wanted_node), matches = split_node(name), dict[str, list[str]]()
@@ -71,7 +74,7 @@ def _missing(client: Client, name: str) -> dict[str, list[str]]:
     return matches
 
 
-def _conditions(answer: Answer) -> list[Answer]:
+def _conditions(answer: Why) -> list[Condition | Fault]:
     """The conditions that the explanation does not already cover. An older system process returns only faults."""
     return [
         condition
@@ -82,7 +85,7 @@ def _conditions(answer: Answer) -> list[Answer]:
     ][:CONDITIONS_MAX]
 
 
-def view(answer: Answer, display: Display) -> list[str]:
+def view(answer: Why, display: Display) -> list[str]:
     """`hw.why/1` as text."""
     wanted = answer.get("wanted") or "?"
     since = f" for {age(answer['since_at'], display)}" if answer.get("since_at") else ""
@@ -113,8 +116,8 @@ def view(answer: Answer, display: Display) -> list[str]:
             lines += wrapped(f"  fix     {without_controls(condition['fix'])}", display.width, hang=10)
     if answer.get("next"):
         lines.append(f"  next    {answer['next']}")
-    if answer.get("try"):
-        lines.append(f"  try     {display.paint(short_names(answer['try']), 'cyan')}")
+    if command := answer.get("try"):
+        lines.append(f"  try     {display.paint(short_names(command), 'cyan')}")
     if (alert := answer.get("alert")) and alert["taken_by"]:
         note = f": {without_controls(alert['note'])}" if alert["note"] else ""
         lines += wrapped(f"  acknowledged by {alert['taken_by']}{note}", display.width, hang=10)

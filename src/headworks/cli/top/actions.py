@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from headworks.cli.top.model import PlatformState, UnitAction
-from headworks.client import Answer
+from headworks.client.responses import UnitShape
 from headworks.names import short, unit_of
 from headworks.sizes import many
 
@@ -55,12 +55,12 @@ def possible(platform: PlatformState, names: Sequence[str]) -> tuple[UnitAction,
     return tuple(UnitAction(verb, tuple(names)) for verb in _verbs(platform, names[0], unit))
 
 
-def _applies_to(verb: str, unit: Answer) -> bool:
+def _applies_to(verb: str, unit: UnitShape) -> bool:
     """Whether a bulk action applies to a unit. Held units accept only `unhold`, which no other unit needs."""
     return (unit.get("wanted") == "held") == (verb == "unhold")
 
 
-def _verbs(platform: PlatformState, name: str, unit: Answer) -> list[str]:
+def _verbs(platform: PlatformState, name: str, unit: UnitShape) -> list[str]:
     if unit.get("wanted") == "held":
         return ["unhold"]
     if unit.get("kind") == "task":

@@ -5,23 +5,23 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, cast
 
 from headworks.cli.top.inbox import Inbox
 from headworks.cli.top.model import Notice, OutputLine, OutputText, PlatformState
 from headworks.client import Answer, name_of
+from headworks.client.responses import Problem, Units, UnitShape
 from headworks.client.waiting import trouble_of
 
 NEW, OLDER, NEWER, OLDEST = "new", "older", "newer", "oldest"
 LINES_MAX = 5000  # output lines kept in memory
-USAGE = ("cpu_percent", "rss_bytes")  # sampled periodically; absent from state changes
 
 
 @dataclass(frozen=True, slots=True)
 class UnitsChanged:
     """Entries of `hw.ps/1`. With `is_all` they are the complete list, limited to this node if `is_own` is set."""
 
-    units: Sequence[Answer]
+    units: Sequence[UnitShape]
     gone: Sequence[str] = ()
     is_all: bool = False
     is_own: bool = False
@@ -38,7 +38,7 @@ class StateUpdate:
 class SystemUnavailable:
     """The system process is not responding. `answer` is boot's report, or None if the platform has stopped."""
 
-    answer: Answer | None
+    answer: Units | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ def platform_after(platform: PlatformState, news: News) -> PlatformState:
             if "problems" in fields:
                 fields["problems"] = _steady(platform, fields["problems"])
             return replace(platform, **fields)
-        case SystemUnavailable(answer=dict() as answer):
+        case SystemUnavailable(answer=answer) if answer is not None:
             return _merge_boot_report(platform, answer)
     return platform
 
@@ -108,13 +108,13 @@ def _steady(platform: PlatformState, new: Answer) -> Answer:
     return {**new, "problems": [*current, *retained], "count": new["count"] + len(retained)}
 
 
-def keeps_failing(platform: PlatformState, problem: Answer) -> bool:
+def keeps_failing(platform: PlatformState, problem: Problem) -> bool:
     """Whether a service that should be running has failed repeatedly and has not yet been stable since."""
-    unit = platform.units.get(problem["instance"], {})
-    return unit.get("wanted") == "up" and (unit.get("failures") or 0) > 1
+    unit = platform.units.get(problem["instance"])
+    return unit is not None and unit.get("wanted") == "up" and (unit.get("failures") or 0) > 1
 
 
-def _units_after(known: Mapping[str, Answer], news: UnitsChanged) -> Mapping[str, Answer]:
+def _units_after(known: Mapping[str, UnitShape], news: UnitsChanged) -> Mapping[str, UnitShape]:
     changed = {name_of(unit): _with_usage(unit, known.get(name_of(unit))) for unit in news.units}
     if news.is_all:
         return {**{name: unit for name, unit in known.items() if news.is_own and "@" in name}, **changed}
@@ -124,19 +124,19 @@ def _units_after(known: Mapping[str, Answer], news: UnitsChanged) -> Mapping[str
     return units
 
 
-def _with_usage(unit: Answer, old: Answer | None) -> Answer:
-    """Carry over the last usage sample of the same run."""
-    if old is None or unit.get("run") != old.get("run") or unit.get(USAGE[1]) is not None:
+def _with_usage(unit: UnitShape, old: UnitShape | None) -> UnitShape:
+    """Carry over the last usage sample of the same run, since state changes have none."""
+    if old is None or unit.get("run") != old.get("run") or unit.get("rss_bytes") is not None:
         return unit
-    return {**unit, **{name: old.get(name) for name in USAGE}}
+    return {**unit, "cpu_percent": old.get("cpu_percent"), "rss_bytes": old.get("rss_bytes")}
 
 
-def _merge_boot_report(platform: PlatformState, answer: Answer) -> PlatformState:
+def _merge_boot_report(platform: PlatformState, answer: Units) -> PlatformState:
     """Merge boot's report. It lacks the desired state, which therefore keeps its last value."""
     units = dict(platform.units)
     for unit in answer["units"]:
         known = {key: value for key, value in unit.items() if value is not None}
-        units[name_of(unit)] = {**unit, **units.get(name_of(unit), {}), **known, "pid": unit["pid"]}
+        units[name_of(unit)] = cast(UnitShape, {**unit, **units.get(name_of(unit), unit), **known, "pid": unit["pid"]})
     away = str(answer.get("stale") or "not responding")
     return replace(platform, units=units, away=away, trouble=trouble_of(answer))
 

@@ -22,6 +22,7 @@ from headworks.cli.top.changes import News, StateUpdate, SystemUnavailable, Unit
 from headworks.cli.top.inbox import Inbox
 from headworks.cli.top.model import Notice, UnitAction
 from headworks.client import Answer, Client, name_of
+from headworks.client.responses import Pauses, Problems, Request, TargetResult, TargetResults, Units, UnitShape
 from headworks.client.waiting import retry_unavailable, trouble_of
 from headworks.errors import NODE_AWAY, Error
 from headworks.names import short_names
@@ -83,7 +84,9 @@ class Feed:
         self._why = PeriodicQuery(self._ask_why, 5.0, True, SELECTED_REST_S)
         self._schedules = PeriodicQuery(self._ask_next, 30.0)
         self._questions = [
-            PeriodicQuery(lambda: {"problems": with_missing_nodes(client.call("GET", "/v1/problems"))}, 10.0, True),
+            PeriodicQuery(
+                lambda: {"problems": with_missing_nodes(client.fetch(Problems, "GET", "/v1/problems"))}, 10.0, True
+            ),
             self._why,
             self._ends,
             PeriodicQuery(self._measure_usage, 5.0 if client.node is None else OTHERS_S),
@@ -91,7 +94,7 @@ class Feed:
             self._schedules,
         ]
         self._pushed: set[str] = set()  # instances that changed since the usage query began
-        self._elsewhere: dict[str, Answer] = {}  # units of other nodes
+        self._elsewhere: dict[str, UnitShape] = {}  # units of other nodes
         self._order = threading.Lock()  # orders unit updates
         self._following: tuple[asyncio.AbstractEventLoop, asyncio.Task[None]] | None = None
         for work in (self._ask, self._follow):
@@ -197,7 +200,7 @@ class Feed:
     def _measure_usage(self) -> dict[str, Any]:
         """Poll CPU, memory and other values that vary without a state change."""
         self._pushed.clear()
-        response = self._client.call("GET", "/v1/units")
+        response = self._client.fetch(Units, "GET", "/v1/units")
         with self._order:
             units = [unit for unit in response["units"] if name_of(unit) not in self._pushed]
             units += missing_units(self._elsewhere, response)
@@ -209,7 +212,7 @@ class Feed:
         firings = self._client.next(count=STARTS_MAX, each=1)["firings"]
         return {
             "starts": {firing["unit"]: firing["at"] for firing in reversed(firings)},
-            "pauses": self._client.call("GET", "/v1/pauses")["pauses"],
+            "pauses": self._client.fetch(Pauses, "GET", "/v1/pauses")["pauses"],
         }
 
     # --- requests
@@ -235,28 +238,33 @@ class Feed:
             self._schedules.hurry()
         self._hurry()
 
-    def _results(self, request: Answer) -> list[Answer]:
+    def _results(self, request: Request) -> list[TargetResult]:
         """The result for each instance, if the request has several."""
         if len(request["targets"]) > 1:
             with suppress(Error):
-                return list(self._client.call("GET", f"/v1/requests/{request['id']}/targets")["targets"])
+                return list(
+                    self._client.fetch(TargetResults, "GET", f"/v1/requests/{request['id']}/targets")["targets"]
+                )
         return []
 
 
-def with_missing_nodes(problems: Answer) -> Answer:
+def with_missing_nodes(problems: Problems) -> Answer:
     """Add a problem for each unreachable node, since none of its units may be listed."""
     lost = [{"text": node["reason"], "fix": "", "try": "hw node ls"} for node in problems.get("unreachable") or ()]
     return {**problems, "platform": [*lost, *problems["platform"]]}
 
 
-def missing_units(known: dict[str, Answer], answer: Answer) -> list[Answer]:
+def missing_units(known: dict[str, UnitShape], answer: Units) -> list[UnitShape]:
     """The units of unreachable nodes, with their state set to `unknown`."""
     reasons = {node["node"]: node["reason"] for node in answer.get("unreachable") or ()}
-    lost = {"found": "unknown", "pid": None, "ok": False}
-    return [{**unit, **lost, "reason": reasons[unit["node"]]} for unit in known.values() if unit["node"] in reasons]
+    return [
+        {**unit, "found": "unknown", "pid": None, "ok": False, "reason": reasons[unit["node"]]}
+        for unit in known.values()
+        if unit["node"] in reasons
+    ]
 
 
-def result_of(request: Answer, title: str, results: list[Answer]) -> Notice:
+def result_of(request: Request, title: str, results: list[TargetResult]) -> Notice:
     """The notice for a completed request. For several instances, it gives counts and names those that failed."""
     if results:
         failed = [result for result in results if result["status"] == "failed"]

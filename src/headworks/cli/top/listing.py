@@ -15,7 +15,7 @@ from headworks.cli.commands.ps import info
 from headworks.cli.text import Display
 from headworks.cli.top.changes import keeps_failing
 from headworks.cli.top.model import Choice, PlatformState, Row
-from headworks.client import Answer
+from headworks.client.responses import Problem, UnitShape
 from headworks.control_characters import one_line
 from headworks.durations import span
 from headworks.names import app_of, number_of, short, short_names, unit_of
@@ -25,7 +25,7 @@ TROUBLED = ("failed", "retrying", "backoff", "unknown", "degraded", "skipped")  
 WAITING_MAX = 3  # waiting units that are listed by name
 
 # The sort keys, by their name in the header.
-ORDERS: dict[str, Callable[[Answer], Any]] = {
+ORDERS: dict[str, Callable[[UnitShape], Any]] = {
     "problems": lambda unit: 0,
     "cpu": lambda unit: -(unit.get("cpu_percent") or 0.0),
     "memory": lambda unit: -(unit.get("rss_bytes") or 0),
@@ -72,7 +72,7 @@ def _problems(platform: PlatformState, shown: set[str]) -> Iterator[Row]:
         yield Row("", f"    {_advice(problem)}", "cyan")
 
 
-def reason(problem: Answer) -> str:
+def reason(problem: Problem) -> str:
     """The immediate cause of a problem, as in `hw why`, followed by the program's last line of output."""
     prefix = f"{problem['instance']} is {problem['found']}: "
     text = short_names(problem["because"][0].removeprefix(prefix)) if problem["because"] else ""
@@ -83,7 +83,7 @@ def reason(problem: Answer) -> str:
     return text if omit_count else f"failed {problem['failures']} times in a row: {text}"
 
 
-def _advice(problem: Answer) -> str:
+def _advice(problem: Problem) -> str:
     """The suggested command, the units that are waiting, and what happens next."""
     parts = [f"try: {short_names(problem['try'])}"] if problem["try"] else []
     if problem["waiting_count"]:
@@ -98,7 +98,7 @@ def _advice(problem: Answer) -> str:
     return " · ".join(parts)
 
 
-def _by_app(units: Mapping[str, Answer], names: Iterable[str], *, has_headings: bool) -> Iterator[Row]:
+def _by_app(units: Mapping[str, UnitShape], names: Iterable[str], *, has_headings: bool) -> Iterator[Row]:
     apps: dict[str, list[str]] = {}
     for name in names:
         apps.setdefault(app_of(name), []).append(name)
@@ -111,7 +111,7 @@ def _by_app(units: Mapping[str, Answer], names: Iterable[str], *, has_headings: 
         yield from (Row(name) for name in sorted(members, key=lambda name: _severity(units[name])))
 
 
-def _severity(unit: Answer) -> int:
+def _severity(unit: UnitShape) -> int:
     """Units that need attention come first."""
     state = "degraded" if unit.get("hangs") else unit["found"]
     if state in TROUBLED:

@@ -37,7 +37,8 @@ from headworks.cli.top.model import WHY, Notice, OutputText, PlatformState, Scen
 from headworks.cli.top.output_reader import OutputReader, WantedOutput
 from headworks.cli.top.picture import picture
 from headworks.cli.top.screen import Screen, is_ascii
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import Units
 
 DRAW_EVERY_S = 0.1  # minimum interval between frames; key presses redraw immediately
 
@@ -50,7 +51,7 @@ class Signals:
     has_continued: bool = False
 
 
-def watch(cli: CliContext, client: Client, units: Answer, footer: str) -> None:
+def watch(cli: CliContext, client: Client, units: Units, footer: str) -> None:
     """Show the platform until it stops, starting from `units`. Raises KeyboardInterrupt on `q` or Ctrl-C."""
     inbox = Inbox[News]()
     inbox.put(UnitsChanged(units["units"], is_all=True))

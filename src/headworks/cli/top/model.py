@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from headworks.client import Answer
+from headworks.client.responses import EventShape, PauseShape, UnitShape
 
 # The views of the lower pane, and the targets of the keyboard focus.
 OUTPUT, WHY, HEALTH = "output", "why", "health"
@@ -22,13 +23,13 @@ class PlatformState:
 
     name: str = ""
     host: str = ""  # the machine that it runs on
-    units: Mapping[str, Answer] = field(default_factory=dict)  # entries of `hw.ps/1` by the instance's full name
+    units: Mapping[str, UnitShape] = field(default_factory=dict)  # entries of `hw.ps/1` by the instance's full name
     problems: Answer = field(default_factory=dict)  # hw.problems/1
     health: Answer = field(default_factory=dict)  # hw.health/1
     why: Answer = field(default_factory=dict)  # hw.why/1 of the selected instance, or `error`
-    ends: Mapping[str, Answer] = field(default_factory=dict)  # the exit event of each run of the selected instance
+    ends: Mapping[str, EventShape] = field(default_factory=dict)  # the exit event of each run of the selected instance
     starts: Mapping[str, float] = field(default_factory=dict)  # the next scheduled start of each unit
-    pauses: Sequence[Answer] = ()  # of hw.pauses/1
+    pauses: Sequence[PauseShape] = ()  # of hw.pauses/1
     trouble: str = ""  # why the platform cannot persist its state
     away: str = ""  # why the system process is unavailable
 

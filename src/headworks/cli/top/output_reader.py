@@ -17,7 +17,8 @@ from headworks.cli.node_logs import follower_of
 from headworks.cli.top.changes import NEW, OLDER, OLDEST, News, OutputRead, start_thread
 from headworks.cli.top.inbox import Inbox, Waker
 from headworks.cli.top.model import OutputLine
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import LogPart
 from headworks.control_characters import last_state, one_line, without_controls
 from headworks.errors import Error
 
@@ -135,7 +136,7 @@ class OutputReader:
                 return
 
 
-def lines_of(part: Answer) -> list[OutputLine]:
+def lines_of(part: LogPart) -> list[OutputLine]:
     """The lines of a `hw.log_part/1`."""
     return [
         OutputLine(

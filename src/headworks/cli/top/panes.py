@@ -8,12 +8,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from headworks.cli.text import Display, cells, cut
 from headworks.cli.top.layout import divide
 from headworks.cli.top.model import FULL, HEALTH, LIST, OUTPUT, OutputLine, Scene
-from headworks.client import Answer
+from headworks.client.responses import EventShape, HealthReport, Why
 from headworks.control_characters import plain
 from headworks.names import instance_of, short, short_names
 from headworks.operations.times import clock
@@ -90,11 +90,11 @@ def text_lines(scene: Scene, display: Display) -> list[str]:
     if choice.has_help:
         return HELP.splitlines()
     if choice.pane == HEALTH:
-        return health.view(platform.health, narrow) if platform.health else ["reading …"]
+        return health.view(cast(HealthReport, platform.health), narrow) if platform.health else ["reading …"]
     if "error" in platform.why:
         return [platform.why["error"]]
     is_known = platform.why.get("instance") == choice.selected
-    return why.view(platform.why, narrow) if is_known else ["reading …"]
+    return why.view(cast(Why, platform.why), narrow) if is_known else ["reading …"]
 
 
 # --- output
@@ -147,7 +147,7 @@ def _drawn(scene: Scene, number: int, display: Display) -> list[str]:
     return lines
 
 
-def _end(event: Answer | None, run: str, display: Display) -> str:
+def _end(event: EventShape | None, run: str, display: Display) -> str:
     """Describe how a run ended, if its event is still available."""
     return f"{short_names(event['text'])}, {clock(event['at'], now=display.now)}" if event else f"{short(run)} ended"
 

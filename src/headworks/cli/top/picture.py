@@ -13,7 +13,7 @@ from headworks.cli.top.layout import Text, divide
 from headworks.cli.top.listing import about
 from headworks.cli.top.model import FULL, LIST, PANE, Choice, PlatformState, Row, Scene
 from headworks.cli.top.panes import pane
-from headworks.client import Answer
+from headworks.client.responses import UnitShape
 from headworks.control_characters import one_line, plain
 from headworks.durations import span
 from headworks.names import short
@@ -163,7 +163,7 @@ def _row(scene: Scene, row: Row, columns: Mapping[str, int], display: Display) -
     return f"\x1b[{style}m{line}{' ' * (scene.columns - cells(line))}\x1b[0m"
 
 
-def _measured(unit: Answer, display: Display) -> dict[str, str]:
+def _measured(unit: UnitShape, display: Display) -> dict[str, str]:
     since, cpu = unit.get("since_at") or unit.get("started_at"), unit.get("cpu_percent")
     return {
         "for": "" if since is None else age_in_one_unit(display.now - since),

@@ -9,6 +9,7 @@ import msgspec
 
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
+from headworks.client.responses import Topics
 from headworks.durations import span
 from headworks.errors import Refused
 from headworks.sizes import size
@@ -17,7 +18,7 @@ from headworks.streams.broker.usage import read_usage
 FIRST_S = 2.0  # a newly started broker needs a moment to report its usage
 
 
-def used(home: Path, about: Answer) -> Answer:
+def used(home: Path, about: Topics) -> Answer:
     """Return `hw.limits/1`. `about` is the `hw.topics/1` response."""
     if about.get("broker") == "external":
         hint = "use Kafka's tools: kafka-configs.sh --describe --entity-type users"

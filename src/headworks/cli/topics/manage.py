@@ -10,6 +10,7 @@ from headworks.cli.context import CliContext
 from headworks.cli.text import Display, columns
 from headworks.cli.topics.tables import count_records
 from headworks.client import ANY_BYTES, Answer, Client
+from headworks.client.responses import Topics
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.home import Layout
 from headworks.operations.topics.positions import parse_position
@@ -76,7 +77,7 @@ def reset_view(answer: Answer, display: Display) -> list[str]:
     return columns(["PARTITION", "OLD OFFSET", "NEW OFFSET", "RECORDS"], rows, display)
 
 
-def remove(cluster: KafkaClient, about: Answer, name: str, *, do: bool) -> str:
+def remove(cluster: KafkaClient, about: Topics, name: str, *, do: bool) -> str:
     """Remove a topic, or without `do` describe the removal. Returns the message."""
     partitions = partitions_of(cluster, name)
     if name in about["topics"]:

@@ -15,7 +15,7 @@ from typing import Any, cast
 from headworks.cli.broken_pipe import check_output, until_output_closes
 from headworks.cli.context import CliContext, print_lines
 from headworks.cli.text import Display, cut
-from headworks.client import Answer
+from headworks.client.responses import Topics
 from headworks.control_characters import spelled, spelled_json
 from headworks.errors import NotFound, Refused
 from headworks.model.predicate import parse
@@ -83,7 +83,7 @@ class RecordFilter:
         return test
 
 
-def show_records(cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, about: Answer) -> None:
+def show_records(cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, about: Topics) -> None:
     """Print the selected records, and then new ones if `follow` is set."""
     if choice.until is not None and (choice.follow or choice.group):
         other = "--follow" if choice.follow else "--group"
@@ -131,7 +131,7 @@ def show_records(cli: CliContext, cluster: KafkaClient, name: str, choice: Recor
             print_records(cli, name, chosen(follow_records(cluster, dict(ends), None)), choice.raw)
 
 
-def _read_as_member(cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, about: Answer) -> None:
+def _read_as_member(cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, about: Topics) -> None:
     """Print the group's unread records. Offsets are committed only for records that have been handled."""
     group = str(choice.group)
     if choice.start is not None or choice.partition is not None:
@@ -198,7 +198,7 @@ def _data_text(data: bytes, display: Display) -> str:
 
 
 def write_records(
-    cli: CliContext, cluster: KafkaClient, name: str, values: Iterable[str], choice: Mapping[str, Any], *, about: Answer
+    cli: CliContext, cluster: KafkaClient, name: str, values: Iterable[str], choice: Mapping[str, Any], *, about: Topics
 ) -> None:
     """Write the given values, or the lines of stdin as they arrive."""
     separator = (choice["key_separator"] or "").replace("\\t", "\t").encode("utf-8", "surrogateescape")

@@ -7,7 +7,7 @@ import json
 import click
 
 from headworks.cli.context import CliContext
-from headworks.client import Answer
+from headworks.client.responses import Topics
 from headworks.errors import Refused
 from headworks.operations.topics.records import partitions_of
 from headworks.streams.client.interface import KafkaClient
@@ -16,7 +16,7 @@ from headworks.streams.client.replicas import copies_for, copies_of, reassignmen
 COMMAND = "kafka-reassign-partitions.sh --bootstrap-server {}{} --reassignment-json-file plan.json --execute"
 
 
-def print_plan(cli: CliContext, cluster: KafkaClient, about: Answer, *, name: str, copies: int | None) -> None:
+def print_plan(cli: CliContext, cluster: KafkaClient, about: Topics, *, name: str, copies: int | None) -> None:
     """Print the reassignment plan on stdout, and the command that executes it on stderr."""
     partitions_of(cluster, name)
     if cluster.home is not None:

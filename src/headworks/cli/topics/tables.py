@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
+from headworks.client.responses import TargetState, Topics
 from headworks.control_characters import one_line
 from headworks.durations import span
 from headworks.errors import Corrupt, Error, NotFound
@@ -40,7 +41,7 @@ def count_records(
     return {partition: end - start for partition, (start, end) in ranges.items()}, damaged
 
 
-def _faults(about: Answer, name: str, damaged: Mapping[TopicPartition, Error], troubles: Mapping[str, str]) -> str:
+def _faults(about: Topics, name: str, damaged: Mapping[TopicPartition, Error], troubles: Mapping[str, str]) -> str:
     """Describe a topic's known faults; empty if there are none."""
     corrupt = {
         f"{topic}-{number}": error.message
@@ -58,7 +59,7 @@ def _faults(about: Answer, name: str, damaged: Mapping[TopicPartition, Error], t
     return "; ".join(filter(None, faults))
 
 
-def list_topics(cluster: KafkaClient, about: Answer, all_of_them: bool) -> Answer:
+def list_topics(cluster: KafkaClient, about: Topics, all_of_them: bool) -> Answer:
     """`hw.topic.list/1`"""
     existing = cluster.topics()
     listed = {name: topic for name, topic in existing.items() if all_of_them or not name.startswith("__")}
@@ -111,7 +112,7 @@ def list_view(answer: Answer, display: Display, all_of_them: bool = True) -> lis
     return [*(columns(["TOPIC", "PARTITIONS", "RECORDS", "INFO"], rows, display) if rows else ["no topics"]), *more]
 
 
-def describe_topic(cluster: KafkaClient, about: Answer, name: str) -> Answer:
+def describe_topic(cluster: KafkaClient, about: Topics, name: str) -> Answer:
     """`hw.topic/1`"""
     partitions = partitions_of(cluster, name)
     ranges, damaged = _ranges(cluster, partitions)
@@ -217,7 +218,9 @@ def lag_view(answer: Answer, display: Display) -> list[str]:
     ]
 
 
-def stage_targets(stages: Mapping[str, Sequence[Answer]], groups: Sequence[str], topic: str | None) -> list[Answer]:
+def stage_targets(
+    stages: Mapping[str, Sequence[TargetState]], groups: Sequence[str], topic: str | None
+) -> list[Answer]:
     """The targets of `hw.stages/1` that have one of these groups, and read this topic."""
     return [
         {"stage": instance, **target}

@@ -25,6 +25,7 @@ import headworks
 from headworks.client import AWAY_S, Client
 from headworks.client.boot import pid_of
 from headworks.client.find_home import shown_name
+from headworks.client.responses import Values
 from headworks.core.apply_config import with_derived
 from headworks.errors import Error
 from headworks.home import Layout
@@ -132,9 +133,9 @@ def newest_values(home: Path) -> bytes | None:
     if pid_of(home, "system") is None:
         return None
     client, values = Client(home, away_s=AWAY_S), list[Any]()
-    while page := client.call("GET", "/v1/values", after=values[-1]["name"] if values else None, limit=VALUES_AT_ONCE)[
-        "values"
-    ]:
+    while page := client.fetch(
+        Values, "GET", "/v1/values", after=values[-1]["name"] if values else None, limit=VALUES_AT_ONCE
+    )["values"]:
         values += page
     return json.dumps({"seq": max((value["seq"] for value in values), default=0), "values": values}).encode()
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from headworks.client import Client
 from headworks.client.boot import connect_to_boot, pid_of
+from headworks.client.responses import Condition, UnitShape
 from headworks.errors import Error
 from headworks.home import Layout
 
@@ -69,7 +70,7 @@ class CheckedPlatform:
         return self._ask_boot("list")
 
     @cached_property
-    def units(self) -> list[dict[str, Any]]:
+    def units(self) -> list[UnitShape]:
         """All instances, if the system process responds."""
         return list(self._ask_system("/v1/units").get("units") or [])
 
@@ -94,7 +95,7 @@ class CheckedPlatform:
         return self._ask_system("/v1/nodes") if (self.home / Layout.NODE_IDENTITY).exists() else {}
 
     @cached_property
-    def conditions(self) -> list[dict[str, Any]]:
+    def conditions(self) -> list[Condition]:
         """This node's conditions, if the system process responds."""
         return list(self._ask_system("/v1/platform").get("conditions") or [])
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator
-from typing import Any
 
+from headworks.client.responses import Condition
 from headworks.names import short, short_names
 from headworks.operations.doctor import CheckedPlatform, Problem
 
@@ -27,7 +27,7 @@ def topics(place: CheckedPlatform) -> Iterator[Problem]:
     yield from _problems(item for item in _of_topics(place) if item["id"] not in OF_BROKER)
 
 
-def _of_topics(platform: CheckedPlatform) -> list[dict[str, Any]]:
+def _of_topics(platform: CheckedPlatform) -> list[Condition]:
     return [condition for condition in platform.conditions if condition["kind"] == "topics"]
 
 
@@ -49,7 +49,7 @@ def conditions(place: CheckedPlatform) -> Iterator[Problem]:
     yield from _problems(condition for condition in place.conditions if not _is_covered(place, condition))
 
 
-def _is_covered(platform: CheckedPlatform, condition: dict[str, Any]) -> bool:
+def _is_covered(platform: CheckedPlatform, condition: Condition) -> bool:
     """Whether a condition is expected to clear, or an earlier check has reported it."""
     if condition["pending"]:
         return True
@@ -61,7 +61,7 @@ def _is_covered(platform: CheckedPlatform, condition: dict[str, Any]) -> bool:
     return any(text in short_names(condition["text"]) or text in condition["text"] for text in platform.reported)
 
 
-def _problems(conditions: Iterable[dict[str, Any]]) -> Iterator[Problem]:
+def _problems(conditions: Iterable[Condition]) -> Iterator[Problem]:
     for condition in conditions:
         command = "" if condition["command"] == "hw doctor" else condition["command"]
         yield Problem(short_names(condition["text"]), condition["fix"] or command or "see `hw status`")

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from headworks.client.boot import connect_to_boot, installed_boot
+from headworks.client.responses import StorePlaceShape
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.host.platform_service import outside, service_of
@@ -114,7 +115,9 @@ def nodes(place: CheckedPlatform) -> Iterator[Problem]:
 def store_version(place: CheckedPlatform) -> Iterator[Problem]:
     """The cluster store's server version is safe"""
     with suppress(Error):  # other checks report an unavailable store or system process
-        if place.nodes.get("store") and (warning := place.client.call("GET", "/v1/nodes/store/server")["warning"]):
+        if place.nodes.get("store") and (
+            warning := place.client.fetch(StorePlaceShape, "GET", "/v1/nodes/store/server")["warning"]
+        ):
             yield Problem(warning, "upgrade the members one at a time")
 
 

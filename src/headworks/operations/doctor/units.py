@@ -44,7 +44,7 @@ def as_wanted(place: CheckedPlatform) -> Iterator[Problem]:
             name = short(name_of(unit))
             state = f"{state_phrase(unit['found'])}: {unit['reason']}"
             for word, key in (("is late", "late"), ("is hung", "hangs")):
-                state = f"{word}: {unit[key]}" if unit.get(key) else state
+                state = f"{word}: {text}" if (text := unit.get(key)) else state
             yield Problem(f"{name} {state}", f"hw why {name}; hw logs {name}")
 
 

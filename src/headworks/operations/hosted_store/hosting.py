@@ -9,6 +9,7 @@ import time
 from collections.abc import Sequence
 
 from headworks.client import Answer, Client
+from headworks.client.responses import ConfirmedLocation, NodeList, StoreNotice, StorePlaceShape
 from headworks.config.hosted_store import OWNER, PORT, PORT_NAMES, generation, hosting_service
 from headworks.config.recipes.definitions import read_definitions
 from headworks.config.recipes.replication import address_of_store
@@ -70,7 +71,7 @@ def host_store(
                 "cleaning up": lambda: remove_superseded(client, progress),
             },
         )
-    warning = client.call("GET", f"{STORE_PATH}/server")["warning"]
+    warning = client.fetch(StorePlaceShape, "GET", f"{STORE_PATH}/server")["warning"]
     return {"schema": "hw.store-host/1", "service": name, "engine": engine, "nodes": nodes, "warning": warning}
 
 
@@ -88,12 +89,13 @@ def recover_majority(client: Client, progress: Progress, *, confirmed: bool) -> 
             "this would replace the cluster store with this node's copy, which may lack the latest changes",
             hint="make sure that the lost members stay off, or singletons can run twice; then confirm with --yes",
         )
-    location = client.call("GET", STORE_PATH)["place"]
-    was_interrupted = location["node"] and any(generation(name) < location["number"] for name in _ensembles(client))
+    location = client.fetch(StoreNotice, "GET", STORE_PATH)["place"]
+    node = location["node"]
+    was_interrupted = node and any(generation(name) < location["number"] for name in _ensembles(client))
     if not was_interrupted:
-        location = client.call("POST", f"{STORE_PATH}/recovery", timeout_s=MOVE_S)
+        node = client.fetch(ConfirmedLocation, "POST", f"{STORE_PATH}/recovery", timeout_s=MOVE_S)["node"]
     remove_superseded(client, progress, lost=True)
-    return str(location["node"])
+    return node
 
 
 def remove_superseded(client: Client, progress: Progress, *, unfinished: bool = False, lost: bool = False) -> None:
@@ -113,9 +115,9 @@ def remove_superseded(client: Client, progress: Progress, *, unfinished: bool = 
             progress(f"removed {name}" + (f", except on unreachable nodes ({unreachable})" if unreachable else ""))
 
 
-def _location(client: Client) -> Answer:
+def _location(client: Client) -> ConfirmedLocation:
     try:
-        return client.call("GET", f"{STORE_PATH}/location", timeout_s=MOVE_S)
+        return client.fetch(ConfirmedLocation, "GET", f"{STORE_PATH}/location", timeout_s=MOVE_S)
     except Unavailable as error:
         if not _ensembles(client):
             raise
@@ -138,7 +140,7 @@ def _check(client: Client, nodes: Sequence[str], engine: str) -> None:
         raise Refused(f"{FAILED}: it needs 3, 5 or 7 different nodes", hint="list them, as in `hw store host a b c`")
     if missing := missing_client(f"{engine}://"):
         raise Refused(f"{FAILED}: {missing[0]}", hint=f"run `{missing[1]}` on every server")
-    states = {node["name"]: node["state"] for node in client.call("GET", "/v1/nodes")["nodes"]}
+    states = {node["name"]: node["state"] for node in client.fetch(NodeList, "GET", "/v1/nodes")["nodes"]}
     for node in nodes:
         if (state := states.get(node, "not in the cluster")) != "up":
             raise Refused(f"{FAILED}: node {node!r} is {state}", hint="list servers that `hw node ls` reports as up")

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from headworks.client import Answer, Client
+from headworks.client.responses import InvitationShape
 from headworks.errors import Refused
 from headworks.home import Layout
 from headworks.nodes import bootstrap, invitation
@@ -44,7 +45,9 @@ def invite_with_user_data(client: Client, settings: dict[str, Any], setup: Path 
             "on a server set up by boot.sh, that is /opt/headworks",
         )
     digest = hashlib.sha256(manifest(setup)).hexdigest()
-    response = client.call("POST", "/v1/nodes/invitations", {**settings, "setup": str(setup)}, timeout_s=timeout_s)
+    response = client.fetch(
+        InvitationShape, "POST", "/v1/nodes/invitations", {**settings, "setup": str(setup)}, timeout_s=timeout_s
+    )
     invited = invitation.read(response["word"])
     parameters = {
         "join_token": invited.word,

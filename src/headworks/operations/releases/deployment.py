@@ -19,6 +19,7 @@ import msgspec
 from headworks import files
 from headworks.client import CHANGE_S, Answer, Client
 from headworks.client.find_home import shown_name
+from headworks.client.responses import Apps, InventoryList, NodeList, Releases, ReleaseShape, Upgrade
 from headworks.client.waiting import retry_unavailable
 from headworks.config.deployed_app import PlatformContext
 from headworks.config.reading.diagnostics import errors_of
@@ -40,7 +41,7 @@ from headworks.nodes.identity import load
 from headworks.operations.listener import Listener
 from headworks.operations.releases.installations import installation_of
 from headworks.operations.releases.preparation import CompleteRelease, Source, prepare
-from headworks.operations.releases.rollout import follow
+from headworks.operations.releases.rollout import follow, rollout_request
 from headworks.operations.services.namespaces import empty_databases
 
 ERRORS_SHOWN_MAX = 3
@@ -92,7 +93,7 @@ def pull_secrets(client: Client, app: str, names: Set[str], generated: Set[str])
 
 def local_units(client: Client, *, is_home: bool = True) -> Callable[[UnitSpec], bool]:
     """A predicate for the units that may be placed on this node. `is_home`: units without `node:` run here."""
-    nodes = client.call("GET", "/v1/nodes")["nodes"] if load(client.home) is not None else ()
+    nodes = client.fetch(NodeList, "GET", "/v1/nodes")["nodes"] if load(client.home) is not None else ()
     own = next(
         (Node(node["name"], node["labels"], edge=node.get("edge", False)) for node in nodes if node["here"]), None
     )
@@ -100,7 +101,9 @@ def local_units(client: Client, *, is_home: bool = True) -> Callable[[UnitSpec],
     @cache
     def supports(capability: str) -> bool:
         with suppress(NotFound):  # an older system process has no such endpoint
-            return bool(client.call("GET", "/v1/inventory")["nodes"][0]["capabilities"][capability]["available"])
+            return bool(
+                client.fetch(InventoryList, "GET", "/v1/inventory")["nodes"][0]["capabilities"][capability]["available"]
+            )
         return False
 
     def is_local(unit: UnitSpec) -> bool:
@@ -111,7 +114,7 @@ def local_units(client: Client, *, is_home: bool = True) -> Callable[[UnitSpec],
     return is_local
 
 
-def announce(listener: Listener, client: Client, made: CompleteRelease, what: str = "releases") -> Answer:
+def announce(listener: Listener, client: Client, made: CompleteRelease, what: str = "releases") -> Upgrade:
     """Register a prepared release. The response has its number and its rollout request.
 
     `what` is the endpoint, relative to the app.
@@ -119,7 +122,9 @@ def announce(listener: Listener, client: Client, made: CompleteRelease, what: st
     release = made.release
     try:
         _adopt_shared(listener, client, made)
-        answer = client.call("POST", f"/v1/apps/{release.app}/{what}", msgspec.to_builtins(release), timeout_s=CHANGE_S)
+        answer = client.fetch(
+            Upgrade, "POST", f"/v1/apps/{release.app}/{what}", msgspec.to_builtins(release), timeout_s=CHANGE_S
+        )
     except Error as error:
         may_be_known = isinstance(error, Unavailable) and "unsent" not in error.detail
         if made.folder is not None:
@@ -158,20 +163,20 @@ def failure_text(error: Error) -> str:
 
 
 def roll_out(
-    listener: Listener, client: Client, made: CompleteRelease, announced: Answer, *, timeout_s: float | None = None
+    listener: Listener, client: Client, made: CompleteRelease, announced: Upgrade, *, timeout_s: float | None = None
 ) -> int:
     """Wait for the rollout to finish and return its exit status."""
-    code = follow(listener, client, made.release.app, announced["request"], timeout_s=timeout_s)
+    code = follow(listener, client, made.release.app, rollout_request(announced), timeout_s=timeout_s)
     for unit in made.release.spec.units.values() if code == Exit.OK else ():
         if urls := public_urls(unit):
             listener.step(f"{unit.name} is at {', '.join(urls)}")
     return code
 
 
-def releases_of(client: Client, app: str) -> list[Answer]:
+def releases_of(client: Client, app: str) -> list[ReleaseShape]:
     """An app's registered releases, oldest first. Empty for a new app."""
     try:
-        releases: list[Answer] = client.call("GET", f"/v1/apps/{app}/releases")["releases"]
+        releases: list[ReleaseShape] = client.fetch(Releases, "GET", f"/v1/apps/{app}/releases")["releases"]
     except NotFound:
         return []
     return sorted(releases, key=lambda release: release["number"])
@@ -209,7 +214,7 @@ def _activate(
     remaining_s = None if deadline is None else max(0.0, deadline - time.monotonic())
     code = roll_out(listener, client, prepared, announced, timeout_s=remaining_s)
     summary = {"app": prepared.release.app, "release": prepared.release.name, "number": announced["release"]}
-    for app in retry_unavailable(client, partial(client.call, "GET", "/v1/apps"))["apps"]:
+    for app in retry_unavailable(client, partial(client.fetch, Apps, "GET", "/v1/apps"))["apps"]:
         if app["name"] == prepared.release.app and app.get("nodes"):
             summary["pending"] = [name for name, node in app["nodes"].items() if node["number"] != app["number"]]
     return {"schema": "hw.deploy/1", **summary, "exit_code": code}

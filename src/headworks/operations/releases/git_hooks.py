@@ -27,6 +27,7 @@ import msgspec
 from headworks import files
 from headworks.client import Client
 from headworks.client.find_home import command
+from headworks.client.responses import Apps
 from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
 from headworks.host.releases.folders import AppFolder, ReleaseFolder
@@ -186,10 +187,11 @@ def report_failure(listener: Listener, client: Client, app: str, code: int) -> N
     """Print a prominent warning, because Git reports the push as successful once the commit is stored."""
     lines = [f"NOT RELEASED: the commit that you pushed to {app} is not running."]
     with suppress(Error):
-        apps = {entry["name"]: entry for entry in client.call("GET", "/v1/apps")["apps"]}
-        entry = apps.get(app, {})  # an app is not listed after its first deployment has failed
-        running = f"{app} {entry['release']} is running" if entry.get("release") else f"no release of {app} is running"
-        lines.append(f"{running}. {short_names(entry.get('rolled_back', ''))}".rstrip())
+        apps = {entry["name"]: entry for entry in client.fetch(Apps, "GET", "/v1/apps")["apps"]}
+        entry = apps.get(app)  # an app is not listed after its first deployment has failed
+        release, reason = (entry["release"], entry.get("rolled_back", "")) if entry else (None, "")
+        running = f"{app} {release} is running" if release else f"no release of {app} is running"
+        lines.append(f"{running}. {short_names(reason)}".rstrip())
     lines.append("Git reports success because it stored the commit. To detect this in a script, run")
     lines.append(f"`{command(client.home)} upgrade {app} --wait`, which exits with status {code}.")
     for line in (RULE, *lines, RULE):

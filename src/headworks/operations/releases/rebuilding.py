@@ -21,7 +21,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from headworks import files
-from headworks.client import Answer, Client, name_of
+from headworks.client import Client, name_of
+from headworks.client.responses import Request, Units
 from headworks.errors import Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.host.releases.build_records import build_directory, read_notes, release_entries, source_of, write_notes
@@ -61,13 +62,13 @@ class Rebuild:
                 self._attempt(defect, network_settings(read_notes(self._app, self._release).environment))
                 self.restart_services(running_since=started_at)
 
-    def restart_services(self, *, running_since: float | None = None) -> Answer | None:
+    def restart_services(self, *, running_since: float | None = None) -> Request | None:
         """Request a restart of the release's services, whose working directory has been replaced.
         `running_since`: only those that were already running then; the others start by themselves.
         """
         names = [
             name_of(unit)
-            for unit in self._client.call("GET", "/v1/units")["units"]
+            for unit in self._client.fetch(Units, "GET", "/v1/units")["units"]
             if (unit["app"], unit["version"], unit["kind"]) == (self._app.name, self._release, "service")
             if unit["wanted"] == "up"
             if running_since is None or (unit["pid"] and (unit["started_at"] or 0.0) < running_since)

@@ -12,7 +12,8 @@ import time
 from contextlib import suppress
 from functools import partial
 
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import Apps, Releases, Request, Upgrade, UpgradeShape
 from headworks.client.waiting import check_writable, retry_unavailable
 from headworks.config.known_secrets import load_redactor
 from headworks.errors import Error
@@ -25,6 +26,12 @@ RUNS_MAX = 100  # runs that may have started since a release failed
 TELL_WHY_S = 3.0  # a slower step reports what it is waiting for
 
 
+def rollout_request(upgrade: Upgrade) -> str:
+    """The ID of the request that carries out an upgrade."""
+    assert upgrade["request"] is not None, "only a plan has no request"
+    return upgrade["request"]
+
+
 def follow(listener: Listener, client: Client, app: str, request: str, *, timeout_s: float | None = None) -> int:
     """Wait for a rollout and return its exit status: 6 after a rollback, 5 if no node can run the release."""
     answer = wait_for_rollout(listener, client, app, request, timeout_s=timeout_s)
@@ -32,13 +39,13 @@ def follow(listener: Listener, client: Client, app: str, request: str, *, timeou
     return exit_code(listener, client, app, answer)
 
 
-def exit_code(listener: Listener, client: Client, app: str, request: Answer) -> int:
+def exit_code(listener: Listener, client: Client, app: str, request: Request) -> int:
     """The exit status of a finished rollout. After a rollback, also report the failed program's last output."""
     if request["status"] != "failed":
         return _report_unplaced(listener, client, app)
     if not (request.get("args") or {}).get("has_place", True):
         return Exit.NO_PLACE
-    releases = client.call("GET", f"/v1/apps/{app}/releases")["releases"]
+    releases = client.fetch(Releases, "GET", f"/v1/apps/{app}/releases")["releases"]
     name = (request.get("args") or {}).get("release")
     release = next((entry for entry in reversed(releases) if entry["name"] == name), None)
     if release is None or release["state"] != "rolled back":
@@ -51,8 +58,10 @@ def exit_code(listener: Listener, client: Client, app: str, request: Answer) -> 
 
 def _report_unplaced(listener: Listener, client: Client, app: str) -> int:
     """Report the instances that cannot be placed, and return the exit status."""
-    apps: list[Answer] = client.call("GET", "/v1/apps")["apps"]
-    details = next((entry for entry in apps if entry["name"] == app), {})
+    apps = client.fetch(Apps, "GET", "/v1/apps")["apps"]
+    details = next((entry for entry in apps if entry["name"] == app), None)
+    if details is None:
+        return Exit.OK
     placed = details.get("instances", {})
     missing = {name: reason for name, reason in details.get("reasons", {}).items() if name not in placed}
     for name, reason in missing.items():
@@ -73,7 +82,7 @@ def _failed_run(client: Client, app: str, reason: str) -> str:
 
 def wait_for_rollout(
     listener: Listener, client: Client, app: str, request: str, *, timeout_s: float | None = None
-) -> Answer:
+) -> Request:
     """Return the rollout's request once it has finished. Raises Error if it pauses or exceeds `timeout_s`."""
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     steps = _Steps(listener, app)
@@ -91,7 +100,7 @@ def wait_for_rollout(
                     raise
                 listener.step(error.message, "yellow")  # the failed deployment determines the exit status
             return answer
-        apps = retry_unavailable(client, partial(client.call, "GET", "/v1/apps"))["apps"]
+        apps = retry_unavailable(client, partial(client.fetch, Apps, "GET", "/v1/apps"))["apps"]
         upgrade = next((entry["upgrade"] for entry in apps if entry["name"] == app), None)
         if upgrade is not None:
             if upgrade["request"] != request:
@@ -107,7 +116,7 @@ def wait_for_revocation(listener: Listener, client: Client, app: str, deadline: 
     """Wait until this node's services reject the accounts that the app no longer has."""
     announced = set[str]()
     while True:
-        response = retry_unavailable(client, partial(client.call, "GET", "/v1/apps"))
+        response = retry_unavailable(client, partial(client.fetch, Apps, "GET", "/v1/apps"))
         pending = next((entry for entry in response.get("revocations", ()) if entry["app"] == app), None)
         if pending is None:
             return
@@ -126,7 +135,7 @@ def wait_for_revocation(listener: Listener, client: Client, app: str, deadline: 
         time.sleep(POLL_S)
 
 
-def _paused(app: str, upgrade: Answer) -> Error:
+def _paused(app: str, upgrade: UpgradeShape) -> Error:
     hint = (
         f"run `hw upgrade {app} --resume` to continue, or `hw upgrade {app} --cancel` to roll back to {upgrade['from']}"
     )
@@ -143,14 +152,14 @@ class _Steps:
         self._since = 0.0
         self._told = ""
 
-    def wait(self, upgrade: Answer) -> None:
+    def wait(self, upgrade: UpgradeShape) -> None:
         """Report once that this rollout is queued behind another."""
         if not self._told:
             first = upgrade["from"] if upgrade["goes_back"] else upgrade["to"]
             self._told = f"{self._app} {upgrade['queued']} is queued behind the deployment of {first}"
             self._listener.step(self._told)
 
-    def report(self, upgrade: Answer) -> None:
+    def report(self, upgrade: UpgradeShape) -> None:
         """Report the start of each wave, and what a slow one is waiting for."""
         step, now = (upgrade["goes_back"], upgrade["wave"]), time.monotonic()
         nodes = upgrade.get("nodes")

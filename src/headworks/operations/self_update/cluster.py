@@ -24,7 +24,8 @@ from pathlib import Path
 import msgspec
 
 from headworks import files
-from headworks.client import Answer, Client
+from headworks.client import Answer, Client, Shape
+from headworks.client.responses import Apps, LogLines, NodeList, NodeShape, Units, Upgrade
 from headworks.client.waiting import retry_unavailable
 from headworks.control_characters import one_line
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
@@ -36,7 +37,7 @@ from headworks.operations.listener import Listener
 from headworks.operations.procedures import Procedure, Progress
 from headworks.operations.releases import deployment
 from headworks.operations.releases.preparation import Source
-from headworks.operations.releases.rollout import wait_for_rollout
+from headworks.operations.releases.rollout import rollout_request, wait_for_rollout
 from headworks.operations.self_update import node_script
 from headworks.operations.self_update.environment import UpdateOptions, VersionSource
 
@@ -102,9 +103,9 @@ def catch_up(listener: Listener, client: Client, *names: str) -> int:
     return update_nodes(client, "", names, UpdateOptions(), listener.step)[1]
 
 
-def _selected_nodes(client: Client, names: Collection[str]) -> list[Answer]:
+def _selected_nodes(client: Client, names: Collection[str]) -> list[NodeShape]:
     """This node goes first, so that a bad source fails before it is distributed. Servers precede edge nodes."""
-    nodes = client.call("GET", "/v1/nodes")["nodes"]
+    nodes = client.fetch(NodeList, "GET", "/v1/nodes")["nodes"]
     if any(node["here"] and node.get("edge") for node in nodes):
         raise Refused("cannot use --node on an edge node", hint="run the command on a server, or omit --node")
     if not (selected := [node for node in nodes if EVERY in names or node["name"] in names]):
@@ -115,7 +116,7 @@ def _selected_nodes(client: Client, names: Collection[str]) -> list[Answer]:
     return sorted(selected, key=lambda node: (not node["here"], node.get("edge", False), not is_canary(node["labels"])))
 
 
-def _obstacle(node: Answer) -> str:
+def _obstacle(node: NodeShape) -> str:
     if node["here"]:
         return ""
     if node["state"] != "up":
@@ -153,9 +154,9 @@ def _prune_sources(home: Path, record: UpdateRecord | None) -> None:
 
 def _remove_app(client: Client, report: Progress) -> None:
     try:
-        apps = retry_unavailable(client, partial(client.call, "GET", "/v1/apps"))["apps"]
+        apps = retry_unavailable(client, partial(client.fetch, Apps, "GET", "/v1/apps"))["apps"]
         if any(app["name"] == APP for app in apps):
-            request_id = client.call("DELETE", f"/v1/apps/{APP}")["request"]
+            request_id = rollout_request(client.fetch(Upgrade, "DELETE", f"/v1/apps/{APP}"))
             wait_for_rollout(QUIET, client, APP, request_id, timeout_s=CLEANUP_S)
     except Error as error:
         report(f"{error.message}; run `hw app rm {APP}` to clean up")
@@ -220,11 +221,11 @@ class _ClusterUpdate:
             return "the node is offline"
         return ""
 
-    def _node(self, name: str, wait_s: float) -> Answer:
+    def _node(self, name: str, wait_s: float) -> NodeShape:
         """Wait for a node to be up: the previous update may have restarted the store or its connection."""
         deadline = time.monotonic() + wait_s
         while True:
-            node: Answer | None = next((node for node in self._get("/v1/nodes")["nodes"] if node["name"] == name), None)
+            node = next((node for node in self._get(NodeList, "/v1/nodes")["nodes"] if node["name"] == name), None)
             if node is None:
                 raise NotFound("the node was removed")
             if node["state"] == "up" or time.monotonic() >= deadline:
@@ -255,12 +256,12 @@ class _ClusterUpdate:
         task = {"command": ["python", SCRIPT, "${home}", *self._arguments], "node": node}
         (self._directory / "app.yaml").write_text(f"app: {APP}\nkeep: 2\ntasks:\n  update: {json.dumps(task)}\n")
         release = deployment.make(QUIET, self._client, Source(self._directory, APP, origin=ORIGIN))
-        request_id = deployment.announce(QUIET, self._client, release)["request"]
+        request_id = rollout_request(deployment.announce(QUIET, self._client, release))
         request = wait_for_rollout(QUIET, self._client, APP, request_id, timeout_s=self._left_s())
         if request["status"] != "done":
             raise Error(request["result"])
-        app: Answer = next((app for app in self._get("/v1/apps")["apps"] if app["name"] == APP), {})
-        return bool(app.get("nodes", {}).get(node, {}).get("release") == release.release.name)
+        nodes = next((app.get("nodes", {}) for app in self._get(Apps, "/v1/apps")["apps"] if app["name"] == APP), {})
+        return node in nodes and nodes[node].get("release") == release.release.name
 
     def _run_task(self, node: str) -> None:
         instance, request_id = f"{APP}/update@{node}", os.urandom(6).hex()
@@ -268,18 +269,18 @@ class _ClusterUpdate:
         while request["status"] == "open":
             self._pause()
             request = self._retry(partial(self._client.request, request["id"]))
-        unit = self._retry(partial(self._client.call, "GET", "/v1/units", name=instance))["units"][0]
-        exit_code = (unit["exit"] or {}).get("code")
+        unit = self._retry(partial(self._client.fetch, Units, "GET", "/v1/units", name=instance))["units"][0]
+        exit_code = unit["exit"].get("code") if unit["exit"] else None
         if request["status"] != "done" or exit_code != 0:
             with suppress(Error):
-                for line in self._client.call("GET", "/v1/logs", name=instance, tail=OUTPUT_LINES)["lines"]:
+                for line in self._client.fetch(LogLines, "GET", "/v1/logs", name=instance, tail=OUTPUT_LINES)["lines"]:
                     self._procedure.report(f"{node}: {one_line(line['text'])}")
             raise _failure(exit_code)
 
-    def _get(self, path: str) -> Answer:
-        return retry_unavailable(self._client, partial(self._client.call, "GET", path))
+    def _get(self, shape: type[Shape], path: str) -> Shape:
+        return retry_unavailable(self._client, partial(self._client.fetch, shape, "GET", path))
 
-    def _retry(self, call: Callable[[], Answer]) -> Answer:
+    def _retry(self, call: Callable[[], Shape]) -> Shape:
         deadline = time.monotonic() + UNREACHABLE_S_MAX
         while True:
             try:

@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.client import Client
+from headworks.client.responses import ReplicatedServices
 from headworks.config.recipes.definitions import read_definitions
 from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.exit_codes import Exit
@@ -131,7 +132,7 @@ def submit(client: Client, definition: Definition, *, managed_by: str = "", forc
 
 def health(client: Client, name: str) -> ServiceHealth:
     """The current state of a service's members."""
-    response = client.call("GET", f"/v1/replicated/{name}", timeout_s=REQUEST_S)
+    response = client.fetch(ReplicatedServices, "GET", f"/v1/replicated/{name}", timeout_s=REQUEST_S)
     return msgspec.convert(response["services"][0], ServiceHealth)
 
 

@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.client import AWAY_S, Answer, Client, name_of
+from headworks.client.responses import Request, Units, UnitShape
 from headworks.config import Checks, Loaded, load, plan
 from headworks.config.reading.applied_from import applied_from
 from headworks.config.recipes.pins import Pin, PinnedPrograms, read_pins, write_pin
@@ -114,13 +115,13 @@ class _Upgrade:
         """The bound instances on all nodes, except those that the user holds."""
         bound = {client.unit for client in clients_of(self._platform.units, self._unit.full_name)}
         remote = {client.unit for client in self._provision.remote_clients}
-        response = self._all_nodes.call("GET", "/v1/units") if remote else {"units": []}
-        if any(not node.get("edge") for node in response.get("unreachable") or ()):
+        response = self._all_nodes.fetch(Units, "GET", "/v1/units") if remote else None
+        if response and any(not node.get("edge") for node in response.get("unreachable") or ()):
             message = f"cannot upgrade {self._name}: bound units may be running on an unreachable node"
             raise Unavailable(message, hint="see `hw node ls`")
         return [
             name_of(row)
-            for units, rows in ((bound - remote, self._instances()), (remote, response["units"]))
+            for units, rows in ((bound - remote, self._instances()), (remote, response["units"] if response else []))
             for row in rows
             if f"{row['app']}/{row['name']}" in units and row["wanted"] != "held"
         ]
@@ -137,6 +138,7 @@ class _Upgrade:
             self._start()
             self._report(f"dumping {self._name}")
             run = next(row["run"] for row in self._instances() if name_of(row) == self._unit.full_name)
+            assert run is not None
             data.dump(self._platform, run)
         self._request("hold", self._provision.services)
         if data:
@@ -167,7 +169,7 @@ class _Upgrade:
         requests = [self._client.ask("unhold", self._provision.services)] if self._provision.services else []
         if record.clients:
             clients = (self._client, self._all_nodes)
-            existing = {name_of(row) for client in clients for row in client.call("GET", "/v1/units")["units"]}
+            existing = {name_of(row) for client in clients for row in client.fetch(Units, "GET", "/v1/units")["units"]}
             if missing := sorted(set(record.clients) - existing):
                 self._report(f"cannot find {', '.join(missing)}; use `hw unhold` if they return")
             if names := sorted(existing.intersection(record.clients)):
@@ -200,14 +202,14 @@ class _Upgrade:
             raise Refused("the configuration files differ from the applied ones", hint=problem or "run `hw apply`")
         return load(source.layers, checks=replace(Checks.here(self._home), upgrades=upgrades or {}))
 
-    def _instances(self) -> list[Answer]:
-        return list(self._client.call("GET", "/v1/units")["units"])
+    def _instances(self) -> list[UnitShape]:
+        return list(self._client.fetch(Units, "GET", "/v1/units")["units"])
 
     def _request(self, verb: str, targets: Sequence[str]) -> None:
         if targets:
             self._wait(self._client.ask(verb, targets))
 
-    def _wait(self, request: Answer) -> None:
+    def _wait(self, request: Request) -> None:
         request = await_request(self._client, request)
         if request["status"] != "done":
             raise Error(request["result"] or f"cannot {request['verb']} {', '.join(map(short, request['targets']))}")

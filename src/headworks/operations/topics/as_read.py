@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import Topics
 from headworks.errors import Error, Refused
 from headworks.model.specs import TopicSpec
 from headworks.streams.client.conversion import ReadRecords
@@ -22,12 +23,12 @@ LOOK_S = 30.0  # how often `tail -f` refreshes the topic's declaration
 class TopicReader:
     """Converts the records of one topic. `about` is the response of `GET /v1/topics`."""
 
-    def __init__(self, client: Client, name: str, about: Answer) -> None:
+    def __init__(self, client: Client, name: str, about: Topics) -> None:
         self._client, self._name = client.at_once(), name
         self._records = ReadRecords()
         self._note(about)
 
-    def _note(self, about: Answer) -> None:
+    def _note(self, about: Topics) -> None:
         declared = about["topics"].get(self._name)
         self.spec = None if declared is None else msgspec.convert(declared, TopicSpec)
         self._looked_at = time.monotonic()
@@ -45,7 +46,7 @@ class TopicReader:
     def _refresh(self) -> None:
         """Reload the declaration. While the platform is unavailable, the last one is kept."""
         try:
-            self._note(self._client.call("GET", "/v1/topics"))
+            self._note(self._client.fetch(Topics, "GET", "/v1/topics"))
         except Error:
             self._looked_at = time.monotonic()
 

@@ -6,9 +6,10 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import Topics
 from headworks.errors import Error, NotFound, Unavailable
 from headworks.home import Layout
 
@@ -22,7 +23,7 @@ PATIENCE_S = 10.0
 
 
 @contextmanager
-def connected(client: Client, *, shared: bool = False) -> Iterator[tuple[KafkaClient, Answer]]:
+def connected(client: Client, *, shared: bool = False) -> Iterator[tuple[KafkaClient, Topics]]:
     """Connect to the broker, and yield the client with the platform's `hw.topics/1`.
 
     With `shared`, connect to the cluster's topics even if this node has its own.
@@ -32,7 +33,7 @@ def connected(client: Client, *, shared: bool = False) -> Iterator[tuple[KafkaCl
 
     home = client.home
     try:
-        about = client.at_once().call("POST", "/v1/topics", timeout_s=START_S)
+        about = client.at_once().fetch(Topics, "POST", "/v1/topics", timeout_s=START_S)
     except Unavailable as error:
         if error.code == "no_broker":
             raise
@@ -42,10 +43,10 @@ def connected(client: Client, *, shared: bool = False) -> Iterator[tuple[KafkaCl
         address = read(home)  # the broker outlives the system process
         if address is not None and _is_listening(address.host, address.port):
             location = topic_location.read(home)
-            about = {"bootstrap": str(address), "engine": "embedded", "topics": {}, "faults": {}}
+            about = cast(Topics, {"bootstrap": str(address), "engine": "embedded", "topics": {}, "faults": {}})
             about["node"] = location.node if location.role == "uses" else ""
         else:
-            about = client.call("POST", "/v1/topics", timeout_s=START_S)
+            about = client.fetch(Topics, "POST", "/v1/topics", timeout_s=START_S)
     local_bootstrap = about["bootstrap"]
     if shared or _is_in_moving_unit(home):
         about = _about_shared(home, about)
@@ -80,7 +81,7 @@ def _is_in_moving_unit(home: Path) -> bool:
     return bool(shared) and shared == os.environ.get("HEADWORKS_BOOTSTRAP") and Path(unit_home) == home
 
 
-def _about_shared(home: Path, about: Answer) -> Answer:
+def _about_shared(home: Path, about: Topics) -> Topics:
     """Adapt `hw.topics/1` to the shared topics, to which this node's declarations do not normally apply."""
     from headworks.nodes import topic_location
 
@@ -88,13 +89,13 @@ def _about_shared(home: Path, about: Answer) -> Answer:
     if not location.shared_address or not about["engine"].startswith("embedded"):
         return about
     declared = about["topics"] if _is_in_moving_unit(home) else {}
-    remote = {"bootstrap": location.shared_address, "broker": "external", "node": location.node}
+    remote = about | {"bootstrap": location.shared_address, "broker": "external", "node": location.node}
     if location.kafka_url:
         remote |= {"engine": location.kafka_url, "node": ""}
-    return {**about, **remote, "topics": declared, "faults": {}}
+    return {**remote, "topics": declared, "faults": {}}
 
 
-def _wait_for_link(cluster: KafkaClient, about: Answer) -> None:
+def _wait_for_link(cluster: KafkaClient, about: Topics) -> None:
     """Wait for the link and the remote broker. The system process has waited only for this node's broker."""
     try:
         cluster.persist(lambda: cluster.topics([]))

@@ -16,7 +16,8 @@ from datetime import UTC, tzinfo
 from math import inf
 from typing import IO, Any
 
-from headworks.client import Answer, Client
+from headworks.client import Client
+from headworks.client.responses import Topics
 from headworks.connectors.csv_files.columns import Column, resolve_types
 from headworks.connectors.csv_files.decoding import FALLBACK, detect_encoding
 from headworks.connectors.csv_files.layout import CsvOptions, detect_layout
@@ -118,7 +119,7 @@ def import_csv(
     options: CsvOptions,
     choice: Mapping[str, Any],
     *,
-    about: Answer,
+    about: Topics,
     report: Reporter,
 ) -> None:
     """Write one record per row of `choice["csv_file"]`, or none if any row is invalid."""

@@ -16,6 +16,7 @@ from functools import partial
 import msgspec
 
 from headworks.client import Answer, Client
+from headworks.client.responses import MigrationShape, Topics
 from headworks.config.cluster_connection import broker_endpoint
 from headworks.config.recipes.definitions import read_definitions
 from headworks.config.recipes.pins import admin_secret
@@ -95,19 +96,19 @@ class _Migration:
         with exclusive_change(self._home):
             self._copied = self._migrate(definition, member)
 
-    def _advance(self, kafka: HostedKafka | None = None) -> Answer:
+    def _advance(self, kafka: HostedKafka | None = None) -> MigrationShape:
         body = {"kafka": msgspec.to_builtins(kafka)}
-        return self._client.call("POST", "/v1/nodes/topics/migration", body, timeout_s=PATIENCE_S)
+        return self._client.fetch(MigrationShape, "POST", "/v1/nodes/topics/migration", body, timeout_s=PATIENCE_S)
 
     def _report_wait(self, reason: Unavailable) -> None:
         self._procedure.report(f"waiting: {reason.message}")
 
-    def _check(self, state: Answer, *, force: bool) -> tuple[Definition, ReplicaMember]:
+    def _check(self, state: MigrationShape, *, force: bool) -> tuple[Definition, ReplicaMember]:
         definition = read_definitions(self._home).get(self._service)
         if definition is None or definition.removed or "KAFKA_BOOTSTRAP_SERVERS" not in definition.provision.env:
             hint = "declare `kafka: {use: kafka, nodes: [a, b, c]}` under `services:`, and run `hw apply`"
             raise NotFound(f"cannot find a replicated Kafka service named {self._service!r}", hint=hint)
-        if self._client.call("POST", "/v1/topics", timeout_s=PATIENCE_S)["engine"].startswith("kafka"):
+        if self._client.fetch(Topics, "POST", "/v1/topics", timeout_s=PATIENCE_S)["engine"].startswith("kafka"):
             raise Refused("cannot migrate the topics: they are in an external cluster", hint="see `engines.streams`")
         location = topic_location.read(self._home)
         if location.role != "stores":
@@ -135,7 +136,7 @@ class _Migration:
             connect(broker_endpoint(self._home, kafka.connection.url()), PATIENCE_S) as target,
             BrokerAdmin(member.ports["port"], password, PATIENCE_S) as admin,
         ):
-            with connect(self._client.call("GET", "/v1/topics")["bootstrap"]) as running:
+            with connect(self._client.fetch(Topics, "GET", "/v1/topics")["bootstrap"]) as running:
                 clear_target(self._home, target, running.persist(lambda: user_topics(running)))
             self._procedure.report(f"pausing the topics to copy {size(self._check_space())}; Ctrl-C resumes them")
             paused_at = time.monotonic()
@@ -199,7 +200,7 @@ class _Migration:
         while persist(lambda: copy.count_lagging(members), PATIENCE_S, self._report_wait):
             time.sleep(POLL_S)
 
-    def _switched(self) -> Answer:
+    def _switched(self) -> MigrationShape:
         state = self._advance()
         if pending := [server["node"] for server in state["servers"] if server["reachable"] and not server["switched"]]:
             hint = "the topics are in Kafka, and the nodes keep trying; see `hw status`"

@@ -8,7 +8,7 @@ from itertools import chain
 
 import msgspec
 
-from headworks.client import Answer
+from headworks.client.responses import Topics
 from headworks.errors import Corrupt, NotFound, Refused, Unavailable
 from headworks.model.specs import TopicSpec
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
@@ -98,7 +98,7 @@ def _time_order(item: tuple[int, Record]) -> tuple[int, int]:
     return item[1].timestamp_ms, item[1].offset
 
 
-def writable_topic(cluster: KafkaClient, name: str, about: Answer) -> TopicSpec | None:
+def writable_topic(cluster: KafkaClient, name: str, about: Topics) -> TopicSpec | None:
     """Wait until the topic exists, and return its declaration if it has one."""
     declared = about["topics"].get(name)
 
