@@ -1,4 +1,4 @@
-"""Delivery: repeats an attempt for a limited time, as long as another one may succeed.
+"""Retries a delivery for a limited time, while its failures are transient.
 
 `mail.py` and `webhook.py` make the attempts.
 """
@@ -12,7 +12,7 @@ from headworks.durations import backoff_s
 from headworks.errors import Error
 
 FIRST_WAIT_S, LONGEST_WAIT_S = 1.0, 15.0
-ATTEMPT_S = 20.0  # without an answer
+ATTEMPT_S = 20.0  # without a response
 
 
 class Undelivered(Error):

@@ -1,6 +1,6 @@
-"""Mail: sends an alert to a mail server.
+"""Sends an alert by SMTP.
 
-Each address is refused or accepted by itself: those that were accepted get no second copy from a further attempt.
+The server accepts or rejects each recipient separately, so a retry goes only to the rejected ones.
 """
 
 from __future__ import annotations
@@ -41,20 +41,20 @@ class Mail:
         self._message["To"] = ", ".join(to)
         self._message["Date"] = formatdate(localtime=True)
         self._message["Message-ID"] = make_msgid(domain=sender.rpartition("@")[2] or None)
-        self._message["Auto-Submitted"] = "auto-generated"  # no holiday notices as answers
+        self._message["Auto-Submitted"] = "auto-generated"  # suppresses automatic replies
         self._message.set_content(body, cte=None if body.isascii() else "quoted-printable")
 
     @property
     def accepted_by(self) -> frozenset[str]:
-        """The addresses that have the mail."""
+        """The recipients that the server has accepted."""
         return frozenset(self._to) - set(self.pending)
 
     def leave_out(self, addresses: Collection[str]) -> None:
-        """They have the mail already."""
+        """Skip recipients that already have the mail."""
         self.pending = [one for one in self.pending if one not in addresses]
 
     def send(self, timeout_s: float) -> None:
-        """One attempt, for the addresses that have not accepted it."""
+        """Make one attempt for the pending recipients."""
         server = self._server
         try:
             with self._connected(timeout_s) as connection:
@@ -103,7 +103,7 @@ class Mail:
                     connection.quit()
 
     def _refuse(self, refused: dict[str, tuple[int, bytes]]) -> NoReturn:
-        """Name the addresses; the next attempt is for them alone."""
+        """Report the rejected recipients, and limit the next attempt to them."""
         self.pending = list(refused)
         told = "; ".join(f"{name}: {_reply_text(*answer)}" for name, answer in refused.items())
         again = any(400 <= code < 500 for code, _ in refused.values())

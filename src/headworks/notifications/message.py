@@ -1,7 +1,7 @@
 """Builds one message for a batch of events or records.
 
 Events about the same unit become one item, with the newest event, their number, and the last output. Records of other
-topics and files are listed as they are. Pure but for the time zone of the machine.
+topics and files are listed as they are. Pure, except for the machine's time zone.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from headworks.control_characters import last_state, one_line, plain, without_co
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.names import instance_of, short, short_names
 
-ITEMS_MAX = 20  # in one message; it says how many more there are
+ITEMS_MAX = 20  # per message; the rest are counted
 SUBJECT_CHARACTERS_MAX = 150
 LINES_MAX = 20  # of output, or records
 LINE_CHARACTERS_MAX = 1000
@@ -43,7 +43,7 @@ Record = Mapping[str, Any]
 
 
 class Item(msgspec.Struct, frozen=True):
-    """What happened to one unit."""
+    """The summary of one unit's events."""
 
     title: str
     unit: str = ""
@@ -54,7 +54,7 @@ class Item(msgspec.Struct, frozen=True):
     signal: str | None = None
     count: int = 1  # events about this unit; the newest is described
     output: list[str] = []
-    commands: list[str] = []  # that say more
+    commands: list[str] = []  # that show details
     fix: str = ""  # advice for the operator
 
 
@@ -65,16 +65,14 @@ class Alert(msgspec.Struct, frozen=True):
     host: str
     subject: str
     items: list[Item]
-    more: int = 0  # units that are left out
+    more: int = 0  # the number of omitted units
     schema: str = "hw.alert/1"
 
 
 def alert_of(
     records: Iterable[Record], platform: str, host: str, *, home: str = "", otherwise: Sequence[Item] = ()
 ) -> Alert:
-    """The message for these records, or for `otherwise` when there are none. `home`: what `--home` takes for the
-    platform.
-    """
+    """The message for these records, or for `otherwise` if there are none. `home` is the value for `--home`."""
     events: dict[str, list[Record]] = {}
     others: dict[str, list[Record]] = {}
     for record in records:
@@ -93,13 +91,13 @@ def alert_of(
 
 
 def without_records(unit: str, after: Iterable[str]) -> list[Item]:
-    """What a task without records is for: the end of runs that the history no longer has, or the absence of data."""
+    """The cause of a run without records: runs that are no longer in the history, or the absence of data."""
     ended = [Item(f"{short(run)} has ended", instance_of(run), run) for run in after]
     return ended or [Item(f"no data arrived for {short(unit)}", unit)]
 
 
 def _of_events(records: Sequence[Record], home: str) -> Item:
-    """One unit. Several events of one run, such as its failure and that Headworks gave up, count once."""
+    """Summarize one unit. Several events of one run, such as `RunFailed` and `GaveUp`, count once."""
     newest = records[-1]
     event = newest["value"]
     data = next((found for one in reversed(records) if (found := one["value"].get("data") or {}).get("run")), {})
@@ -146,7 +144,7 @@ def title_of(event: Mapping[str, Any]) -> str:
 
 
 def _of_data(topic: str, records: Sequence[Record]) -> Item:
-    """Records of a topic of the user, or files."""
+    """Summarize files, or the records of a user's topic."""
     many = len(records)
     if not topic:
         title, shown = f"{many} file{'s' if many > 1 else ''}", [one.get("file", one) for one in records]
@@ -165,7 +163,7 @@ def text_of(alert: Alert) -> str:
 
 
 def details(item: Item) -> str:
-    """What follows the title: when, the last output, commands."""
+    """An item's body: its time, last output and commands."""
     facts = [_when(item.at)] if item.at else []
     facts += [f"run {short(item.run)}"] if item.run else []
     facts += [f"{item.count} times"] if item.count > 1 and item.unit else []

@@ -1,4 +1,4 @@
-"""Webhook: posts an alert to a URL, in the form that its service reads.
+"""Posts an alert to a webhook, in the receiver's payload format.
 
 The URLs of chat services are secrets, so errors name only the host.
 """
@@ -39,8 +39,8 @@ def _slack(alert: Alert) -> dict[str, Any]:
 
 
 def _teams(alert: Alert) -> dict[str, Any]:
-    """An adaptive card with an element for each line: its apps do not agree on line ends, and a `TextBlock` would read
-    output as Markdown.
+    """An adaptive card with an element for each line: Teams clients differ on line breaks, and a `TextBlock` would
+    parse output as Markdown.
     """
     body = [_line(alert.subject, weight="Bolder", size="Medium")]
     for item in alert.items:
@@ -96,7 +96,7 @@ class _NoRedirect(HTTPRedirectHandler):
     """A redirected POST would arrive without its body."""
 
     def redirect_request(self, *_: Any, **__: Any) -> None:
-        """Never."""
+        """Follow no redirect."""
 
 
 class Webhook:
@@ -109,7 +109,7 @@ class Webhook:
         self._opener = build_opener(_NoRedirect, *([HTTPSHandler(context=client_context(ca))] if ca else []))
 
     def send(self, timeout_s: float) -> None:
-        """One attempt."""
+        """Make one attempt."""
         try:
             with self._opener.open(self._request, timeout=timeout_s):
                 return

@@ -18,9 +18,9 @@ NESTED = "section"  # in the metadata of a core schema: the section that validat
 
 
 class Section(BaseModel):
-    """What all models share: no unknown keys, no silent conversions; `key: null` is as if the key were not there.
+    """The base of all models. It rejects unknown keys and implicit conversions, and treats `key: null` as absent.
 
-    An unknown key stays and is refused, also with null. Compiling a model takes milliseconds, and `hw up` waits for it.
+    An unknown key is rejected even if it is null. Compiling a model takes milliseconds, and `hw up` waits for it.
     So pydantic compiles only the sections that a file has, each when it first meets one.
     """
 

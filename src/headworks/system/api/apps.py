@@ -255,7 +255,7 @@ async def upgrade(context: ApiContext, http: Http) -> Upgrade:
 async def rollback(context: ApiContext, http: Http) -> Upgrade:
     """Roll an app back to an earlier release, in reverse update order and without running release tasks.
 
-    For `main`: apply the settings again that platform.yaml had before.
+    For `main`, reapplies the previous settings of platform.yaml.
     """
     body, app = await body_of(http, UpgradeBody), http.path_params["app"]
     by = asked_by(body.by) or await caller_of(http)

@@ -35,7 +35,7 @@ class Changed(msgspec.Struct, frozen=True):
 async def changes(context: ApiContext, http: Http) -> Changed:
     """List store changes under `prefix`.
 
-    With `after`: since that revision. Without: from now on.
+    Starts at the revision `after`, by default the current one.
     """
     prefix = http.query_params.get("prefix", "/user")
     if not f"{prefix}/".startswith(("/user/", "/shared/user/")):

@@ -48,7 +48,7 @@ class Config(msgspec.Struct, frozen=True):
 async def config(context: ApiContext, http: Http) -> Config:
     """Get the applied file configuration; `all=1` includes deployed apps.
 
-    Only that of files can be compared with a file.
+    Only the part that comes from files can be compared with a file.
     """
     state = context.controller.state
     spec = state.spec if is_set(http, "all") else from_files(state)
@@ -62,7 +62,7 @@ async def config(context: ApiContext, http: Http) -> Config:
 async def apply(context: ApiContext, http: Http) -> Config:
     """Apply a file configuration.
 
-    It is wanted from now on, all of it or nothing. Deployed apps stay as they are.
+    The change is atomic. Deployed apps are not affected.
     """
     body, by = await body_of(http, NewConfig, BODY_BYTES_MAX), await caller_of(http)
     spec = body.spec

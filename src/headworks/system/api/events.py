@@ -74,7 +74,7 @@ class Events(MergedResponse, frozen=True):
 async def events(context: ApiContext, http: Http) -> Events:
     """List events.
 
-    With `after`: what follows it, waiting up to `wait` seconds for the first. Without: the newest ones.
+    Returns the newest events, or those that follow `after`, waiting up to `wait` seconds for the first.
     """
     query = http.query_params
     limit = int(number(http, "limit", LIMIT, EVENTS_MAX))

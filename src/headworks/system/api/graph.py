@@ -76,7 +76,7 @@ class Graph(msgspec.Struct, frozen=True):
 async def graph(context: ApiContext, http: Http) -> Graph:
     """Get the graph of units and topics.
 
-    `around`: only what is at most `steps` (2) away from this unit or `topic:NAME`.
+    `around` limits the graph to `steps` (default 2) edges from a unit or `topic:NAME`.
     """
     snapshot = await context.snapshot()
     state = snapshot.state

@@ -84,8 +84,8 @@ class GroupPage(msgspec.Struct, frozen=True):
 async def listed(context: ApiContext, http: Http) -> GroupPage:
     """List consumer groups and their lag, with pagination.
 
-    `filter`: a part of the names. `sort=lag`: the largest lag of all first; then the broker is asked for the offsets
-    of all groups that fit, else only for those of the page.
+    `filter` matches a substring of the name. `sort=lag` lists the largest lag first, which requires the offsets of all
+    matching groups instead of one page.
     """
     word, by_lag = http.query_params.get("filter", ""), http.query_params.get("sort") == "lag"
     first = int(number(http, "offset", 0, 2**31))

@@ -38,8 +38,7 @@ async def ready(context: ApiContext, http: Http) -> PlainTextResponse:
 async def health(context: ApiContext, http: Http) -> HealthReport:
     """Measure the health of the platform and its machine.
 
-    With `at`: how it was at that time in the last 24 hours. With `part`: only that part, such as `storage`. With
-    `all`: also the units without a problem.
+    `at` selects a time in the last 24 hours, and `part` one part, such as `storage`. `all` includes healthy units.
     """
     at = number(http, "at", 0.0, float("inf"))
     if not at:

@@ -96,8 +96,8 @@ async def logs(context: ApiContext, http: Http) -> LogLines:
 async def log_part(context: ApiContext, http: Http) -> LogPart:
     """Read a page of an instance's log: the latest lines, or those `before` or `after` an offset.
 
-    `since`: the first lines from that time on. `find`: only lines with this text, in small or capital letters.
-    `level`: only lines that name this level or a graver one.
+    `since` selects the first lines from a time, `find` matches a substring regardless of case, and `level` sets the
+    minimum severity.
     """
     query, home = http.query_params, Path(context.home)
     name = resolve_with_removed(home, [http.path_params["name"]], context.controller.state.instances)[0]

@@ -37,7 +37,7 @@ class Next(MergedResponse, frozen=True):
 async def firings(context: ApiContext, http: Http) -> Next:
     """List scheduled times from `since` to `until` inclusive; `suppressed=1` includes suppressed ones.
 
-    `each=1`: only the next one of each unit.
+    `each=1` returns only the next time of each unit.
     """
     snapshot = await context.snapshot()
     instances = names.resolve_all(http.query_params.getlist("name"), snapshot.state.instances)

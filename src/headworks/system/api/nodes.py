@@ -373,7 +373,7 @@ async def store_units(context: ApiContext, http: Http) -> StoreUnits:
 async def place(context: ApiContext, http: Http) -> StoreNotice:
     """Get the location of the cluster store.
 
-    Only other nodes get the secrets. A platform of one node has no such store.
+    Only other nodes receive the secrets. A standalone platform has no cluster store.
     """
     notice = (
         context.nodes.shared_store.notice() if context.nodes.shared_store is not None else StoreNotice(StoreEndpoint())

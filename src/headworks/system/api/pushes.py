@@ -56,7 +56,7 @@ class PushList(msgspec.Struct, frozen=True):
 async def push(context: ApiContext, http: Http) -> PushesSent:
     """Send a message to running units; `check=1` only checks that they are running.
 
-    They are told also when they are away just now.
+    Units that are currently disconnected receive it later.
     """
     body = await body_of(http, NewPush, DATA_BYTES_MAX)
     state = context.controller.state

@@ -136,8 +136,8 @@ _group_topics = GroupTopics()
 async def uses(context: ApiContext, http: Http) -> TopicUses:
     """List topics with their size, write rate and consumer lag.
 
-    `filter`: a part of the names. `all=1`: also the journals of the platform itself. `sort=lag`: those with the largest
-    lag of all, not the first by name.
+    `filter` matches a substring of the name, `all=1` includes the platform's journals, and `sort=lag` sorts by
+    descending lag instead of by name.
     """
     word, specs = http.query_params.get("filter", ""), context.topics.specs
     if context.broker.state == "off" and not specs:
@@ -177,8 +177,8 @@ async def uses(context: ApiContext, http: Http) -> TopicUses:
 async def records(context: ApiContext, http: Http) -> RecordPage:
     """Read a topic's records, newest first, or oldest first with `from=start` or `since`.
 
-    `key` is a pattern such as `pump-*`, `where` a condition such as `value.celsius > 80`. `redacted=1`: without
-    secrets, in which nothing is searched either.
+    `key` is a pattern such as `pump-*`, and `where` a condition such as `value.celsius > 80`. `redacted=1` removes
+    secrets before filtering.
     """
     topic, limit = http.path_params["topic"], int(number(http, "limit", 50, RECORDS_MAX))
     test = _test(http.query_params.get("key", ""), http.query_params.get("where", ""))

@@ -124,7 +124,7 @@ class SessionRequest(msgspec.Struct, frozen=True):
 async def requests(context: ApiContext, http: Http) -> Requests:
     """List requests; `all=1` includes old ones, and `sessions=1` includes requests to sessions.
 
-    The newest is the last one.
+    The newest comes last.
     """
     by_id: dict[str, Request] = {}
     home, only_open = Path(context.home), is_set(http, "open")

@@ -94,7 +94,7 @@ class Schedule(MergedResponse, frozen=True):
 async def schedule(context: ApiContext, http: Http) -> Schedule:
     """List the past, skipped and upcoming runs of each unit that has a trigger.
 
-    `since` and `until`: from 3 hours ago to 3 hours ahead if left out. `filter`: a part of the names.
+    `since` and `until` default to three hours before and after now. `filter` matches a substring of the name.
     """
     snapshot = await context.snapshot()
     now = snapshot.now.wall

@@ -25,8 +25,8 @@ from headworks.system.api.request_body import number
 async def search(context: ApiContext, http: Http) -> LogSearch:
     """Search logs and return the latest matching lines of each instance.
 
-    `find`, `stream` and `level` as for one instance; `filter`: only instances with this text in their name. A long
-    search is answered in parts: continue with the `cursor` of the answer.
+    `find`, `stream` and `level` work as for one instance, and `filter` matches a substring of the instance name. A long
+    search is paginated: continue with the response's `cursor`.
     """
     query, home = http.query_params, Path(context.home)
     log_query = part_query(

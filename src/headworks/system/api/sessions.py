@@ -109,7 +109,7 @@ def _listed(directory: Path, ended_too: bool) -> list[SessionShape]:
 async def open_session(context: ApiContext, http: Http) -> Opened:
     """Open a session for a terminal.
 
-    One that has crashed is started again.
+    A crashed session is restarted.
     """
     body = await body_of(http, NewSession, 10_000)
     if not is_running(body.pid, body.start):

@@ -132,7 +132,7 @@ async def write(context: ApiContext, http: Http) -> Entries:
 async def remove(context: ApiContext, http: Http) -> Entries:
     """Delete an entry under /user or /shared/user.
 
-    It is no mistake when there was none.
+    A missing key is not an error.
     """
     key = _own_key(http)
     store, root = store_with(context, key)

@@ -147,10 +147,10 @@ class UnitDetail(MergedResponse, frozen=True):
 async def units(context: ApiContext, http: Http) -> Units:
     """List instances, optionally filtered by `name`, `label` (such as `team=plc`) and `app`.
 
-    `filter`: only those with this text in their name, state, reason or description. `show`: only problems, running …
-    `sort`: by state, restarts …, `-restarts` from the largest down. `offset` and `limit`: a part of them. `names=1`:
-    only their names. `brief=1`: without what they use of processor and memory. `redacted=1`: without secrets, in which
-    nothing is searched either. `model/unit_list.py` has all kinds and orders.
+    `filter` matches a substring of the name, state, reason or description. `show` selects a kind, such as problems, and
+    `sort` an order, descending with a leading `-`; `model/unit_list.py` lists both. `offset` and `limit` select a page.
+    `names=1` returns only names, `brief=1` omits CPU and memory usage, and `redacted=1` removes secrets before
+    filtering.
     """
     query = http.query_params
     unit_query = UnitQuery(query.get("filter", ""), query.get("show", "all"), query.get("sort", "name"))
@@ -183,7 +183,7 @@ async def units(context: ApiContext, http: Http) -> Units:
 async def unit(context: ApiContext, http: Http) -> UnitDetail:
     """Get a unit and its runs. `stderr` holds its latest stderr lines within the last 2 MiB of output.
 
-    `brief=1`: without these lines, and without what it uses of processor and memory; that answer is quicker.
+    `brief=1` omits the output and the CPU and memory usage, which is faster.
     """
     is_brief = is_set(http, "brief")
     snapshot = await context.snapshot(usage=not is_brief, of=[http.path_params["name"]])

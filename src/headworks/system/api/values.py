@@ -45,7 +45,7 @@ class Values(msgspec.Struct, frozen=True):
 async def values(context: ApiContext, http: Http) -> Values:
     """Get the latest readings.
 
-    Those whose names fit `name`, from the first behind `after`.
+    Returns the values whose names match `name`, starting after `after`.
     """
     query = http.query_params
     limit = int(number(http, "limit", 1000, ANSWER_MAX))

@@ -59,8 +59,8 @@ class Why(NodeResponse, frozen=True):
 async def why(context: ApiContext, http: Http) -> Why:
     """Explain a unit's state.
 
-    Of several instances the one that is not as it should be is explained. `brief=1`: without `events`, for which the
-    history may have to be searched, and without a call of the node that stores the topics; that answer is quicker.
+    Of several instances, an unhealthy one is explained. `brief=1` is faster: it omits `events`, which may require a
+    search of the history, and does not contact the node that stores the topics.
     """
     snapshot = await context.snapshot()
     matches = names.resolve(http.path_params["name"], snapshot.state.instances)
