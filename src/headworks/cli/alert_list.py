@@ -11,23 +11,23 @@ from headworks.operations.times import clock
 OUTPUT_LINES = 3
 
 
-def view(answer: Alerts, display: Display) -> list[str]:
+def view(response: Alerts, display: Display) -> list[str]:
     """Render `hw.alerts/1`, oldest first."""
-    if not answer["alerts"]:
+    if not response["alerts"]:
         return ["no alerts; `hw status` also shows problems that are too recent to raise one"]
-    return [line for alert in answer["alerts"] for line in lines_of(alert, display)]
+    return [line for alert in response["alerts"] for line in lines_of(alert, display)]
 
 
-def lines_of(one: AlertShape, display: Display) -> list[str]:
+def lines_of(alert: AlertShape, display: Display) -> list[str]:
     """Render one alert with its age and acknowledgement."""
-    mark = display.paint("✗", "red" if one["failed"] else "yellow")
-    waiting = f"; blocking {one['waiting']} more" if one["waiting"] else ""
-    text = f"{short_names(without_controls(one['text']))}{waiting}, for {age(one['since_at'], display)}"
+    mark = display.paint("✗", "red" if alert["failed"] else "yellow")
+    waiting = f"; blocking {alert['waiting']} more" if alert["waiting"] else ""
+    text = f"{short_names(without_controls(alert['text']))}{waiting}, for {age(alert['since_at'], display)}"
     lines = wrapped(f"{mark} {text}", display.width, hang=2)
-    lines += [cut(f"  | {without_controls(line)}", display.width) for line in one.get("output", ())[-OUTPUT_LINES:]]
-    if one["taken_by"]:
-        note = f": {without_controls(one['note'])}" if one["note"] else ""
-        taken = f"acknowledged by {one['taken_by']} at {clock(one['taken_at'], now=display.now)}{note}"
+    lines += [cut(f"  | {without_controls(line)}", display.width) for line in alert.get("output", ())[-OUTPUT_LINES:]]
+    if alert["taken_by"]:
+        note = f": {without_controls(alert['note'])}" if alert["note"] else ""
+        taken = f"acknowledged by {alert['taken_by']} at {clock(alert['taken_at'], now=display.now)}{note}"
         return [*lines, *wrapped(f"  {taken}", display.width, hang=2)]
-    command = f"hw alert ack {short(one['about'])}"
+    command = f"hw alert ack {short(alert['about'])}"
     return [*lines, f"  {display.paint(command, 'cyan')}"]

@@ -100,31 +100,31 @@ class CliContext:
         """Whether the output format is human-readable text."""
         return self.form in ("table", "wide")
 
-    def show(self, answer: Shape, view: View[Shape], names: Callable[[Shape], Iterable[str]] | None = None) -> None:
+    def show(self, response: Shape, view: View[Shape], names: Callable[[Shape], Iterable[str]] | None = None) -> None:
         """Print a response in the requested format. Exits with status 69 if it is stale."""
         if self.form == "name" and names is not None:
-            lines: Iterable[str] = names(answer)
+            lines: Iterable[str] = names(response)
         elif self.form in ("table", "wide", "name"):
             display = self.display()
-            lines = [part for line in view(answer, display) for part in wrapped(line, display.width)]
+            lines = [part for line in view(response, display) for part in wrapped(line, display.width)]
         else:
-            lines = format_answer(answer, self.form, pretty=sys.stdout.isatty())
+            lines = format_answer(response, self.form, pretty=sys.stdout.isatty())
         self.has_answered = True
         print_lines(lines)
-        self.finish(answer)
+        self.finish(response)
 
-    def finish(self, answer: Mapping[str, Any]) -> None:
+    def finish(self, response: Mapping[str, Any]) -> None:
         """Warn on stderr if the platform cannot persist its state. Exits with status 69 if the response is stale."""
-        if missing := answer.get("unreachable"):
+        if missing := response.get("unreachable"):
             sys.stdout.flush()
             self.message(missing_nodes(missing), "yellow")
-        if trouble := trouble_of(answer):
+        if trouble := trouble_of(response):
             sys.stdout.flush()
             self.message(f"{cannot_write(trouble)}; run `hw doctor` for details", "red")
-        if "stale" in answer:
+        if "stale" in response:
             sys.stdout.flush()
             self.message(
-                f"stale: showing the last known state because the system process is unavailable ({answer['stale']})",
+                f"stale: showing the last known state because the system process is unavailable ({response['stale']})",
                 "yellow",
             )
             raise click.exceptions.Exit(Exit.UNREACHABLE)
@@ -136,9 +136,9 @@ class CliContext:
         print(display.paint("\n".join(lines), colour), file=sys.stderr, flush=True)
 
 
-def unreachable_servers(answer: Mapping[str, Any]) -> list[Unreachable]:
+def unreachable_servers(response: Mapping[str, Any]) -> list[Unreachable]:
     """The nodes whose absence from a response is a failure. Edge nodes are expected to be offline at times."""
-    return [node for node in answer.get("unreachable") or () if not node.get("edge")]
+    return [node for node in response.get("unreachable") or () if not node.get("edge")]
 
 
 def missing_nodes(unreachable: Sequence[Unreachable]) -> str:
@@ -158,17 +158,19 @@ def cannot_write(trouble: str) -> str:
     )
 
 
-def format_answer(answer: Mapping[str, Any], form: str, *, pretty: bool = False) -> list[str]:
+def format_answer(response: Mapping[str, Any], form: str, *, pretty: bool = False) -> list[str]:
     """Serialize a response. `jsonl` yields one line for each entry of the response's list."""
     if form == "yaml":
         from headworks.cli.yaml_text import yaml_lines
 
-        return yaml_lines(answer)
+        return yaml_lines(response)
     if form == "jsonl":
-        lists = [] if answer.get("schema") in ALONE else [value for value in answer.values() if isinstance(value, list)]
-        entries = next(iter(lists), [answer])
+        lists = (
+            [] if response.get("schema") in ALONE else [value for value in response.values() if isinstance(value, list)]
+        )
+        entries = next(iter(lists), [response])
         return [json_text(entry) for entry in entries]
-    return json_text(answer, indent=2 if pretty else None).split("\n")
+    return json_text(response, indent=2 if pretty else None).split("\n")
 
 
 def print_lines(lines: Iterable[str]) -> None:

@@ -96,46 +96,46 @@ def stopped_on_failure(cli: CliContext) -> Iterator[None]:
         raise
 
 
-def run_until_end(cli: CliContext, client: Client, wanted: ExitWith) -> NoReturn:
+def run_until_end(cli: CliContext, client: Client, condition: ExitWith) -> NoReturn:
     """Follow the output of all units until a selected one exits, then stop the platform.
 
     Must be called within `stopped_on_failure`.
     """
-    with Follower(cli.home, (), LogQuery(since=wanted.since)) as follower:
+    with Follower(cli.home, (), LogQuery(since=condition.since)) as follower:
         printer = Printer(cli, client.resolve(), raw=False, times=False)
-        code = _wait(cli, client, wanted, follower, printer)
+        code = _wait(cli, client, condition, follower, printer)
         stop_platform(cli)
         printer.print(follower.rest())
-    last = read_logs(cli.home, instances(cli.home), LogQuery(since=wanted.since, tail=LAST_LINES_MAX, unread=True))
+    last = read_logs(cli.home, instances(cli.home), LogQuery(since=condition.since, tail=LAST_LINES_MAX, unread=True))
     printer.print(line for line in last if line.offset < 0)  # the system process exited before reading these
     raise click.exceptions.Exit(code)
 
 
-def _wait(cli: CliContext, client: Client, wanted: ExitWith, follower: Follower, printer: Printer) -> int:
+def _wait(cli: CliContext, client: Client, condition: ExitWith, follower: Follower, printer: Printer) -> int:
     """Wait for a selected unit to exit, and return the exit status for this command."""
-    named, seen = set(client.resolve(*wanted.names) if wanted.names else ()), set[str]()
-    deadline, units_at = time.monotonic() + (math.inf if wanted.timeout_s is None else wanted.timeout_s), 0.0
-    position: dict[str, float] = {"since": wanted.since}
+    named, seen = set(client.resolve(*condition.names) if condition.names else ()), set[str]()
+    deadline, units_at = time.monotonic() + (math.inf if condition.timeout_s is None else condition.timeout_s), 0.0
+    position: dict[str, float] = {"since": condition.since}
     spec = spec_in(retry_unavailable(client, partial(client.config, everything=True)))
     printer.print(follower.past())
     while time.monotonic() < deadline:
         blocker = ""
         if time.monotonic() >= units_at:
-            if (answer := retry_unavailable(client, client.units_or_none)) is None:
+            if (response := retry_unavailable(client, client.units_or_none)) is None:
                 cli.message(f"{cli.platform} was stopped before the unit exited", "red")
                 return Exit.FAILED
-            outlook = Outlook(answer["units"], spec.units if spec else {}, wanted.since)
-            for note in () if units_at else outlook.notes(named, any_service=wanted.any_service):
+            outlook = Outlook(response["units"], spec.units if spec else {}, condition.since)
+            for note in () if units_at else outlook.notes(named, any_service=condition.any_service):
                 cli.message(note, "yellow")
             blocker = outlook.never_starts(named)
-            seen.update(unit["run"] for unit in answer["units"] if unit["pid"] and unit["run"])
+            seen.update(unit["run"] for unit in response["units"] if unit["pid"] and unit["run"])
             units_at = time.monotonic() + UNITS_S
         page = retry_unavailable(client, partial(client.events, kind=ENDS, limit=EVENTS_MAX, **position))
         position = {"after": page["next"]}
         printer.print(follower.lines())
         for event in page["events"]:
             data = event["data"]
-            is_wanted = event["about"] in named or (wanted.any_service and data.get("kind") == "service")
+            is_wanted = event["about"] in named or (condition.any_service and data.get("kind") == "service")
             is_ours = data["known"] or data["run"] in seen  # otherwise the run was lost when the machine went down
             if is_wanted and is_ours and not data.get("retried"):
                 cli.message(f"{short_names(event['text'])}; stopping everything")
@@ -144,7 +144,7 @@ def _wait(cli: CliContext, client: Client, wanted: ExitWith, follower: Follower,
             cli.message(blocker, "red")
             return Exit.FAILED
         time.sleep(LOOK_S)
-    cli.message(f"timed out after {wanted.timeout_s:g} s; stopping everything", "red")
+    cli.message(f"timed out after {condition.timeout_s:g} s; stopping everything", "red")
     return Exit.TIMEOUT
 
 

@@ -72,22 +72,20 @@ class OtherNodes:
                 by_node.setdefault(node, []).append(local)
         return [Source(self._peers[node], tuple(instances), open_s) for node, instances in by_node.items()]
 
-    def past(self, own: Iterator[Line], names: Sequence[str], wanted: dict[str, Any]) -> Iterator[Line]:
+    def past(self, own: Iterator[Line], names: Sequence[str], query: dict[str, Any]) -> Iterator[Line]:
         """The local lines and those of these remote instances, merged by time."""
         from headworks.client.node_output import open_all, past_of_all
 
-        opened, failed = open_all(self._identity, self._sources(names), wanted)
+        opened, failed = open_all(self._identity, self._sources(names), query)
         for source, error in failed.items():
             self._lost(source.node.name, error)
-        return past_of_all(
-            own, opened, wanted["tail"], lambda stream, error: self._lost(stream.source.node.name, error)
-        )
+        return past_of_all(own, opened, query["tail"], lambda stream, error: self._lost(stream.source.node.name, error))
 
-    def follower(self, own: Follower | None, names: Sequence[str], wanted: dict[str, Any]) -> AllFollower:
+    def follower(self, own: Follower | None, names: Sequence[str], query: dict[str, Any]) -> AllFollower:
         """Follow the local and the remote output together."""
         from headworks.client.node_output import AllFollower
 
-        return AllFollower(own, self._identity, self._sources(names), wanted, self._tell)
+        return AllFollower(own, self._identity, self._sources(names), query, self._tell)
 
     def _lost(self, node: str, error: Error) -> None:
         self.missing.append({"node": node, "reason": error.message})
@@ -95,20 +93,20 @@ class OtherNodes:
 
 
 def follower_of(
-    client: Client, names: Sequence[str], wanted: LogQuery, tell: Callable[[str], object], grep: str | None = None
+    client: Client, names: Sequence[str], query: LogQuery, tell: Callable[[str], object], grep: str | None = None
 ) -> Follower | AllFollower:
     """Follow the output of these instances on any node, or without names, of all nodes that `client` queries.
 
-    `grep` is the pattern of `wanted`, as a string.
+    `grep` is the pattern of `query`, as a string.
     """
     from headworks.host.output.follower import Follower
 
     own = [name for name in names if "@" not in name]
-    here = Follower(client.home, own, wanted) if own or not names else None
+    here = Follower(client.home, own, query) if own or not names else None
     if here is not None and len(own) == len(names) and (names or client.node is None):
         return here
     elsewhere = [name for name in names if "@" in name]
-    return OtherNodes(client, tell, follow=True).follower(here, elsewhere, remote_query(wanted, grep))
+    return OtherNodes(client, tell, follow=True).follower(here, elsewhere, remote_query(query, grep))
 
 
 def remote_query(query: LogQuery, grep: str | None = None, level: str | None = None) -> dict[str, Any]:

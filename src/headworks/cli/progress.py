@@ -43,7 +43,7 @@ class Progress:
         self._cli = cli
         self._names = set(names)
         self._seen: dict[str, str] = {}
-        self._told: set[str] = set()  # instances whose reason for waiting has been printed
+        self._explained: set[str] = set()  # instances whose reason for waiting has been printed
         self._began = time.monotonic() - (SHOW_AFTER_S if at_once else 0)
         self._display = cli.display(sys.stderr)
         self._shown = False
@@ -58,9 +58,11 @@ class Progress:
             for name, state in states.items():
                 if self._seen.get(name) != state:
                     self._cli.message(f"{short(name)}: {state}")
-                elif state == "waiting" and name not in self._told and time.monotonic() - self._began >= TELL_WHY_S:
+                elif (
+                    state == "waiting" and name not in self._explained and time.monotonic() - self._began >= TELL_WHY_S
+                ):
                     self._cli.message(f"{short(name)} is waiting: {chosen[name]['reason']}")
-                    self._told.add(name)
+                    self._explained.add(name)
         self._seen = states
 
     def _in_place(self, states: dict[str, str]) -> None:

@@ -137,11 +137,11 @@ def exit_page() -> str:
     return "\n\n".join(["# Exit codes", _WRITTEN, text, table, _AS_DATA]) + "\n"
 
 
-def write(folder: Path) -> None:
+def write(directory: Path) -> None:
     """Write both pages into a checkout."""
     for name, text in ((COMMANDS_FILE, command_page()), (EXITS_FILE, exit_page())):
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text, encoding="utf-8")
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text, encoding="utf-8")
 
 
 if __name__ == "__main__":

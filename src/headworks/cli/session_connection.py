@@ -42,7 +42,7 @@ class SessionConnection:
         self.ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._client, self._hear, self._tell = client, hear, tell
         self._token, self._folder = "", current_folder()
-        self._asked: dict[str, tuple[str, asyncio.Future[int]]] = {}  # by ID: input line and exit status
+        self._pending: dict[str, tuple[str, asyncio.Future[int]]] = {}  # by ID: input line and exit status
         self._number = 0
         self._names: asyncio.Future[Message] | None = None
         self._writer: asyncio.StreamWriter
@@ -86,7 +86,7 @@ class SessionConnection:
             writer.close()
             raise Unavailable("cannot reach the session: connection closed")
         self._writer = writer
-        for id, (text, _) in self._asked.items():
+        for id, (text, _) in self._pending.items():
             self._send({"do": text, "id": id})
         return reader
 
@@ -113,7 +113,7 @@ class SessionConnection:
         finally:
             if not self.ended.done():
                 self.ended.set_result(reason)
-            for _, result in self._asked.values():
+            for _, result in self._pending.values():
                 if not result.done():
                     result.set_result(Unavailable.exit_code)
 
@@ -121,7 +121,7 @@ class SessionConnection:
         if "bye" in message:
             self.ended.set_result(message["bye"])
         elif "over" in message:
-            _, result = self._asked.pop(message["of"], ("", None))
+            _, result = self._pending.pop(message["of"], ("", None))
             if result is not None and not result.done():
                 result.set_result(message["over"])
         elif "names" in message:
@@ -134,7 +134,7 @@ class SessionConnection:
         """Execute a line and return its exit status."""
         self._number, text = self._number + 1, text.strip()
         id, result = f"{self.id}-{self._number}", asyncio.get_running_loop().create_future()
-        self._asked[id] = (text, result)
+        self._pending[id] = (text, result)
         self._send({"do": text, "id": id})
         return int(await result)
 

@@ -22,8 +22,6 @@ from headworks.cli.context import CliContext
 from headworks.cli.session_connection import SessionConnection
 from headworks.home import Layout
 
-STARTERS = (":", "every", "in", "at")  # words that are followed by a command
-
 
 class LineDropped(Exception):
     """Ctrl-C at the prompt discards the line. KeyboardInterrupt would propagate through asyncio and end the session."""

@@ -24,9 +24,9 @@ _SWITCHES = frozenset(
 _FLOAT = re.compile(r"-?[0-9]+\.[0-9]+")
 
 
-def yaml_lines(answer: Mapping[str, Any]) -> list[str]:
+def yaml_lines(response: Mapping[str, Any]) -> list[str]:
     """Serialize a response that consists of JSON types."""
-    return list(_map(answer, 0)) if answer else ["{}"]
+    return list(_map(response, 0)) if response else ["{}"]
 
 
 def _map(entries: Mapping[str, Any], indent: int) -> Iterator[str]:

@@ -238,13 +238,13 @@ class Client:
         """Return the internal counters of the system process."""
         return self.call("GET", "/v1/debug/state")
 
-    def logs(self, names: Sequence[str] = (), **wanted: Any) -> Iterator[Line]:
-        """Read log lines in chronological order, even if the platform is down. `wanted` takes `LogQuery` fields."""
+    def logs(self, names: Sequence[str] = (), **filters: Any) -> Iterator[Line]:
+        """Read log lines in chronological order, even if the platform is down. `filters` takes `LogQuery` fields."""
         from headworks.host.output.reader import LogQuery, read_logs
 
         chosen = self._resolve_for_output(names) if names else ()
-        wanted["run"] = wanted.get("run") or named_run(names, chosen)
-        return read_logs(self.home, chosen, LogQuery(**wanted))
+        filters["run"] = filters.get("run") or named_run(names, chosen)
+        return read_logs(self.home, chosen, LogQuery(**filters))
 
     def _resolve_for_output(self, words: Sequence[str]) -> tuple[str, ...]:
         """Resolve names to the instances whose logs to read, even if the platform is down."""
@@ -273,24 +273,24 @@ class Client:
         stream: str = "",
         level: str = "",
         redact: Redactor | None = None,
-        **place: Any,
+        **position: Any,
     ) -> LogPart:
         """Read a page of an instance's log (`hw.log_part/1`).
 
         Like `GET /v1/logs/{name}`, but reads the files directly to keep load off the system process. `redact` removes
-        secrets first. `place` takes before, after, since and limit.
+        secrets first. `position` takes before, after, since and limit.
         """
         from msgspec import to_builtins
 
         from headworks.host.output.pages import LogRange, part_query, read_part
 
         if "@" in instance:
-            query = {"find": find or None, "stream": stream or None, "level": level or None, **place}
+            query = {"find": find or None, "stream": stream or None, "level": level or None, **position}
             query["redacted"] = 1  # secrets never leave a node, so a remote search must not match them either
             return self.fetch(LogPart, "GET", f"/v1/logs/{quote(instance, errors=ANY_BYTES)}", None, node=None, **query)
         instance = self._expand(instance)[0]
         page: LogPart = to_builtins(
-            read_part(self.home, instance, part_query(find, stream, level, redact), LogRange(**place))
+            read_part(self.home, instance, part_query(find, stream, level, redact), LogRange(**position))
         )
         return page
 
@@ -302,11 +302,11 @@ class Client:
         stream: str = "",
         level: str = "",
         redact: Redactor | None = None,
-        **place: Any,
+        **position: Any,
     ) -> Answer:
         """Return the newest matching lines of each instance (`hw.log_search/1`).
 
-        Like `GET /v1/search`, but reads the files directly. `place` takes cursor and limit.
+        Like `GET /v1/search`, but reads the files directly. `position` takes cursor and limit.
         """
         from msgspec import to_builtins
 
@@ -314,7 +314,7 @@ class Client:
         from headworks.host.output.search import search
 
         chosen = {instance for name in names for instance in self._expand(name)}
-        matches = search(self.home, chosen, part_query(find, stream, level, redact), **place)
+        matches = search(self.home, chosen, part_query(find, stream, level, redact), **position)
         return dict(to_builtins(matches))
 
     def log_lines(
@@ -406,10 +406,10 @@ def name_of(unit: UnitShape) -> str:
     return name if unit.get("here", True) else on_node(name, unit["node"])
 
 
-def request_of(answer: Mapping[str, Any]) -> Request:
+def request_of(response: Mapping[str, Any]) -> Request:
     """Extract the single request from a `hw.requests/1` or `hw.request/1` response."""
-    listed = answer.get("requests")
-    return cast(Request, listed[0] if isinstance(listed, list) else answer)
+    listed = response.get("requests")
+    return cast(Request, listed[0] if isinstance(listed, list) else response)
 
 
 class SystemWait:
@@ -418,7 +418,7 @@ class SystemWait:
     def __init__(self, home: Path, away_s: float, tell: Callable[[Unavailable], object]) -> None:
         self._home, self._away_s, self._tell = home, away_s, tell
         self._began = time.monotonic()
-        self._told = False
+        self._has_reported = False
         self.over = False  # the wait has ended with an error
 
     def refused(self, error: Unavailable) -> None:
@@ -444,6 +444,6 @@ class SystemWait:
         if not may_recover or waited_s >= wait_s:
             self.over = True
             raise reason from None
-        if waited_s >= TELL_S and not self._told:
-            self._told = True
+        if waited_s >= TELL_S and not self._has_reported:
+            self._has_reported = True
             self._tell(reason)

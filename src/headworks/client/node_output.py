@@ -54,9 +54,9 @@ class Source(NamedTuple):
 class NodeOutput:
     """A log stream from another node. Connects on construction, and raises Unavailable if there is no response."""
 
-    def __init__(self, identity: Identity, source: Source, wanted: Wanted) -> None:
+    def __init__(self, identity: Identity, source: Source, filters: Wanted) -> None:
         self.source, self._identity, self._received = source, identity, bytearray()
-        body = json.dumps({**wanted, "names": source.names}).encode()
+        body = json.dumps({**filters, "names": source.names}).encode()
         message = http_client.request("POST", "/v1/nodes/output", body)
         try:
             self._socket = open_tls(context_of(identity), identity.platform, source.node, source.open_s)
@@ -130,12 +130,12 @@ class NodeOutput:
 
 
 def open_all(
-    identity: Identity, sources: Sequence[Source], wanted: Wanted
+    identity: Identity, sources: Sequence[Source], filters: Wanted
 ) -> tuple[list[NodeOutput], dict[Source, Error]]:
     """Connect to several nodes concurrently. Returns the open streams, and the error of each source that failed."""
     opened, failed = list[NodeOutput](), dict[Source, Error]()
     with ThreadPoolExecutor(max(1, len(sources))) as threads:
-        futures = {source: threads.submit(NodeOutput, identity, source, wanted) for source in sources}
+        futures = {source: threads.submit(NodeOutput, identity, source, filters) for source in sources}
     for source, future in futures.items():
         try:
             opened.append(future.result())
@@ -144,7 +144,7 @@ def open_all(
     return opened, failed
 
 
-def all_lines(home: Path, instance: str, addresses: Mapping[str, str], *, find: str, **wanted: Any) -> Iterator[Line]:
+def all_lines(home: Path, instance: str, addresses: Mapping[str, str], *, find: str, **filters: Any) -> Iterator[Line]:
     """Yield the lines of a remote instance that contain `find`, ignoring case."""
     (name, node), identity = split_node(instance), load(home)
     if identity is None or node not in addresses:
@@ -153,7 +153,7 @@ def all_lines(home: Path, instance: str, addresses: Mapping[str, str], *, find: 
         )
     grep = f"(?i:{re.escape(find)})" if find else None
     with closing(
-        NodeOutput(identity, Source(Peer(node, addresses[node]), (name,)), {**wanted, "grep": grep})
+        NodeOutput(identity, Source(Peer(node, addresses[node]), (name,)), {**filters, "grep": grep})
     ) as output:
         yield from output.past()
 
@@ -183,9 +183,9 @@ class AllFollower:
     """
 
     def __init__(
-        self, own: Follower | None, identity: Identity, sources: Sequence[Source], wanted: Wanted, tell: Tell
+        self, own: Follower | None, identity: Identity, sources: Sequence[Source], filters: Wanted, tell: Tell
     ) -> None:
-        self._own, self._identity, self._wanted, self._tell = own, identity, {**wanted, "follow": True}, tell
+        self._own, self._identity, self._wanted, self._tell = own, identity, {**filters, "follow": True}, tell
         self._newest = dict[str, int]()  # by instance: the offset of its last line
         self._last_at = dict[str, float]()  # by node: the time of its last line
         self._found = SimpleQueue[NodeOutput]()  # reconnected nodes

@@ -27,13 +27,13 @@ PROCESSES = "processes"
 UNITS = "units"
 
 
-def health(home: Path, reason: str, wanted: str | None = None) -> dict[str, Any]:
-    """The report, or only its component `wanted`. Raises Unavailable if no part of the platform is running."""
+def health(home: Path, reason: str, part_id: str | None = None) -> dict[str, Any]:
+    """The report, or only its component `part_id`. Raises Unavailable if no part of the platform is running."""
     units = offline.units(home, reason)["units"]
     boot = pid_of(home)
     parts = [_processes(boot, reason), *_machine(home, boot), _units(units)]
     whole = group("", "platform", parts, "")
-    shown = [_named(whole.parts, wanted)] if wanted else whole.parts
+    shown = [_named(whole.parts, part_id)] if part_id else whole.parts
     report = HealthReport(shown_name(home), time.time(), whole.state, whole.reason, counts=whole.counts, parts=shown)
     return {**msgspec.to_builtins(report), "stale": reason}
 

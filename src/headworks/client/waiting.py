@@ -31,10 +31,10 @@ def retry_unavailable(client: Client, call: Callable[[], T], *, away_s: float = 
             time.sleep(0.1)
 
 
-def trouble_of(answer: Mapping[str, Any]) -> str:
+def trouble_of(response: Mapping[str, Any]) -> str:
     """The reason in an API response why the platform cannot persist its state, or an empty string."""
-    store = answer.get("store")
-    return str(answer.get("trouble") or (store.get("trouble") if isinstance(store, dict) else "") or "")
+    store = response.get("store")
+    return str(response.get("trouble") or (store.get("trouble") if isinstance(store, dict) else "") or "")
 
 
 def check_writable(units: Mapping[str, Any], hint: str) -> None:

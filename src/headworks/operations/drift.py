@@ -46,8 +46,8 @@ STARTED_S = 10.0  # a younger process may not have recorded its code digest yet
 def warn_of_edits(report: Reporter, client: Client) -> None:
     """Warn about unapplied edits. An unreachable platform is left for the command itself to report."""
     with suppress(Error):
-        answer: Platform = Client(client.home, read_s=2.0).fetch(Platform, "GET", "/v1/platform")
-        if text := edited(client.home, answer["digest"]):
+        response: Platform = Client(client.home, read_s=2.0).fetch(Platform, "GET", "/v1/platform")
+        if text := edited(client.home, response["digest"]):
             report(text, "yellow")
 
 

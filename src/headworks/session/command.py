@@ -60,7 +60,7 @@ class CommandContext:
 class Command:
     """A running command."""
 
-    def __init__(self, text: str, place: CommandContext, extra: Mapping[str, str], on_output: OnOutput) -> None:
+    def __init__(self, text: str, context: CommandContext, extra: Mapping[str, str], on_output: OnOutput) -> None:
         words = None if text.startswith("!") else _builtins(text)
         self._on_output = on_output
         self._pipes: dict[int, tuple[str, codecs.IncrementalDecoder]] = {}
@@ -69,7 +69,7 @@ class Command:
         old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})  # the child unblocks it when ready
         self.pid = os.fork()
         if self.pid == 0:
-            _run_child(text, words, place, {**place.environment(), **extra}, (pipes["out"][1], pipes["err"][1]))
+            _run_child(text, words, context, {**context.environment(), **extra}, (pipes["out"][1], pipes["err"][1]))
         signal.pthread_sigmask(signal.SIG_SETMASK, old_mask)
         with suppress(OSError):
             os.setpgid(self.pid, self.pid)  # set in both processes to avoid a race

@@ -34,10 +34,10 @@ class Executor:
     on completion.
     """
 
-    def __init__(self, state: SessionState, words: Builtins, place: CommandContext) -> None:
+    def __init__(self, state: SessionState, words: Builtins, context: CommandContext) -> None:
         self.on_output: Callable[[SessionRequest, str, str], None] = lambda request, stream, text: None
         self.over: Callable[[SessionRequest], None] = lambda request: None
-        self._state, self._builtins, self._place = state, words, place
+        self._state, self._builtins, self._place = state, words, context
         self._line: deque[str] = deque(queued.id for queued in state.requests.values() if queued.status == "waiting")
         self._come = asyncio.Event()
         self._now: tuple[str, Command] | None = None

@@ -46,12 +46,12 @@ Message = dict[str, Any]
 class Frontend:
     """The session's end of the socket."""
 
-    def __init__(self, place: CommandContext, token: str) -> None:
+    def __init__(self, context: CommandContext, token: str) -> None:
         self.gone: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self.ask: Callable[[str, str], SessionRequest]
         self.cancel: Callable[[], None]
         self.names: Callable[[], Awaitable[Message]]
-        self._place, self._token = place, token
+        self._place, self._token = context, token
         self._writer: asyncio.StreamWriter | None = None
         self._served: set[asyncio.Task[Any]] = set()
         self._leaving = asyncio.get_running_loop().call_later(FIRST_S, self.announce_end, "no client connected")

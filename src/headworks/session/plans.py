@@ -106,12 +106,12 @@ def trigger(id: str, watch: Watch, seen: dict[str, int]) -> Trigger:
     return Trigger(id, watch.when, watch.text, watch.kind, watch.about, watch.word, seen)
 
 
-def is_hit(one: Trigger, event: Mapping[str, Any]) -> bool:
+def is_hit(trigger: Trigger, event: Mapping[str, Any]) -> bool:
     """Whether an event (an entry of `hw.events/1`) matches the trigger."""
-    kinds = KINDS.get(one.word, ()) if one.kind == "unit" else (one.word,)
-    return event["kind"] in kinds and (not one.about or one.about in spellings(str(event["about"])))
+    kinds = KINDS.get(trigger.word, ()) if trigger.kind == "unit" else (trigger.word,)
+    return event["kind"] in kinds and (not trigger.about or trigger.about in spellings(str(event["about"])))
 
 
-def matches(one: Trigger, line: bytes) -> bool:
+def matches(trigger: Trigger, line: bytes) -> bool:
     """Whether a log line matches the trigger."""
-    return finds(re.compile(one.word.encode()), line)
+    return finds(re.compile(trigger.word.encode()), line)

@@ -156,12 +156,12 @@ class Scheduler:
     def _triggers(self, *kinds: str) -> list[Trigger]:
         return [trigger for trigger in self._state.triggers.values() if trigger.kind in kinds]
 
-    def hit(self, trigger: Trigger, place: str, seen: dict[str, int], cause: dict[str, Any] | None = None) -> None:
+    def hit(self, trigger: Trigger, source: str, seen: dict[str, int], cause: dict[str, Any] | None = None) -> None:
         """Queue the trigger's request, then save its position. A crash in between repeats the same request ID."""
         if trigger.id not in self._state.triggers:  # dropped meanwhile
             return
         now = self._clock.now().wall
-        name = f"{self._session}-{trigger.id}-{place}"
+        name = f"{self._session}-{trigger.id}-{source}"
         self._ask(SessionRequest(name, trigger.do, trigger.id, now, deadline_s=PLANNED_S_MAX, **(cause or {})))
         current = self._state.triggers[trigger.id]
         updated = msgspec.structs.replace(current, seen={**current.seen, **seen}, fired=current.fired + 1)

@@ -85,8 +85,8 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
     from headworks.cli.alert_list import lines_of
 
     body = {"note": note, "release": release}
-    answer = cli.client().fetch(AlertShape, "POST", f"/v1/alerts/{quote(name, errors=ANY_BYTES)}", body)
-    cli.show(answer, lines_of, lambda entry: [entry["about"]])
+    response = cli.client().fetch(AlertShape, "POST", f"/v1/alerts/{quote(name, errors=ANY_BYTES)}", body)
+    cli.show(response, lines_of, lambda entry: [entry["about"]])
 
 
 @alert.command()

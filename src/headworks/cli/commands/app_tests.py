@@ -64,11 +64,11 @@ def test(cli: CliContext, source: str, units: tuple[str, ...], deployed: bool, t
         tested = run_tests(
             replace(app_source, path=path, deadline=deadline), platform_context(client), Listener(cli.message), units
         )
-    answer: Answer = {
+    response: Answer = {
         "schema": "hw.test/1", "app": tested.app, "release": tested.release, "source": app_source.origin,
         "commands": tested.commands, "units": dict(tested.units),
     }  # fmt: skip
-    cli.show(answer, lambda shown, _: _result(shown), lambda shown: [shown["release"]])
+    cli.show(response, lambda shown, _: _result(shown), lambda shown: [shown["release"]])
 
 
 def _current_release(client: Client, app: str) -> Source:
@@ -90,9 +90,9 @@ def _current_release(client: Client, app: str) -> Source:
     return Source(path, str(path), origin="current release", app=app, release=release, is_release=True)
 
 
-def _result(answer: Answer) -> list[str]:
-    outcome = "passed its tests" if answer["commands"] else "has no tests (no `test:` in app.yaml)"
-    lines = [f"{answer['app']} {answer['release']} ({source_label(answer['source'])}) {outcome}"]
-    if any(answer["units"].values()):
-        lines += [f"  {name}: {'passed' if count else 'no tests'}" for name, count in answer["units"].items()]
+def _result(response: Answer) -> list[str]:
+    outcome = "passed its tests" if response["commands"] else "has no tests (no `test:` in app.yaml)"
+    lines = [f"{response['app']} {response['release']} ({source_label(response['source'])}) {outcome}"]
+    if any(response["units"].values()):
+        lines += [f"  {name}: {'passed' if count else 'no tests'}" for name, count in response["units"].items()]
     return lines

@@ -35,8 +35,8 @@ def set_variables(cli: CliContext, app: str, variables: tuple[str, ...], unset: 
         raise NotFound(f"cannot find the deployed app {app!r}", hint="for a new one, use `hw deploy --var NAME=VALUE`")
     if not changes:
         lines = [without_controls(f"{name}={value}") for name, value in installation.vars.items()]
-        answer = {"schema": "hw.installation/1", "source": "", "vars": {}, **msgspec.to_builtins(installation)}
-        cli.show(answer, lambda *_: lines or [f"{app} has only the variables of its app.yaml"])
+        response = {"schema": "hw.installation/1", "source": "", "vars": {}, **msgspec.to_builtins(installation)}
+        cli.show(response, lambda *_: lines or [f"{app} has only the variables of its app.yaml"])
     elif (result := deployment.redeploy(Listener(cli.message), client, app, changes)) is not None:
         show_result(cli, result)
     else:

@@ -72,9 +72,9 @@ def app_name(*, required: bool = True, metavar: str | None = None) -> Callable[[
     return click.argument("app", required=required, metavar=metavar, callback=_checked, shell_complete=_known_apps)
 
 
-def target(app: str, what: str) -> str:
+def target(app: str, resource: str) -> str:
     """The API path of one of an app's resources."""
-    return f"/v1/apps/{app}/{what}"
+    return f"/v1/apps/{app}/{resource}"
 
 
 @click.group("app")
@@ -92,7 +92,7 @@ def list_apps(cli: CliContext) -> None:
     )
 
 
-def app_table(answer: Apps, display: Display) -> list[str]:
+def app_table(response: Apps, display: Display) -> list[str]:
     """`hw.apps/1` as a table."""
     rows = [
         [
@@ -102,19 +102,19 @@ def app_table(answer: Apps, display: Display) -> list[str]:
             _nodes(app),
             _state(app),
         ]
-        for app in answer["apps"]
+        for app in response["apps"]
     ]
-    rows += [_candidate(app, {row[0] for row in rows}) for app in answer.get("candidates", ())]
+    rows += [_candidate(app, {row[0] for row in rows}) for app in response.get("candidates", ())]
     if not rows:
         return ["no apps"]
     head = ["APP", "RELEASE", "UNITS", "NODES", "STATE"]
     if not any(row[3] for row in rows):
         head, rows = [*head[:3], head[4]], [[*row[:3], row[4]] for row in rows]
     reasons = [
-        f"{app['name']}/{name}: {reason}" for app in answer["apps"] for name, reason in app.get("reasons", {}).items()
+        f"{app['name']}/{name}: {reason}" for app in response["apps"] for name, reason in app.get("reasons", {}).items()
     ]
-    reasons += [note for app in answer["apps"] for note in (*_missing_notes(app), *_node_notes(app))]
-    reasons += _stale_notes([app for app in answer["apps"] if app["release"]])
+    reasons += [note for app in response["apps"] for note in (*_missing_notes(app), *_node_notes(app))]
+    reasons += _stale_notes([app for app in response["apps"] if app["release"]])
     return [*columns(head, rows, display), *([""] if reasons else []), *reasons]
 
 
@@ -206,9 +206,9 @@ def start_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
     Restores the app's services to their previous state and resumes its schedules. A candidate is an archive in the apps
     directory that has not been deployed yet.
     """
-    answer = cli.client().fetch(Apps, "GET", "/v1/apps")
-    known = {entry["name"] for entry in answer["apps"]}
-    matches = (entry for entry in answer.get("candidates", ()) if app in (entry["app"], Path(entry["path"]).name))
+    response = cli.client().fetch(Apps, "GET", "/v1/apps")
+    known = {entry["name"] for entry in response["apps"]}
+    matches = (entry for entry in response.get("candidates", ()) if app in (entry["app"], Path(entry["path"]).name))
     if app not in known and (candidate := next(matches, None)) is not None:
         from headworks.cli.commands.deploy import deploy_candidate
 
@@ -287,8 +287,8 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
     if control is not None and (release is not None or options["only_plan"]):
         raise Refused(f"cannot combine --{control} with RELEASE or --plan", hint=f"run `hw upgrade {app} --{control}`")
     if control == "pause":
-        answer = cli.client().fetch(Upgrade, "POST", target(app, "upgrade"), {"control": control})
-        cli.show(answer, lambda shown, _: [f"the deployment of {app} {shown['to']} is paused"])
+        response = cli.client().fetch(Upgrade, "POST", target(app, "upgrade"), {"control": control})
+        cli.show(response, lambda shown, _: [f"the deployment of {app} {shown['to']} is paused"])
         return
     _change(cli, app, "upgrade", {"control": control} if control else body, options)
 
@@ -306,8 +306,8 @@ def _wait(cli: CliContext, app: str, release: str | None, timeout_s: float | Non
     match = next((entry for entry in reversed(history) if release in (None, entry["name"], str(entry["number"]))), None)
     if match is None:
         raise NotFound(f"cannot find {app} {release}", hint=f"run `hw releases {app}` to list releases")
-    answer = {"schema": "hw.release/1", "app": app, **match}
-    cli.show(answer, lambda *_: [_outcome_line(app, match)], lambda _: [match["name"]])
+    response = {"schema": "hw.release/1", "app": app, **match}
+    cli.show(response, lambda *_: [_outcome_line(app, match)], lambda _: [match["name"]])
     if match["state"] != "current":
         raise click.exceptions.Exit(Exit.ROLLED_BACK if match["state"] == "rolled back" else Exit.FAILED)
     wait_for_revocation(Listener(cli.message), client, app, deadline)
@@ -387,13 +387,13 @@ def _follow(cli: CliContext, client: Client, deployment: Upgrade, timeout_s: flo
     _check_nodes(cli, client, deployment["app"])
 
 
-def plan_lines(answer: Upgrade, display: Display) -> list[str]:
+def plan_lines(response: Upgrade, display: Display) -> list[str]:
     """`hw.upgrade/1` as a table of the changes in each wave, with their reasons."""
     from headworks.cli.commands.configuration import STEP_COLOURS
 
-    head = f"{answer['app']}: {answer['from'] or 'nothing'} → {answer['to']}"
+    head = f"{response['app']}: {response['from'] or 'nothing'} → {response['to']}"
     rows = []
-    for number, wave in enumerate(answer["waves"], start=1):
+    for number, wave in enumerate(response["waves"], start=1):
         for change in wave["changes"]:
             step = display.paint(change["step"], STEP_COLOURS[change["step"]])
             rows.append([str(number), step, without_app(change["unit"]), "; ".join(change["why"])])
@@ -411,13 +411,13 @@ def releases(cli: CliContext, app: str) -> None:
     """
     installed = versions_of(cli.home) if app == OF_PLATFORM else None
     if installed is not None:  # works even if the platform is down or runs an older version
-        answer = cast(Releases, {"schema": "hw.releases/1", "app": app, "releases": platform_history(installed)})
+        response = cast(Releases, {"schema": "hw.releases/1", "app": app, "releases": platform_history(installed)})
     else:
-        answer = cli.client().fetch(Releases, "GET", target(app, "releases"))
-    cli.show(answer, release_table, lambda shown: [entry["name"] for entry in shown["releases"]])
+        response = cli.client().fetch(Releases, "GET", target(app, "releases"))
+    cli.show(response, release_table, lambda shown: [entry["name"] for entry in shown["releases"]])
 
 
-def release_table(answer: Releases, display: Display) -> list[str]:
+def release_table(response: Releases, display: Display) -> list[str]:
     """`hw.releases/1` as a table."""
     rows = [
         [
@@ -428,10 +428,10 @@ def release_table(answer: Releases, display: Display) -> list[str]:
             _release_state(release, display),
             short_names(release["reason"].rpartition("\n")[2]) or source_label(release["source"]),
         ]
-        for release in answer["releases"]
+        for release in response["releases"]
     ]
     head = ["NUMBER", "RELEASE", "AT", "BY", "STATE", "DETAILS"]
-    if any(nodes := [", ".join(release.get("nodes", ())) for release in answer["releases"]]):
+    if any(nodes := [", ".join(release.get("nodes", ())) for release in response["releases"]]):
         for row, cell in zip([head, *rows], ["NODES", *nodes], strict=True):
             row.insert(-1, cell)
     return columns(head, rows, display)
@@ -465,11 +465,11 @@ def versions(cli: CliContext) -> None:
         if installed
         else []
     )
-    answer: Answer = {
+    response: Answer = {
         "schema": "hw.versions/1", "headworks": running or client.platform()["version"], "others": others,
         "note": note(installed), "command": headworks.__version__, "apps": apps, "plugins": _plugins(cli.home),
     }  # fmt: skip
-    cli.show(answer, version_table, lambda shown: [f"{entry['name']} {entry['release']}" for entry in shown["apps"]])
+    cli.show(response, version_table, lambda shown: [f"{entry['name']} {entry['release']}" for entry in shown["apps"]])
 
 
 def _plugins(home: Path) -> list[Answer]:
@@ -492,19 +492,19 @@ def _versions_of(client: Client, app: AppShape) -> Answer:
     }  # fmt: skip
 
 
-def version_table(answer: Answer, display: Display) -> list[str]:
+def version_table(response: Answer, display: Display) -> list[str]:
     """`hw.versions/1` as a table."""
-    rows = [["headworks", answer["headworks"], "", " ".join(answer["others"])]]
-    for app in answer["apps"]:
+    rows = [["headworks", response["headworks"], "", " ".join(response["others"])]]
+    for app in response["apps"]:
         others = ", ".join(f"{name} ({app['digests'][name][:DIGEST_DIGITS]})" for name in app["others"])
         rows.append([app["name"], app["release"], app["digest"][:DIGEST_DIGITS], others])
     table = columns(["APP", "RELEASE", "DIGEST", "OTHERS"], rows, display)
-    if answer["plugins"]:
+    if response["plugins"]:
         from headworks.cli.commands.plugin import plugin_table
 
-        table += ["", *plugin_table(answer, display)]
-    table += [line for app in answer["apps"] for line in _node_notes(app)]
-    return [*table, *filter(None, [answer["note"]]), *_stale_notes(answer["apps"])]
+        table += ["", *plugin_table(response, display)]
+    table += [line for app in response["apps"] for line in _node_notes(app)]
+    return [*table, *filter(None, [response["note"]]), *_stale_notes(response["apps"])]
 
 
 def _stale_notes(apps: Sequence[Mapping[str, Any]]) -> list[str]:

@@ -81,15 +81,15 @@ def backup(cli: CliContext, /, file: str | None, **options: Any) -> None:
     if not (cli.home / Layout.RUNTIME).is_dir():
         raise not_running(cli.home)
     if file is None:
-        answer = _offsite(cli, options)
+        response = _offsite(cli, options)
     elif file == "-":
-        answer = _to_stdout(cli, options)
+        response = _to_stdout(cli, options)
     else:
-        answer = _to_file(cli, file, keep_s, options)
-    if answer is None:
+        response = _to_file(cli, file, keep_s, options)
+    if response is None:
         return
-    print_gaps(cli, answer)
-    if not answer["complete"]:
+    print_gaps(cli, response)
+    if not response["complete"]:
         advice = "keep data in `${data_dir}`, repair failing servers, and exclude expendable files"
         cli.message(f"the backup is incomplete; {advice}", "red")
         raise click.exceptions.Exit(Exit.UNMET)
@@ -112,12 +112,12 @@ def _to_file(cli: CliContext, file: str, keep_s: float | None, options: dict[str
             raise Refused(f"cannot back up into {file}: it is not a directory", hint=hint)
         raise Refused(f"cannot back up into {file}: the directory does not exist", hint="create it, or mount its disk")
     settings = {name: options[name] for name in ("overwrite", "exclude")}
-    answer = back_up(home.absolute(), target.absolute(), progress=Progress(cli.message), **settings)
+    response = back_up(home.absolute(), target.absolute(), progress=Progress(cli.message), **settings)
     removed = [str(path) for path in remove_old(target.absolute(), platform, keep, keep_s, timeline_of(home).now())]
-    cli.show({**answer, "removed": removed}, backup_lines, lambda shown: [shown["file"]])
-    if "spared" in answer:
-        cli.message(f"the archive from before the first incomplete one is kept as {answer['spared']}", "yellow")
-    return answer
+    cli.show({**response, "removed": removed}, backup_lines, lambda shown: [shown["file"]])
+    if "spared" in response:
+        cli.message(f"the archive from before the first incomplete one is kept as {response['spared']}", "yellow")
+    return response
 
 
 def _to_stdout(cli: CliContext, options: dict[str, Any]) -> Answer:
@@ -127,9 +127,9 @@ def _to_stdout(cli: CliContext, options: dict[str, Any]) -> Answer:
         raise Refused("cannot write an archive to a terminal", hint="redirect stdout, or specify a file")
     if not cli.is_person or options["keep"] or options["keep_for"]:
         raise click.UsageError("`-` cannot be combined with --json, --output, --keep or --keep-for")
-    answer = back_up_to_stream(cli.home.absolute(), sys.stdout.buffer, options["exclude"], Progress(cli.message))
-    cli.message(f"saved {_subject(answer)}: {content(answer)}")
-    return answer
+    response = back_up_to_stream(cli.home.absolute(), sys.stdout.buffer, options["exclude"], Progress(cli.message))
+    cli.message(f"saved {_subject(response)}: {content(response)}")
+    return response
 
 
 def _offsite(cli: CliContext, options: dict[str, Any]) -> Answer | None:
@@ -161,12 +161,12 @@ def _offsite(cli: CliContext, options: dict[str, Any]) -> Answer | None:
         from headworks.operations.offsite.shipping import Postponed, ship
 
         try:
-            answer = ship(home, offsite, progress, force=options["force"])
+            response = ship(home, offsite, progress, force=options["force"])
         except Postponed as reason:
             cli.message(f"postponed: {reason}")
             return None
-        cli.show(answer, _shipped_lines, lambda shown: [shown["snapshot"]])
-        return answer
+        cli.show(response, _shipped_lines, lambda shown: [shown["snapshot"]])
+        return response
     return None
 
 
@@ -181,10 +181,10 @@ def _keep_s(text: str | None) -> float | None:
 def show_backups(cli: CliContext, cuts: list[Answer]) -> None:
     """Print the backups of a repository, oldest first."""
 
-    def lines(answer: Answer, display: Display) -> list[str]:
+    def lines(response: Answer, display: Display) -> list[str]:
         rows = [
             [cut["id"], exact_time(cut["at"]), size(cut["size_bytes"]), "complete" if cut["complete"] else "INCOMPLETE"]
-            for cut in answer["backups"]
+            for cut in response["backups"]
         ]
         return columns(["ID", "TIME", "SIZE", "STATE"], rows, display)
 
@@ -192,13 +192,13 @@ def show_backups(cli: CliContext, cuts: list[Answer]) -> None:
     cli.show({"schema": "hw.backups/1", "backups": backups}, lines, lambda shown: [cut["id"] for cut in backups])
 
 
-def print_gaps(cli: CliContext, answer: Answer) -> None:
+def print_gaps(cli: CliContext, response: Answer) -> None:
     """List the data that a backup lacks, or holds as of another time."""
     for expected, label, colour in ((True, "skipped", ""), (False, "not saved", "red")):
-        omissions = [omission for omission in answer["omitted"] if omission["expected"] is expected]
+        omissions = [omission for omission in response["omitted"] if omission["expected"] is expected]
         _print_list(cli, [f"{label}: {omission['name']} ({omission['reason']})" for omission in omissions], colour)
-    _print_list(cli, [f"changed during the copy: {name}" for name in answer["changed"]], "red")
-    later = [(name, max(0.0, at - answer["at"])) for name, at in answer["saved_at"].items()]
+    _print_list(cli, [f"changed during the copy: {name}" for name in response["changed"]], "red")
+    later = [(name, max(0.0, at - response["at"])) for name, at in response["saved_at"].items()]
     _print_list(cli, [f"saved {delay_s:.1f} s after the rest: {name}" for name, delay_s in later], "yellow")
 
 
@@ -214,32 +214,32 @@ def exact_time(at: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at))
 
 
-def backup_lines(answer: Answer, display: Display) -> list[str]:
+def backup_lines(response: Answer, display: Display) -> list[str]:
     """A summary of `hw.backup/1`."""
-    saved = f"saved {_subject(answer)} in {answer['file']} ({size(answer['size_bytes'])}): {content(answer)}"
-    return [saved, *(f"removed {path}" for path in answer["removed"])]
+    saved = f"saved {_subject(response)} in {response['file']} ({size(response['size_bytes'])}): {content(response)}"
+    return [saved, *(f"removed {path}" for path in response["removed"])]
 
 
-def _shipped_lines(answer: Answer, display: Display) -> list[str]:
-    sizes = f"{size(answer['size_bytes'])}, {size(answer['added_bytes'])} changed"
-    return [f"saved {_subject(answer)} off-site as {answer['snapshot']} ({sizes}): {content(answer)}"]
+def _shipped_lines(response: Answer, display: Display) -> list[str]:
+    sizes = f"{size(response['size_bytes'])}, {size(response['added_bytes'])} changed"
+    return [f"saved {_subject(response)} off-site as {response['snapshot']} ({sizes}): {content(response)}"]
 
 
-def _drill_lines(answer: Answer, display: Display) -> list[str]:
-    backup = f"{answer['snapshot']} of {clock(answer['at'], now=display.now)} ({size(answer['size_bytes'])})"
-    lines = [f"restored {backup} in a drill; the store and {many(len(answer['topics']), 'topic')} are intact"]
-    for label, units in (("started", answer["started"]), ("restored but not started", answer["not_started"])):
+def _drill_lines(response: Answer, display: Display) -> list[str]:
+    backup = f"{response['snapshot']} of {clock(response['at'], now=display.now)} ({size(response['size_bytes'])})"
+    lines = [f"restored {backup} in a drill; the store and {many(len(response['topics']), 'topic')} are intact"]
+    for label, units in (("started", response["started"]), ("restored but not started", response["not_started"])):
         lines += [f"{label}: {', '.join(map(short, units))}"] if units else []
     return lines
 
 
-def _subject(answer: Answer) -> str:
-    return str(answer["platform"]) if answer["complete"] else f"an INCOMPLETE backup of {answer['platform']}"
+def _subject(response: Answer) -> str:
+    return str(response["platform"]) if response["complete"] else f"an INCOMPLETE backup of {response['platform']}"
 
 
-def content(answer: Answer) -> str:
+def content(response: Answer) -> str:
     """A summary of a backup's content."""
-    counts = [many(len(answer[name]), name[:-1]) for name in ("topics", "apps", "secrets")]
-    counts += [many(len(answer[name]), name[:-1]) for name in ("snapshots", "dumps") if answer[name]]
-    is_external = any(omission["name"] == "shared store" for omission in answer["omitted"])
+    counts = [many(len(response[name]), name[:-1]) for name in ("topics", "apps", "secrets")]
+    counts += [many(len(response[name]), name[:-1]) for name in ("snapshots", "dumps") if response[name]]
+    is_external = any(omission["name"] == "shared store" for omission in response["omitted"])
     return f"{'local store' if is_external else 'store'}, history, output, {', '.join(counts)}"

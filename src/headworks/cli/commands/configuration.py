@@ -192,7 +192,7 @@ def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
             report = {"schema": "hw.validate/1", "valid": False, "mistakes": error.detail["mistakes"]}
             cli.show(report, lambda *_: ())
         raise
-    answer: Answer = {
+    response: Answer = {
         "schema": "hw.validate/1", "valid": True, "platform": loaded.spec.name, "digest": loaded.spec.digest, "files":
         list(loaded.files), "units": sorted(loaded.spec.units), "warnings": [warning.render() for warning in
         loaded.warnings], "deprecations": [notice.render() for notice in loaded.deprecations],
@@ -201,7 +201,7 @@ def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
     for notice in loaded.deprecations:
         cli.message(notice.render(terminal_width(sys.stderr)), "yellow")
     cli.show(
-        answer,
+        response,
         lambda shown, _: [f"{', '.join(shown['files'])}: valid, {many(len(shown['units']), 'unit')}"],
         lambda shown: shown["units"],
     )
@@ -223,7 +223,7 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     planned, downloads = _planned(cli, loaded), planned_downloads(cli.home, loaded)
     replicas = planned_replicas(cli, loaded)
     has_changes = planned.changed or downloads or replicas
-    answer = plan_answer(planned, replicas) | ({"downloads": downloads} if downloads else {})
+    response = plan_answer(planned, replicas) | ({"downloads": downloads} if downloads else {})
     arguments = shlex.join([*([path] if path else []), *(word for file in more for word in ("-f", file))])
     step = (
         f"hw up {arguments or '.'}"
@@ -232,7 +232,7 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     )
     step += " --move" if cli.move else ""
     footer = [*download_lines(downloads), "", f"run `{step}` to apply this plan"] if has_changes else []
-    cli.show(answer, lambda _, display: [*plan_lines(planned, display, replicas), *footer], lambda _: [planned.token])
+    cli.show(response, lambda _, display: [*plan_lines(planned, display, replicas), *footer], lambda _: [planned.token])
     if not _is_new(cli):
         warn_of_outdated(cli.message, cli.client(), planned.restarted)
     if detailed_exitcode and has_changes:
@@ -326,9 +326,9 @@ def move_apps(cli: CliContext, loaded: Loaded, *, runs: bool) -> None:
         cli.message(f"moved {many(moved, 'app')} to {loaded.spec.apps_directory or home / Layout.APPS}")
 
 
-def refuse_deployed(loaded: Loaded, answer: Config) -> None:
+def refuse_deployed(loaded: Loaded, response: Config) -> None:
     """Raise Refused if the files declare an app that is already deployed: each app has one source."""
-    deployed = answer.get("deployed") or {}
+    deployed = response.get("deployed") or {}
     for unit in loaded.spec.units.values():
         if unit.app in deployed:
             release = f"{unit.app} {deployed[unit.app]}"
@@ -345,9 +345,9 @@ def print_warnings(cli: CliContext, loaded: Loaded) -> None:
         cli.message(hint, "yellow")
 
 
-def print_note(cli: CliContext, answer: Config) -> None:
+def print_note(cli: CliContext, response: Config) -> None:
     """Print the note on parts of an applied configuration that are not in effect yet."""
-    if note := answer.get("note"):
+    if note := response.get("note"):
         cli.message(note, "yellow")
 
 
@@ -459,17 +459,19 @@ def config(cli: CliContext, path: str | None, more: tuple[str, ...], origin: boo
     cli.show({"schema": "hw.settings/1", "settings": shown}, _settings, lambda _: [row["path"] for row in shown])
 
 
-def _settings(answer: Answer, display: Display) -> list[str]:
+def _settings(response: Answer, display: Display) -> list[str]:
     return columns(
-        ["FIELD", "FROM", "VALUE"], [[row["path"], row["origin"], row["value"]] for row in answer["settings"]], display
+        ["FIELD", "FROM", "VALUE"],
+        [[row["path"], row["origin"], row["value"]] for row in response["settings"]],
+        display,
     )
 
 
-def _applied(answer: Config, display: Display) -> list[str]:
+def _applied(response: Config, display: Display) -> list[str]:
     """The applied configuration as YAML, omitting empty fields."""
     from headworks.cli.yaml_text import yaml_lines
 
-    spec = answer.get("spec")
+    spec = response.get("spec")
     if not spec:
         return ["no configuration has been applied; run `hw up DIRECTORY`"]
     units = {
@@ -478,7 +480,7 @@ def _applied(answer: Config, display: Display) -> list[str]:
     }
     shown = {
         "platform": spec["name"],
-        "digest": answer.get("digest"),
+        "digest": response.get("digest"),
         "root": spec.get("root"),
         "vars": spec.get("vars") or {},
         **({"pools": spec["pools"]} if spec.get("pools") else {}),
@@ -492,11 +494,11 @@ def applied(client: Client, *, everything: bool = False) -> Any:
     return spec_in(client.config(everything=everything))
 
 
-def spec_in(answer: Config) -> Any:
+def spec_in(response: Config) -> Any:
     """The `PlatformSpec` in a `hw.config/1`."""
     import msgspec
 
     from headworks.model.specs import PlatformSpec
 
-    spec = answer.get("spec")
+    spec = response.get("spec")
     return None if not spec else msgspec.convert(spec, PlatformSpec)

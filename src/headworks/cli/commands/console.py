@@ -32,10 +32,10 @@ def console(context: click.Context, viewer: bool) -> None:
     cli = context.find_object(CliContext) or CliContext()
     client = cli.client()
     client.call("POST", "/v1/console", timeout_s=START_S)
-    answer = client.fetch(GivenAccess, "POST", "/v1/console/access", {"role": "viewer" if viewer else "operator"})
-    cli.show(answer, lambda shown, _: [shown["url"]], lambda shown: [shown["url"]])
+    response = client.fetch(GivenAccess, "POST", "/v1/console/access", {"role": "viewer" if viewer else "operator"})
+    cli.show(response, lambda shown, _: [shown["url"]], lambda shown: [shown["url"]])
     if cli.is_person:
-        is_local = answer["url"].startswith(("http://127.", "http://localhost", "http://[::1]"))
+        is_local = response["url"].startswith(("http://127.", "http://localhost", "http://[::1]"))
         advice = "; for remote access, forward the port with ssh -L" if is_local else ""
         cli.message(f"this single-use link expires in 10 minutes{advice}", "dim")
 
@@ -51,8 +51,8 @@ def token(cli: CliContext, name: str, viewer: bool) -> None:
     The token is printed only once and is valid until you remove it. Requests made with it are recorded under NAME.
     """
     body = {"name": name, "role": "viewer" if viewer else "operator"}
-    answer = cli.client().fetch(GivenAccess, "POST", "/v1/console/access", body)
-    cli.show(answer, lambda shown, _: [shown["secret"]], lambda shown: [shown["secret"]])
+    response = cli.client().fetch(GivenAccess, "POST", "/v1/console/access", body)
+    cli.show(response, lambda shown, _: [shown["secret"]], lambda shown: [shown["secret"]])
 
 
 @console.command()
@@ -60,15 +60,15 @@ def token(cli: CliContext, name: str, viewer: bool) -> None:
 @click.pass_obj
 def tokens(cli: CliContext) -> None:
     """List tokens and open sessions."""
-    answer = cli.client().fetch(AccessList, "GET", "/v1/console/access")
-    cli.show(answer, _table, lambda shown: [grant["name"] for grant in shown["access"] if grant["kind"] == "token"])
+    response = cli.client().fetch(AccessList, "GET", "/v1/console/access")
+    cli.show(response, _table, lambda shown: [grant["name"] for grant in shown["access"] if grant["kind"] == "token"])
 
 
-def _table(answer: AccessList, display: Display) -> list[str]:
-    if not answer["access"]:
+def _table(response: AccessList, display: Display) -> list[str]:
+    if not response["access"]:
         return ["no tokens and no sessions"]
     rows = [
-        [grant["kind"], grant["name"], grant["role"], age(grant["since_at"], display)] for grant in answer["access"]
+        [grant["kind"], grant["name"], grant["role"], age(grant["since_at"], display)] for grant in response["access"]
     ]
     return columns(["KIND", "NAME", "ROLE", "AGE"], rows, display)
 

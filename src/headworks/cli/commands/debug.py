@@ -36,8 +36,8 @@ def system(cli: CliContext, action: str) -> None:
     Units keep running. `restart` waits until the new process responds. After updating the package, use `hw self-update
     --installed` instead.
     """
-    answer = {"schema": "hw.system/1", **change_system(cli.home, action)}
-    cli.show(answer, lambda shown, display: columns(["NAME", "VALUE"], flat(shown), display))
+    response = {"schema": "hw.system/1", **change_system(cli.home, action)}
+    cli.show(response, lambda shown, display: columns(["NAME", "VALUE"], flat(shown), display))
 
 
 def flat(value: Any, path: str = "") -> Iterator[tuple[str, str]]:

@@ -74,15 +74,15 @@ def deploy(cli: CliContext, /, source: str, *, label: str | None, timeout_s: flo
     app_source = replace(app_source, label=label or app_source.label, deadline=deadline, again=options["again"])
     variables = parse_variables(options["variables"], options["unset"])
     app_source = replace(app_source, app=options["app"] or "", installs=True, variables=variables)
-    answer = deployment.deploy(Listener(cli.message), cli.client(), app_source, allow_move=options["allow_move"])
-    show_result(cli, answer)
+    response = deployment.deploy(Listener(cli.message), cli.client(), app_source, allow_move=options["allow_move"])
+    show_result(cli, response)
 
 
-def show_result(cli: CliContext, answer: Answer) -> None:
+def show_result(cli: CliContext, response: Answer) -> None:
     """Print the result of a deployment, and exit with its status."""
-    cli.show(answer, lambda *_: (), lambda shown: [shown["release"]])
-    if answer["exit_code"]:
-        raise click.exceptions.Exit(answer["exit_code"])
+    cli.show(response, lambda *_: (), lambda shown: [shown["release"]])
+    if response["exit_code"]:
+        raise click.exceptions.Exit(response["exit_code"])
 
 
 def deploy_candidate(cli: CliContext, archive: Path, timeout_s: float | None) -> None:
@@ -93,13 +93,13 @@ def deploy_candidate(cli: CliContext, archive: Path, timeout_s: float | None) ->
     from headworks.operations.releases import deployment
 
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
-    answer = deployment.deploy(
+    response = deployment.deploy(
         Listener(cli.message), cli.client(), replace(deployment.archive_source(archive), deadline=deadline)
     )
-    destination = AppFolder(cli.home.absolute(), answer["app"]).deploy / archive.name
+    destination = AppFolder(cli.home.absolute(), response["app"]).deploy / archive.name
     for suffix in (CHECKSUM, SIGNATURE):
         with suppress(FileNotFoundError):
             os.replace(f"{archive}{suffix}", f"{destination}{suffix}")
     archive.rename(destination)
-    deployment.note_result(destination, deployment.result_text(answer), destination.stat().st_ctime_ns)
-    show_result(cli, answer)
+    deployment.note_result(destination, deployment.result_text(response), destination.stat().st_ctime_ns)
+    show_result(cli, response)

@@ -28,25 +28,25 @@ def disk(cli: CliContext) -> None:
 
     Set `disk_limit` in platform.yaml to limit it. Use `hw keep` to protect data from cleanup.
     """
-    answer = cli.client().fetch(Disk, "GET", "/v1/disk")
-    cli.show(answer, disk_lines, lambda shown: [entry["name"] for entry in shown["kept"]])
+    response = cli.client().fetch(Disk, "GET", "/v1/disk")
+    cli.show(response, disk_lines, lambda shown: [entry["name"] for entry in shown["kept"]])
 
 
-def disk_lines(answer: Disk, display: Display) -> list[str]:
+def disk_lines(response: Disk, display: Display) -> list[str]:
     """`hw.disk/1` as a table, followed by notes on the limit."""
     lines = columns(
-        ["CATEGORY", "SIZE"], [[part["name"], size(part["size_bytes"])] for part in answer["parts"]], display
+        ["CATEGORY", "SIZE"], [[part["name"], size(part["size_bytes"])] for part in response["parts"]], display
     )
-    limit = answer["limit_bytes"]
-    used = f"{size(answer['used_bytes'])} used"
+    limit = response["limit_bytes"]
+    used = f"{size(response['used_bytes'])} used"
     lines.append(f"{used} of {size(limit)}" if limit is not None else f"{used}; no `disk_limit` is set")
-    if answer["removable_bytes"]:
-        lines.append(f"{size(answer['removable_bytes'])} can be reclaimed when space is needed")
-    if answer["output_bytes_max"] is not None:
-        lines.append(f"logs are currently limited to {size(answer['output_bytes_max'])} per unit")
-    if answer["trouble"]:
-        lines.append(display.paint(answer["trouble"], "red"))
-    kept = [f"{entry['kind']} {short(entry['name'])}" for entry in answer["kept"]]
+    if response["removable_bytes"]:
+        lines.append(f"{size(response['removable_bytes'])} can be reclaimed when space is needed")
+    if response["output_bytes_max"] is not None:
+        lines.append(f"logs are currently limited to {size(response['output_bytes_max'])} per unit")
+    if response["trouble"]:
+        lines.append(display.paint(response["trouble"], "red"))
+    kept = [f"{entry['kind']} {short(entry['name'])}" for entry in response["kept"]]
     return [*lines, f"protected from cleanup: {', '.join(kept)}"] if kept else lines
 
 
@@ -123,7 +123,7 @@ def _mark(cli: CliContext, kind: str, name: str, *, undo: bool) -> None:
 
 def _show(cli: CliContext, marked: KeptItem, *, undo: bool) -> None:
     outcome = "is no longer protected from cleanup" if undo else "is protected from cleanup"
-    answer: Answer = {"schema": "hw.kept/1", **marked, "kept": not undo}
+    response: Answer = {"schema": "hw.kept/1", **marked, "kept": not undo}
     cli.show(
-        answer, lambda entry, _: [f"{entry['kind']} {short(entry['name'])} {outcome}"], lambda entry: [entry["name"]]
+        response, lambda entry, _: [f"{entry['kind']} {short(entry['name'])} {outcome}"], lambda entry: [entry["name"]]
     )

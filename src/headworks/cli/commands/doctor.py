@@ -44,13 +44,13 @@ def doctor(cli: CliContext, names: tuple[str, ...], verbose: bool) -> None:
             cli.message("no platform exists yet; running machine checks only")
         checks = {name: check for name, check in checks.items() if check in machine.CHECKS}
     chosen = {name: check for name, check in checks.items() if not names or name in names}
-    answer = examine(CheckedPlatform(home or NOWHERE, thorough=bool(names)), chosen)
+    response = examine(CheckedPlatform(home or NOWHERE, thorough=bool(names)), chosen)
     cli.show(
-        answer,
+        response,
         lambda shown, display: view(shown, display, verbose),
         lambda shown: [result["name"] for result in shown["checks"] if result["troubles"]],
     )
-    if any(result["troubles"] for result in answer["checks"]):
+    if any(result["troubles"] for result in response["checks"]):
         raise click.exceptions.Exit(Exit.FAILED)
 
 
@@ -65,17 +65,17 @@ def _home(cli: CliContext) -> Path | None:
     return home if home.is_dir() else None
 
 
-def view(answer: Answer, display: Display, verbose: bool = False) -> list[str]:
+def view(response: Answer, display: Display, verbose: bool = False) -> list[str]:
     """The problems and their fixes. Passed checks are only counted, unless `verbose` is set."""
     lines = []
-    for check in answer["checks"]:
+    for check in response["checks"]:
         name = display.paint(check["name"], "dim")
         if verbose and not check["troubles"]:
             lines.append(f"{display.paint('✓', 'green')} {check['title']}  {name}")
         for trouble in check["troubles"]:
             lines += [f"{display.paint('✗', 'red')} {trouble['text']}  {name}"]
             lines += [f"    {display.paint('fix', 'cyan')} {trouble['fix']}"]
-    failed = sum(not check["ok"] for check in answer["checks"])
-    passed = many(len(answer["checks"]) - failed, "check")
+    failed = sum(not check["ok"] for check in response["checks"])
+    passed = many(len(response["checks"]) - failed, "check")
     lines.append(f"{passed} passed" + (f", {failed} failed" if failed else ""))
-    return [*lines, *(display.paint(remark, "dim") for check in answer["checks"] for remark in check["remarks"])]
+    return [*lines, *(display.paint(remark, "dim") for check in response["checks"] for remark in check["remarks"])]

@@ -61,20 +61,20 @@ def git_remote(cli: CliContext, app: str, source: str | None) -> None:
     for reference in install(app_directory, hooks):
         cli.message(f"removed the corrupt reference {reference}; push it again", "yellow")
     url = f"{login_name()}@{socket.gethostname()}:{app_directory.repository}"
-    answer = {
+    response = {
         "schema": "hw.git-remote/1",
         "app": app,
         "path": str(app_directory.repository),
         "url": url,
         "branch": BRANCH,
     }
-    cli.show(answer, lambda shown, _: _lines(shown, cli.platform), lambda shown: [shown["path"]])
+    cli.show(response, lambda shown, _: _lines(shown, cli.platform), lambda shown: [shown["path"]])
 
 
-def _lines(answer: dict[str, str], platform: str) -> list[str]:
+def _lines(response: dict[str, str], platform: str) -> list[str]:
     remote = platform.partition(" ")[0]
     return [
-        f"git remote add {remote} {shlex.quote(answer['path'])}",
-        f"git remote add {remote} {shlex.quote(answer['url'])}   # from another machine",
-        f"git push {remote} {answer['branch']}",
+        f"git remote add {remote} {shlex.quote(response['path'])}",
+        f"git remote add {remote} {shlex.quote(response['url'])}   # from another machine",
+        f"git push {remote} {response['branch']}",
     ]

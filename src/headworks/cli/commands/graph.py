@@ -32,11 +32,11 @@ def graph(cli: CliContext, style: str | None) -> None:
     Each unit is followed by the units that depend on it (`ready`, `succeeded` …), run after it (`after …`) or consume
     its records (`through …`). Stages show their sources and targets.
     """
-    answer = edges(cli.client().config(everything=True))
+    response = edges(cli.client().config(everything=True))
     if style:
-        print_lines(dot(answer) if style == "dot" else mermaid(answer))
+        print_lines(dot(response) if style == "dot" else mermaid(response))
     else:
-        cli.show(answer, tree, lambda shown: shown["units"])
+        cli.show(response, tree, lambda shown: shown["units"])
 
 
 def edges(config: Config) -> Answer:
@@ -71,23 +71,23 @@ def edges(config: Config) -> Answer:
     return {"schema": "hw.graph/1", "units": list(units), "edges": links, "stages": ends}
 
 
-def _flow(answer: Answer, name: str, gap: str) -> str:
+def _flow(response: Answer, name: str, gap: str) -> str:
     """The source and targets of a stage; empty for other units."""
-    ends = answer.get("stages", {}).get(name)
+    ends = response.get("stages", {}).get(name)
     return f"{gap}{ends['from']} → {', '.join(ends['to'])}{' (bypassed)' * ends['bypass']}" if ends else ""
 
 
-def tree(answer: Answer, display: Display) -> list[str]:
+def tree(response: Answer, display: Display) -> list[str]:
     """The graph as trees of units and their dependents.
 
     Each unit is expanded only once. A unit at depth `LEVELS_MAX` starts a new tree.
     """
     outgoing: dict[str, list[Answer]] = {}
-    for edge in answer["edges"]:
+    for edge in response["edges"]:
         outgoing.setdefault(edge["from"], []).append(edge)
-    dependents = {edge["to"] for edge in answer["edges"]}
-    roots = deque(name for name in answer["units"] if name not in dependents)
-    roots += [name for name in answer["units"] if name in dependents]  # triggers may form a cycle
+    dependents = {edge["to"] for edge in response["edges"]}
+    roots = deque(name for name in response["units"] if name not in dependents)
+    roots += [name for name in response["units"] if name in dependents]  # triggers may form a cycle
     lines: list[str] = []
     written: set[str] = set()
     while roots:
@@ -97,7 +97,7 @@ def tree(answer: Answer, display: Display) -> list[str]:
             branch = stack.pop()
             edges = outgoing.get(branch.name, [])
             elsewhere = bool(edges) and (branch.name in written or branch.level >= LEVELS_MAX)
-            label = branch.label + _flow(answer, branch.name, ": " if branch.label else "  ")
+            label = branch.label + _flow(response, branch.name, ": " if branch.label else "  ")
             lines.append(f"{branch.start}{short(branch.name)}{display.paint(label, 'dim')}{' …' if elsewhere else ''}")
             if elsewhere:
                 roots.appendleft(branch.name)
@@ -123,22 +123,22 @@ class _Branch(NamedTuple):
         return _Branch(edge["to"], margin, self.margin + ("└─ " if is_last else "├─ "), label, self.level + 1)
 
 
-def dot(answer: Answer) -> list[str]:
+def dot(response: Answer) -> list[str]:
     """The graph in Graphviz's DOT language."""
-    lines = [f'  "{short(name)}";' for name in answer["units"]]
-    for edge in answer["edges"]:
+    lines = [f'  "{short(name)}";' for name in response["units"]]
+    for edge in response["edges"]:
         style = ', style="dashed"' if edge["kind"] == "after" else ""
         lines.append(f'  "{short(edge["from"])}" -> "{short(edge["to"])}" [label="{edge["condition"]}"{style}];')
-    for name in answer.get("stages", ()):
-        lines.append(f'  "{short(name)}" [xlabel={json.dumps(_flow(answer, name, ""), ensure_ascii=False)}];')
+    for name in response.get("stages", ()):
+        lines.append(f'  "{short(name)}" [xlabel={json.dumps(_flow(response, name, ""), ensure_ascii=False)}];')
     return ["digraph platform {", *lines, "}"]
 
 
-def mermaid(answer: Answer) -> list[str]:
+def mermaid(response: Answer) -> list[str]:
     """The graph as a Mermaid flowchart."""
-    ids = {name: f"u{index}" for index, name in enumerate(answer["units"])}
-    lines = [f'  {ids[name]}["{short(name)}{_flow(answer, name, "<br>")}"]' for name in answer["units"]]
-    for edge in answer["edges"]:
+    ids = {name: f"u{index}" for index, name in enumerate(response["units"])}
+    lines = [f'  {ids[name]}["{short(name)}{_flow(response, name, "<br>")}"]' for name in response["units"]]
+    for edge in response["edges"]:
         arrow = "-.->" if edge["kind"] == "after" else "-->"
         lines.append(f"  {ids[edge['from']]} {arrow}|{edge['condition']}| {ids[edge['to']]}")
     return ["flowchart LR", *lines]

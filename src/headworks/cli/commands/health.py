@@ -38,15 +38,15 @@ def health(cli: CliContext, part: str | None, at: str | None) -> None:
     """
     if part and split_node(part)[1]:
         part, cli.node = split_node(part)
-    answer = cli.all_nodes().health(part=part, at=None if at is None else past(at, time.time()))
-    cli.show(answer, part_view if part else view, lambda shown: [entry["id"] for entry in shown["parts"]])
-    if (answer["enabled"] and not is_healthy(answer, whole=not part)) or unreachable_servers(answer):
+    response = cli.all_nodes().health(part=part, at=None if at is None else past(at, time.time()))
+    cli.show(response, part_view if part else view, lambda shown: [entry["id"] for entry in shown["parts"]])
+    if (response["enabled"] and not is_healthy(response, whole=not part)) or unreachable_servers(response):
         raise click.exceptions.Exit(Exit.UNMET)
 
 
-def is_healthy(answer: HealthReport, *, whole: bool = True) -> bool:
+def is_healthy(response: HealthReport, *, whole: bool = True) -> bool:
     """Whether the platform, or the requested part, is healthy. Transient problems are ignored."""
-    parts = [part for part in answer["parts"] if part["counted"] or not whole]
+    parts = [part for part in response["parts"] if part["counted"] or not whole]
     return all(part["state"] == "ok" or part.get("transient") for part in parts)
 
 
@@ -60,11 +60,13 @@ def past(text: str, now: float) -> float:
     return at
 
 
-def view(answer: HealthReport, display: Display) -> list[str]:
+def view(response: HealthReport, display: Display) -> list[str]:
     """`hw.health/1` as a line per group, followed by its problems. Healthy groups of other nodes are omitted."""
-    lines = [headline(answer, display)]
-    groups = [group for group in answer["parts"] if group.get("node") == answer.get("node") or group["state"] != "ok"]
-    healthy_nodes = {group.get("node", "") for group in answer["parts"]} - {group.get("node", "") for group in groups}
+    lines = [headline(response, display)]
+    groups = [
+        group for group in response["parts"] if group.get("node") == response.get("node") or group["state"] != "ok"
+    ]
+    healthy_nodes = {group.get("node", "") for group in response["parts"]} - {group.get("node", "") for group in groups}
     width = max((len(group["name"]) for group in groups), default=0)
     for group in groups:
         faults = list(problems(group))
@@ -78,25 +80,29 @@ def view(answer: HealthReport, display: Display) -> list[str]:
     if healthy_nodes:
         lines += wrapped(f"  {display.state('ok')}        {', '.join(sorted(healthy_nodes))}", display.width, hang=12)
     suggestions = list(
-        dict.fromkeys(problem["try"] for group in answer["parts"] for problem in problems(group) if problem["try"])
+        dict.fromkeys(problem["try"] for group in response["parts"] for problem in problems(group) if problem["try"])
     )
     return [*lines, *(["", f"  try     {display.paint(suggestions[0], 'cyan')}"] if suggestions else [])]
 
 
-def headline(answer: HealthReport, display: Display) -> str:
+def headline(response: HealthReport, display: Display) -> str:
     """The platform, its state, and the time of an old report."""
-    name = display.paint(answer["platform"] or "unconfigured platform", "bold")
-    if not answer["enabled"]:
-        return f"{name}  {answer['reason']}"
-    since = f" for {age(answer['since_at'], display)}" if answer["since_at"] and display.now - answer["at"] < 60 else ""
-    when = "" if display.now - answer["at"] < 60 else f"at {clock(answer['at'], now=display.now)}: "
-    return f"{name}  {when}{display.state(answer['state'])}{since}"
+    name = display.paint(response["platform"] or "unconfigured platform", "bold")
+    if not response["enabled"]:
+        return f"{name}  {response['reason']}"
+    since = (
+        f" for {age(response['since_at'], display)}"
+        if response["since_at"] and display.now - response["at"] < 60
+        else ""
+    )
+    when = "" if display.now - response["at"] < 60 else f"at {clock(response['at'], now=display.now)}: "
+    return f"{name}  {when}{display.state(response['state'])}{since}"
 
 
-def reason_text(one: HealthPart, display: Display) -> str:
+def reason_text(part: HealthPart, display: Display) -> str:
     """A problem's reason and start time."""
-    since = f" (since {clock(one['since_at'], now=display.now)})" if one["since_at"] else ""
-    return f"{short_names(without_controls(one['reason']))}{display.paint(since, 'dim')}"
+    since = f" (since {clock(part['since_at'], now=display.now)})" if part["since_at"] else ""
+    return f"{short_names(without_controls(part['reason']))}{display.paint(since, 'dim')}"
 
 
 def problems(part: HealthPart) -> Iterator[HealthPart]:
@@ -106,9 +112,9 @@ def problems(part: HealthPart) -> Iterator[HealthPart]:
             yield from problems(child) if child["parts"] else [child]
 
 
-def part_view(answer: HealthReport, display: Display) -> list[str]:
+def part_view(response: HealthReport, display: Display) -> list[str]:
     """One part and its descendants."""
-    lines = [headline(answer, display)]
+    lines = [headline(response, display)]
 
     def add_part(part: HealthPart, depth: int) -> None:
         state = display.state(part["state"]) + " " * (9 - len(part["state"]))
@@ -120,6 +126,6 @@ def part_view(answer: HealthReport, display: Display) -> list[str]:
         if part["more"]:
             lines.append(f"{' ' * (14 + 2 * depth)}and {part['more']} more that are ok")
 
-    for root in answer["parts"]:
+    for root in response["parts"]:
         add_part(root, 0)
     return lines

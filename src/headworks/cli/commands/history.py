@@ -65,27 +65,27 @@ def events(cli: CliContext, name: str | None, follow: bool, limit: int, since: s
         "kind": list(kinds) or None,
         "since": None if since is None else instant(since, time.time()),
     }
-    answer = client.events(limit=limit, **query)
-    if answer.get("more"):
+    response = client.events(limit=limit, **query)
+    if response.get("more"):
         cli.message("only recent history was searched; older events may exist")
     if not follow:
-        cli.show(answer, event_lines, lambda shown: [str(event["seq"]) for event in shown["events"]])
+        cli.show(response, event_lines, lambda shown: [str(event["seq"]) for event in shown["events"]])
         return
     from headworks.cli.broken_pipe import until_output_closes
     from headworks.client.waiting import retry_unavailable
 
-    def show(answer: Events) -> None:
+    def show(response: Events) -> None:
         is_table = cli.form in ("table", "wide")
-        print_lines(event_lines(answer, cli.display()) if is_table else format_answer(answer, "jsonl"))
+        print_lines(event_lines(response, cli.display()) if is_table else format_answer(response, "jsonl"))
 
     with until_output_closes():
-        show(answer)
-        if "next_of" in answer:
-            for events in _follow_nodes(client, answer, query):
+        show(response)
+        if "next_of" in response:
+            for events in _follow_nodes(client, response, query):
                 show(cast(Events, {"events": events}))
         while True:
-            answer = retry_unavailable(client, partial(client.events, after=answer["next"], wait_s=WAIT_S, **query))
-            show(answer)
+            response = retry_unavailable(client, partial(client.events, after=response["next"], wait_s=WAIT_S, **query))
+            show(response)
 
 
 def _follow_nodes(client: Client, answer: Events, query: dict[str, Any]) -> Iterator[list[EventShape]]:
@@ -137,9 +137,9 @@ def _about(client: Client, name: str | None) -> str | None:
     return on_node(split_node(subject)[0], node) if node else subject
 
 
-def event_lines(answer: Events, display: Display) -> list[str]:
+def event_lines(response: Events, display: Display) -> list[str]:
     """`hw.events/1`, one line each."""
-    return [event_line(event, display) for event in answer["events"]]
+    return [event_line(event, display) for event in response["events"]]
 
 
 def event_line(event: EventShape, display: Display) -> str:
@@ -176,8 +176,8 @@ def requests(cli: CliContext, id: str | None, only_open: bool, old_too: bool, of
     if id and not tree:
         matches = [client.request(id)]
     else:
-        answer = client.requests(only_open=only_open, old_too=old_too or tree, of_sessions=of_sessions or tree)
-        matches = relatives(answer["requests"], client.request(id)) if id else answer["requests"]
+        response = client.requests(only_open=only_open, old_too=old_too or tree, of_sessions=of_sessions or tree)
+        matches = relatives(response["requests"], client.request(id)) if id else response["requests"]
     listing: Requests = {"schema": "hw.requests/1", "requests": matches}
     cli.show(
         listing,
@@ -186,23 +186,25 @@ def requests(cli: CliContext, id: str | None, only_open: bool, old_too: bool, of
     )
 
 
-def relatives(requests: Sequence[Request], one: Request) -> list[Request]:
+def relatives(requests: Sequence[Request], chosen: Request) -> list[Request]:
     """A request with its ancestors and descendants."""
     return [
-        other for other in requests if other["id"] in (one["id"], *one["ancestors"]) or one["id"] in other["ancestors"]
+        other
+        for other in requests
+        if other["id"] in (chosen["id"], *chosen["ancestors"]) or chosen["id"] in other["ancestors"]
     ]
 
 
-def request_table(answer: Requests, display: Display) -> list[str]:
+def request_table(response: Requests, display: Display) -> list[str]:
     """`hw.requests/1` as a table."""
-    return _rows([(0, request) for request in answer["requests"]], display)
+    return _rows([(0, request) for request in response["requests"]], display)
 
 
-def request_tree(answer: Requests, display: Display) -> list[str]:
+def request_tree(response: Requests, display: Display) -> list[str]:
     """`hw.requests/1` as a table, with each request nested under its parent."""
     children: dict[str | None, list[Request]] = {}
-    known = {request["id"] for request in answer["requests"]}
-    for request in answer["requests"]:
+    known = {request["id"] for request in response["requests"]}
+    for request in response["requests"]:
         children.setdefault(request["parent"] if request["parent"] in known else None, []).append(request)
 
     def descendants(id: str | None, depth: int) -> Iterator[tuple[int, Request]]:
@@ -256,16 +258,16 @@ def archive(cli: CliContext, only_list: bool, restore: str | None) -> None:
     Archives are stored under `runtime/backup` in the platform's home directory, where you can copy or delete them.
     """
     body = {} if restore is None else {"restore": restore}
-    answer = cli.client().fetch(Archives, "GET" if only_list else "POST", "/v1/archives", None if only_list else body)
-    if answer["done"] is not None:
-        cli.message(f"restored {answer['done']}" if restore else f"archived as {answer['done']}")
-    cli.show(answer, archive_table, lambda shown: shown["archives"])
+    response = cli.client().fetch(Archives, "GET" if only_list else "POST", "/v1/archives", None if only_list else body)
+    if response["done"] is not None:
+        cli.message(f"restored {response['done']}" if restore else f"archived as {response['done']}")
+    cli.show(response, archive_table, lambda shown: shown["archives"])
 
 
-def archive_table(answer: Archives, display: Display) -> list[str]:
+def archive_table(response: Archives, display: Display) -> list[str]:
     """`hw.archives/1` as a table. Archive names are milliseconds since the epoch."""
-    if not answer["archives"]:
+    if not response["archives"]:
         return ["no archives"]
     return columns(
-        ["NAME", "FROM"], [[name, clock(int(name) / 1000, now=display.now)] for name in answer["archives"]], display
+        ["NAME", "FROM"], [[name, clock(int(name) / 1000, now=display.now)] for name in response["archives"]], display
     )

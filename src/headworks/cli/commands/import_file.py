@@ -90,7 +90,7 @@ def import_file(
         {"file": item.location.file, "line": item.location.line, "key": item.key, "text": item.text, "kind": item.kind}
         for item in converted.remarks
     ]
-    answer = {"schema": "hw.import/1", "format": converted.format, "text": converted.text, "remarks": remarks}
+    response = {"schema": "hw.import/1", "format": converted.format, "text": converted.text, "remarks": remarks}
     for remark in converted.remarks:
         cli.message(str(remark), "yellow")
     if write:
@@ -100,7 +100,7 @@ def import_file(
         left_out = sum(remark["kind"] == "left out" for remark in remarks)
         missing = f", {many(left_out, 'key')} without an equivalent" if left_out else ""
         cli.message(f"wrote {target} from {converted.format}{missing}")
-    cli.show(answer, lambda _, display: [] if write else _lines(converted.text, display), lambda _: [])
+    cli.show(response, lambda _, display: [] if write else _lines(converted.text, display), lambda _: [])
 
 
 def _folder(files: tuple[str, ...]) -> Path:

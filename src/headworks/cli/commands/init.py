@@ -115,8 +115,8 @@ def init(cli: CliContext, directory: Path | None, example: str | None, listing: 
     up = f"hw up {shlex.quote(str(target))}"
     prerequisites = missing(EXAMPLES[example]) if example else []
     written = [str(target / name) for name in files]
-    answer = {"schema": "hw.init/1", "folder": str(target), "files": written, "next": [*prerequisites, up]}
-    cli.show(answer, _written, lambda _: written)
+    response = {"schema": "hw.init/1", "folder": str(target), "files": written, "next": [*prerequisites, up]}
+    cli.show(response, _written, lambda _: written)
 
 
 def packaged(name: str) -> Path:
@@ -189,8 +189,8 @@ def _installer() -> str:
     return f"{python} -m pip install" if find_spec("pip") else f"uv pip install --python {python}"
 
 
-def _list(answer: Answer, display: Display) -> list[str]:
-    rows = [[example["name"], example["about"], example["needs"]] for example in answer["examples"]]
+def _list(response: Answer, display: Display) -> list[str]:
+    rows = [[example["name"], example["about"], example["needs"]] for example in response["examples"]]
     return [
         *columns(["EXAMPLE", "DESCRIPTION", "REQUIRES"], rows, display),
         "",
@@ -198,9 +198,9 @@ def _list(answer: Answer, display: Display) -> list[str]:
     ]
 
 
-def _written(answer: Answer, _: Display) -> list[str]:
+def _written(response: Answer, _: Display) -> list[str]:
     """A summary of the written files, ending with the next command."""
-    first, *more = answer["files"]
-    *missing, up = answer["next"]
+    first, *more = response["files"]
+    *missing, up = response["next"]
     also = f" and {len(more)} more files" if len(more) > 1 else f" and {more[0]}" if more else ""
     return [f"wrote {first}{also}", *(f"this example needs a package: {line}" for line in missing), f"next: {up}"]

@@ -130,24 +130,24 @@ class _Sources:
         self._elsewhere = [name for name in chosen if "@" in name]
         self._is_here = bool(self._own) or (is_all and (others is None or cli.node in (None, EVERY, others.here)))
 
-    def past(self, wanted: LogQuery, choice: dict[str, Any]) -> Iterator[Line]:
+    def past(self, query: LogQuery, choice: dict[str, Any]) -> Iterator[Line]:
         """The lines logged so far."""
         from headworks.host.output.reader import read_logs
 
-        local = read_logs(self._home, self._own, wanted) if self._own else iter(())
+        local = read_logs(self._home, self._own, query) if self._own else iter(())
         if self._others is None or not (self._elsewhere or self._is_all):
             return local
-        return self._others.past(local, self._named, remote_query(wanted, choice["grep"], choice["level"]))
+        return self._others.past(local, self._named, remote_query(query, choice["grep"], choice["level"]))
 
-    def follower(self, wanted: LogQuery, choice: dict[str, Any]) -> Follower | AllFollower:
+    def follower(self, query: LogQuery, choice: dict[str, Any]) -> Follower | AllFollower:
         """A follower for the selected logs."""
         from headworks.host.output.follower import Follower
 
-        local = Follower(self._home, [] if self._is_all else self._own, wanted) if self._is_here else None
+        local = Follower(self._home, [] if self._is_all else self._own, query) if self._is_here else None
         if self._others is None or not (self._elsewhere or self._is_all):
             assert local is not None
             return local
-        return self._others.follower(local, self._named, remote_query(wanted, choice["grep"], choice["level"]))
+        return self._others.follower(local, self._named, remote_query(query, choice["grep"], choice["level"]))
 
     @property
     def _named(self) -> list[str]:
@@ -161,10 +161,10 @@ def _explain_empty(cli: CliContext, chosen: list[str], options: dict[str, Any]) 
     names = ", ".join(map(short, chosen))
     with suppress(Error):
         client = cli.all_nodes().at_once()
-        answer = client.units()
-        units = {name_of(unit): unit for unit in answer["units"]}
+        response = client.units()
+        units = {name_of(unit): unit for unit in response["units"]}
         if not any(name in units for name in chosen):
-            is_complete = "stale" not in answer and not answer.get("unreachable")
+            is_complete = "stale" not in response and not response.get("unreachable")
             return f"no output from {names}{', which was removed from the platform' if is_complete else ''}"
         if not any(units[name]["started_at"] or units[name]["exit"] for name in chosen if name in units):
             return f"{names} {'has' if len(chosen) == 1 else 'have'} not run yet"

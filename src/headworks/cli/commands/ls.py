@@ -38,16 +38,16 @@ def ls(cli: CliContext) -> None:
                 "boot_pid": boot,
             }
         )
-    answer: Answer = {"schema": "hw.ls/1", "platforms": platforms}
-    cli.show(answer, view, lambda shown: [entry["name"] for entry in shown["platforms"]])
+    response: Answer = {"schema": "hw.ls/1", "platforms": platforms}
+    cli.show(response, view, lambda shown: [entry["name"] for entry in shown["platforms"]])
     if cli.is_person and not platforms:
         cli.message("no platforms yet; create one with `hw init DIRECTORY` and start it with `hw up DIRECTORY`")
 
 
-def view(answer: Answer, display: Display) -> list[str]:
+def view(response: Answer, display: Display) -> list[str]:
     """One line for each platform."""
     rows = []
-    for platform in answer["platforms"]:
+    for platform in response["platforms"]:
         alias = "" if platform["platform"] == platform["name"] else f" (platform: {platform['platform']})"
         state, directory = platform["state"], platform["folder"] or ""
         missing = "" if not directory or os.path.isdir(directory) else " (missing)"

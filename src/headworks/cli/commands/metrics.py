@@ -69,11 +69,11 @@ class MetricsServer(ThreadingHTTPServer):
 
     daemon_threads = True
 
-    def __init__(self, place: tuple[str, int], client: Client) -> None:
+    def __init__(self, address: tuple[str, int], client: Client) -> None:
         self.client = client
-        if ":" in place[0]:
+        if ":" in address[0]:
             self.address_family = socket.AF_INET6
-        super().__init__(place, Handler)
+        super().__init__(address, Handler)
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -85,18 +85,18 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         """Fetch and return the current metrics."""
         if self.path.partition("?")[0] not in PATHS:
-            self._answer(HTTPStatus.NOT_FOUND, "the metrics are at /metrics\n")
+            self._respond(HTTPStatus.NOT_FOUND, "the metrics are at /metrics\n")
             return
         try:
-            self._answer(HTTPStatus.OK, read(self.server.client))
+            self._respond(HTTPStatus.OK, read(self.server.client))
         except Error as error:
-            self._answer(HTTPStatus.SERVICE_UNAVAILABLE, f"{error}\n")
+            self._respond(HTTPStatus.SERVICE_UNAVAILABLE, f"{error}\n")
 
     def do_HEAD(self) -> None:
         """Like GET, but without a body. Load balancers use it for health checks."""
         self.do_GET()
 
-    def _answer(self, status: HTTPStatus, text: str) -> None:
+    def _respond(self, status: HTTPStatus, text: str) -> None:
         data = text.encode()
         self.send_response(status)
         self.send_header("Content-Type", TEXT)

@@ -112,18 +112,18 @@ def invite(cli: CliContext, /, cloud_init: bool, setup: Path | None, edge: bool,
     if cloud_init:
         from headworks.operations.machine.cloud_init import invite_with_user_data
 
-        answer = invite_with_user_data(cli.client(), options, setup, JOIN_S)
+        response = invite_with_user_data(cli.client(), options, setup, JOIN_S)
     elif setup:
         raise click.UsageError("--setup requires --cloud-init")
     else:
-        answer = cli.client().call("POST", "/v1/nodes/invitations", options, timeout_s=JOIN_S)
+        response = cli.client().call("POST", "/v1/nodes/invitations", options, timeout_s=JOIN_S)
     if not cli.is_person:
-        cli.show(answer, lambda *_: [], lambda shown: [shown["word"]])
+        cli.show(response, lambda *_: [], lambda shown: [shown["word"]])
     else:
-        print_lines(answer["user_data" if cloud_init else "command"].splitlines())  # wrapping would break both
-        address = answer["address"].replace(" ", " or ")
+        print_lines(response["user_data" if cloud_init else "command"].splitlines())  # wrapping would break both
+        address = response["address"].replace(" ", " or ")
         action = "start one machine with this user data" if cloud_init else "run this command on the other machine"
-        text = f"{action} within an hour; it must be able to reach {answer['node']} at {address}"
+        text = f"{action} within an hour; it must be able to reach {response['node']} at {address}"
         cli.message(f"{text} (change this with --address)", "dim")
 
 
@@ -228,14 +228,14 @@ def join(cli: CliContext, /, word: str, **options: Any) -> None:
             early.join()
         client = cli.client().at_once()
         start(client)
-        answer = client.fetch(NodeList, "POST", "/v1/nodes/membership", {**options, "word": word}, timeout_s=JOIN_S)
-    cli.show(answer, _table, _names)
+        response = client.fetch(NodeList, "POST", "/v1/nodes/membership", {**options, "word": word}, timeout_s=JOIN_S)
+    cli.show(response, _table, _names)
     if cli.is_person:
         hw = find_home.command(cli.home)
         cli.message(f"{name} joined {invited.platform}; list units with `{hw} ps`, stop the node with `{hw} down`")
     warn_if_outside_service(cli.message, cli.home)
-    if answer["warning"]:
-        cli.message(f"the node is not yet visible to the cluster: {answer['warning']}; retrying", "yellow")
+    if response["warning"]:
+        cli.message(f"the node is not yet visible to the cluster: {response['warning']}; retrying", "yellow")
 
 
 @node.command()
@@ -286,23 +286,23 @@ def ls(cli: CliContext, ansible: bool) -> None:
     """List the nodes of the cluster and their status."""
     if ansible and not cli.is_person:
         raise click.UsageError("--ansible cannot be combined with another output format")
-    answer = cli.client().fetch(NodeList, "GET", "/v1/nodes")
+    response = cli.client().fetch(NodeList, "GET", "/v1/nodes")
     if ansible:
         from headworks.cli.node_inventory import ansible_inventory
 
-        if answer["warning"] and not answer["nodes"]:
-            raise Unavailable(f"cannot list the nodes: {answer['warning']}")
-        print_lines(ansible_inventory(answer["nodes"]))
-        _warn(cli, answer)
+        if response["warning"] and not response["nodes"]:
+            raise Unavailable(f"cannot list the nodes: {response['warning']}")
+        print_lines(ansible_inventory(response["nodes"]))
+        _warn(cli, response)
         return
-    cli.show(answer, _table, _names)
-    if cli.is_person and not answer["nodes"] and not answer["warning"]:
+    cli.show(response, _table, _names)
+    if cli.is_person and not response["nodes"] and not response["warning"]:
         cli.message("this platform has a single node; run `hw node invite` to add another")
-    if cli.is_person and answer["store"] and not answer["warning"]:
-        cli.message(f"the cluster store is at {answer['store']}", "dim")
-    if cli.is_person and answer.get("topics") and len(answer["nodes"]) > 1:
-        cli.message(f"{answer['topics']} stores the topics", "dim")
-    _warn(cli, answer)
+    if cli.is_person and response["store"] and not response["warning"]:
+        cli.message(f"the cluster store is at {response['store']}", "dim")
+    if cli.is_person and response.get("topics") and len(response["nodes"]) > 1:
+        cli.message(f"{response['topics']} stores the topics", "dim")
+    _warn(cli, response)
 
 
 @node.command()
@@ -320,9 +320,9 @@ def rm(cli: CliContext, name: str, force: bool) -> None:
 
     The remaining nodes reject its connections. Its units keep running until you run `hw down` on that node.
     """
-    answer = cli.client().fetch(NodeList, "DELETE", _path(name), force=1 if force else None, timeout_s=JOIN_S)
-    cli.show(answer, _table, _names)
-    _warn(cli, answer)
+    response = cli.client().fetch(NodeList, "DELETE", _path(name), force=1 if force else None, timeout_s=JOIN_S)
+    cli.show(response, _table, _names)
+    _warn(cli, response)
 
 
 @node.command()
@@ -379,11 +379,11 @@ def drain(cli: CliContext, name: str, ends: bool, force: bool, timeout_s: float 
     command reports the reason and exits with status 5. Units in the node's own platform.yaml keep running.
     """
     client = cli.client()
-    answer = client.call(
+    response = client.call(
         "PUT", _path(name, "shares"), {"draining": not ends}, force=1 if force else None, timeout_s=JOIN_S
     )
     if ends:
-        cli.show(answer, lambda *_: [f"{name} accepts instances again"], lambda _: [name])
+        cli.show(response, lambda *_: [f"{name} accepts instances again"], lambda _: [name])
         return
     share = _until_empty(cli, client, name, timeout_s)
     cli.show({"schema": "hw.share/1", **share}, lambda _, display: _left(share, display), lambda _: [name])
@@ -458,10 +458,10 @@ def accept(cli: CliContext, name: str | None) -> None:
     here = next(
         (entry["name"] for entry in client.fetch(NodeList, "GET", "/v1/nodes")["nodes"] if entry["here"]), "this"
     )
-    answer = client.fetch(
+    response = client.fetch(
         AssignmentShape, "POST", f"/v1/shares/{quote(name or here, safe='', errors=ANY_BYTES)}/accepted"
     )
-    cli.show(answer, lambda shown, _: [f"{shown['node']} follows the cluster store"], lambda shown: [shown["node"]])
+    cli.show(response, lambda shown, _: [f"{shown['node']} follows the cluster store"], lambda shown: [shown["node"]])
 
 
 @node.command()
@@ -477,54 +477,54 @@ def topics(cli: CliContext, use: str | None, yes: bool) -> None:
     after `hw topic migrate`. Records are never copied or deleted.
     """
     client, path = cli.client(), "/v1/nodes/topics"
-    answer = before = client.fetch(NodeTopicsShape, "GET", path)
+    response = before = client.fetch(NodeTopicsShape, "GET", path)
     if use is not None:
-        answer = client.fetch(NodeTopicsShape, "PUT", path, {"use": use, "yes": yes}, timeout_s=JOIN_S)
-    cli.show(answer, _topics_view, lambda shown: [shown["node"]])
-    if (answer["node"], answer["role"]) != (before["node"], before["role"]):
+        response = client.fetch(NodeTopicsShape, "PUT", path, {"use": use, "yes": yes}, timeout_s=JOIN_S)
+    cli.show(response, _topics_view, lambda shown: [shown["node"]])
+    if (response["node"], response["role"]) != (before["node"], before["role"]):
         where = " --node every" * (use == "here")
         cli.message(f"run `hw restart --all{where}` to switch running programs to these topics")
-    if answer["trouble"]:
-        cli.message(answer["trouble"], "yellow")
+    if response["trouble"]:
+        cli.message(response["trouble"], "yellow")
 
 
-def _topics_view(answer: NodeTopicsShape, _: Display) -> list[str]:
+def _topics_view(response: NodeTopicsShape, _: Display) -> list[str]:
     """A summary of `hw.node-topics/1`."""
-    node, here = answer["node"], answer["here"]
+    node, here = response["node"], response["here"]
     lines = [f"{node} stores the topics" if node else "topics will be stored on whichever node needs them first"]
-    lines += [f"{name} has its own local topics" for name in answer["own"]]
-    if answer.get("service"):
-        return [f"the service {answer['service']} stores the topics", *lines[1:]]
-    if answer["role"] == "uses" and node:
+    lines += [f"{name} has its own local topics" for name in response["own"]]
+    if response.get("service"):
+        return [f"the service {response['service']} stores the topics", *lines[1:]]
+    if response["role"] == "uses" and node:
         lines.append(f"{here} uses the topics on {node}")
-    if answer["role"] == "own":
+    if response["role"] == "own":
         lines.append(
             "  run `hw node topics shared` to use the cluster's topics, or `hw node topics here` to share those "
             f"on {here}"
         )
-    if answer["unused"]:
-        names = ", ".join(answer["unused"])
+    if response["unused"]:
+        names = ", ".join(response["unused"])
         lines.append(f"  local records of {names} remain on disk; run `hw node topics own` to use them again")
     return lines
 
 
-def _warn(cli: CliContext, answer: NodeList | Fleet) -> None:
-    if answer["warning"]:
-        cli.message(answer["warning"], "yellow")
-    for node in answer["nodes"]:
+def _warn(cli: CliContext, response: NodeList | Fleet) -> None:
+    if response["warning"]:
+        cli.message(response["warning"], "yellow")
+    for node in response["nodes"]:
         if reason := node.get("refuses"):
             text = f"{node['name']} is ignoring the cluster store and keeps its current units: {reason}"
             cli.message(f"{text}; run `hw node accept {node['name']}` to accept the store", "yellow")
 
 
-def _names(answer: NodeList | InventoryList | Fleet) -> list[str]:
-    return [node["name"] for node in answer["nodes"]]
+def _names(response: NodeList | InventoryList | Fleet) -> list[str]:
+    return [node["name"] for node in response["nodes"]]
 
 
-def _table(answer: NodeList, display: Display) -> list[str]:
+def _table(response: NodeList, display: Display) -> list[str]:
     """`hw.nodes/1` as a table."""
     rows = []
-    for node in answer["nodes"]:
+    for node in response["nodes"]:
         flags = ("first", node["first"]), ("this node", node["here"]), ("drained", node.get("draining"))
         notes = [text for text, applies in flags if applies]
         state = display.paint(node["state"], STATE_COLOURS.get(node["state"], ""))

@@ -65,29 +65,33 @@ def remove_plugin(cli: CliContext, name: str) -> None:
     installed, directory = plugins.installed(cli.home), cli.home / Layout.PLUGINS / plugins.package_name(name)
     if "/" in name or not name or not directory.is_dir():
         directory = plugins.find(cli.home, name).folder
-    answer = listed([entry for entry in installed if entry.folder == directory])
+    response = listed([entry for entry in installed if entry.folder == directory])
     remove_package(directory)
-    cli.show(answer, lambda shown, _: [f"removed {directory.name}: {', '.join(_names(shown)) or 'no plugins'}"], _names)
+    cli.show(
+        response, lambda shown, _: [f"removed {directory.name}: {', '.join(_names(shown)) or 'no plugins'}"], _names
+    )
 
 
-def listed(found: list[plugins.InstalledPlugin]) -> Answer:
+def listed(installed: list[plugins.InstalledPlugin]) -> Answer:
     """The plugins as `hw.plugins/1`."""
-    shown = [{**entry._asdict(), "folder": str(entry.folder), "digest": plugins.digest_of(entry)} for entry in found]
+    shown = [
+        {**entry._asdict(), "folder": str(entry.folder), "digest": plugins.digest_of(entry)} for entry in installed
+    ]
     return {"schema": "hw.plugins/1", "plugins": shown}
 
 
-def _names(answer: Answer) -> list[str]:
-    return [entry["name"] for entry in answer["plugins"]]
+def _names(response: Answer) -> list[str]:
+    return [entry["name"] for entry in response["plugins"]]
 
 
 def _show(cli: CliContext, installed: list[plugins.InstalledPlugin]) -> None:
     cli.show(listed(installed), plugin_table, _names)
 
 
-def plugin_table(answer: Answer, display: Display) -> list[str]:
+def plugin_table(response: Answer, display: Display) -> list[str]:
     """`hw.plugins/1` as a table."""
     rows = [
         [entry["name"], entry["package"], entry["version"], entry["digest"][:DIGEST_DIGITS]]
-        for entry in answer["plugins"]
+        for entry in response["plugins"]
     ]
     return columns(["PLUGIN", "PACKAGE", "VERSION", "DIGEST"], rows, display) if rows else ["no plugins"]

@@ -37,20 +37,20 @@ def ps(cli: CliContext, names: tuple[str, ...], labels: tuple[str, ...], app: st
     `web@edge-1`.
     """
     client = cli.all_nodes()
-    answer = client.units()
+    response = client.units()
     if names or labels or app:
-        known = [name_of(unit) for unit in answer["units"]]
+        known = [name_of(unit) for unit in response["units"]]
         kept = fitting(
-            client, Selector(labels, app), resolve_all(names, known, here=answer.get("node", "")) if names else known
+            client, Selector(labels, app), resolve_all(names, known, here=response.get("node", "")) if names else known
         )
-        answer["units"] = [unit for unit in answer["units"] if name_of(unit) in kept]
+        response["units"] = [unit for unit in response["units"] if name_of(unit) in kept]
         if known and not kept:
             cli.message(NO_UNIT)
-            cli.show(answer, lambda *_: (), lambda _: ())
+            cli.show(response, lambda *_: (), lambda _: ())
             return
-    if cli.is_person and "stale" not in answer:
-        _add_next_starts(client, answer["units"])
-    cli.show(answer, view, lambda shown: [name_of(unit) for unit in shown["units"]])
+    if cli.is_person and "stale" not in response:
+        _add_next_starts(client, response["units"])
+    cli.show(response, view, lambda shown: [name_of(unit) for unit in shown["units"]])
 
 
 def _add_next_starts(client: Client, units: Sequence[UnitShape]) -> None:
@@ -63,9 +63,9 @@ def _add_next_starts(client: Client, units: Sequence[UnitShape]) -> None:
             unit["next_at"] = next_starts.get(unit_of(name_of(unit)))
 
 
-def view(answer: Units, display: Display) -> list[str]:
+def view(response: Units, display: Display) -> list[str]:
     """`hw.ps/1` as a table."""
-    units = answer["units"]
+    units = response["units"]
     if not units:
         return ["no units yet; run `hw up DIRECTORY` to apply a configuration"]
     head = ["NAME", "STATE", "FOR", "RESTARTS", "PID", "CPU", "MEMORY", "INFO"]

@@ -78,10 +78,10 @@ def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
         _from_kit(cli, kit, options)
         return
     home = _home_for(cli, restoring.description_of(file))
-    answer = restoring.restore(file, home)
-    start = _finish(cli, home, answer, lambda name: None, options)
-    _print_missing_config(cli, home, answer)
-    _print_next_step(cli, home, answer, start)
+    response = restoring.restore(file, home)
+    start = _finish(cli, home, response, lambda name: None, options)
+    _print_missing_config(cli, home, response)
+    _print_next_step(cli, home, response, start)
 
 
 def _from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> None:
@@ -99,27 +99,29 @@ def _from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> None:
             home = _home_for(cli, restoring.description_of(archive))
             restoring.check_empty(home)
             fetching.check_space(cut, next(path for path in (home, *home.absolute().parents) if path.is_dir()))
-            answer = fetching.restore_cut(restic, archive, home, progress) | {"file": "", "snapshot": cut.id}
-        start = _finish(cli, home, answer, lambda name: fetching.fetch_fallback(restic, home, name, progress), options)
+            response = fetching.restore_cut(restic, archive, home, progress) | {"file": "", "snapshot": cut.id}
+        start = _finish(
+            cli, home, response, lambda name: fetching.fetch_fallback(restic, home, name, progress), options
+        )
     if home.stat().st_uid == os.geteuid():
         write_status(home, KitStatus(kit.digest))
         write_status(home, BackupStatus(own.repository_digest, inherited=catalog.writers))
-    has_original = answer["home"] != str(home.absolute()) and pid_of(Path(answer["home"]), "boot") is not None
+    has_original = response["home"] != str(home.absolute()) and pid_of(Path(response["home"]), "boot") is not None
     if not has_original:
-        _put_back_config(cli, home, answer)
-    is_configured = not _print_missing_config(cli, home, answer)
+        _put_back_config(cli, home, response)
+    is_configured = not _print_missing_config(cli, home, response)
     obstacles = {
-        f"its original runs in {answer['home']}; stop it before you start this copy": has_original,
+        f"its original runs in {response['home']}; stop it before you start this copy": has_original,
         "its configuration files are not in place; put them back, or copy them to another directory and run "
         f"`{command(home)} up DIRECTORY --move`": not is_configured,
-        "the dumps named above are older than the rest": bool(answer["fallbacks"]),
-        "the backup is incomplete": answer["complete"] is False,
+        "the dumps named above are older than the rest": bool(response["fallbacks"]),
+        "the backup is incomplete": response["complete"] is False,
     }
     is_manual = options["no_start"] or len(kit.nodes) > 1
     if len(kit.nodes) > 1:
         cli.message(CLUSTER_STEPS, "yellow")
     if is_manual or any(obstacles.values()):
-        _print_next_step(cli, home, answer, start)
+        _print_next_step(cli, home, response, start)
         if is_manual:
             return
         cli.message(f"the platform was not started, because {next(filter(obstacles.get, obstacles))}", "red")
@@ -156,9 +158,9 @@ def _restore_one(cli: CliContext, file: Path, kit: Kit | None, options: dict[str
             steps = {"service": extraction.place_service, "volume": extraction.place_volume}
             note = steps.get(subject.kind, extraction.import_database)(home, copy, subject, new_name)
     at = next((restored["saved_at"][path] for path in subject.paths if path in restored["saved_at"]), restored["at"])
-    answer = {"schema": "hw.restored/1", "only": options["only"], "name": new_name, "at": at, "complete": is_complete}
+    response = {"schema": "hw.restored/1", "only": options["only"], "name": new_name, "at": at, "complete": is_complete}
     line = f"restored {options['only']} of {exact_time(at)} as {new_name}"
-    cli.show(answer, lambda shown, display: [line], lambda shown: [new_name])
+    cli.show(response, lambda shown, display: [line], lambda shown: [new_name])
     cli.message(note)
     if not is_complete:
         print_gaps(cli, restored)
@@ -186,45 +188,45 @@ def _chosen(catalog: Catalog, at: str | None) -> Cut:
 
 
 def _finish(
-    cli: CliContext, home: Path, answer: Answer, fetch: Callable[[str], None], options: dict[str, Any]
+    cli: CliContext, home: Path, response: Answer, fetch: Callable[[str], None], options: dict[str, Any]
 ) -> list[str]:
     """Adapt the home to this machine, and print the result. Returns the arguments that `hw up` needs."""
-    report, changed = msgspec.convert(answer, Report), {}
+    report, changed = msgspec.convert(response, Report), {}
     if home.stat().st_uid == os.geteuid():  # otherwise `hw up` installs them as the owner
         reinstall_nginx(cli.message, home)
         changed = new_machine.find_programs(home, report, cli.message)
     fallbacks = new_machine.choose_fallbacks(home, report, changed, always=options["dumps"])
     new_machine.use_fallbacks(home, report, fallbacks, fetch)
-    answer["fallbacks"] = [fallback.base.unit for fallback in fallbacks]
-    answer["dumps"] = [*answer["dumps"], *answer["fallbacks"]]
-    answer["snapshots"] = [unit for unit in answer["snapshots"] if unit not in answer["fallbacks"]]
-    cli.show(answer, restored_lines, lambda shown: [shown["restored"]])
-    print_gaps(cli, answer)
+    response["fallbacks"] = [fallback.base.unit for fallback in fallbacks]
+    response["dumps"] = [*response["dumps"], *response["fallbacks"]]
+    response["snapshots"] = [unit for unit in response["snapshots"] if unit not in response["fallbacks"]]
+    cli.show(response, restored_lines, lambda shown: [shown["restored"]])
+    print_gaps(cli, response)
     for base, reason in fallbacks:
         dumped = exact_time(base.dump_at or 0)
         cli.message(f"{short(base.unit)} is restored as of {dumped}, from its dump, because {reason}", "yellow")
     for base in report.bases:
-        if base.unit in answer["snapshots"] and base.libc != libc_version():
+        if base.unit in response["snapshots"] and base.libc != libc_version():
             text = f"{short(base.unit)} was saved with {base.libc}, and this machine has {libc_version()}"
             cli.message(f"warning: {text}; rebuild indexes that use a locale's collation", "yellow")
-    if answer["dumps"]:
-        cli.message(f"dumps are loaded when their services start: {', '.join(map(short, answer['dumps']))}")
+    if response["dumps"]:
+        cli.message(f"dumps are loaded when their services start: {', '.join(map(short, response['dumps']))}")
     layers = applied_from(home).layers if changed else ()
     return [word for layer in layers for word in ("-f", layer)]
 
 
-def _print_next_step(cli: CliContext, home: Path, answer: Answer, start: list[str]) -> None:
+def _print_next_step(cli: CliContext, home: Path, response: Answer, start: list[str]) -> None:
     cli.message(f"run `{command(home)} {shlex.join(['up', *start, '-d'])}` to start the platform")
-    if answer["complete"] is False:
+    if response["complete"] is False:
         cli.message("the backup was incomplete; check the data listed above before you start the platform", "red")
         raise click.exceptions.Exit(Exit.UNMET)
 
 
-def _put_back_config(cli: CliContext, home: Path, answer: Answer) -> None:
+def _put_back_config(cli: CliContext, home: Path, response: Answer) -> None:
     """Existing files are replaced only for the original home; otherwise they may belong to another platform."""
-    for path in new_machine.differing_config(home, msgspec.convert(answer, Report)):
+    for path in new_machine.differing_config(home, msgspec.convert(response, Report)):
         is_replaced = os.path.lexists(path)
-        if is_replaced and answer["home"] != str(home.absolute()):
+        if is_replaced and response["home"] != str(home.absolute()):
             continue
         try:
             new_machine.put_back_config(home, path)
@@ -235,18 +237,18 @@ def _put_back_config(cli: CliContext, home: Path, answer: Answer) -> None:
             cli.message(f"restored {path}{kept}")
 
 
-def _print_missing_config(cli: CliContext, home: Path, answer: Answer) -> bool:
+def _print_missing_config(cli: CliContext, home: Path, response: Answer) -> bool:
     """Returns whether any configuration file is missing or differs."""
-    root, paths = applied_from(home).folder, list(new_machine.differing_config(home, msgspec.convert(answer, Report)))
+    root, paths = applied_from(home).folder, list(new_machine.differing_config(home, msgspec.convert(response, Report)))
     missing = [path for path in paths if not os.path.exists(path)]
     directories = {root if Path(path).is_relative_to(root) else os.path.dirname(path) for path in missing}
     if directories:
         cli.message("configuration files are missing on this machine; units need them, so copy them back:", "yellow")
     for directory in sorted(directories):
-        source, target = shlex.quote(f"{answer['config_copy']}{directory}"), shlex.quote(directory)
+        source, target = shlex.quote(f"{response['config_copy']}{directory}"), shlex.quote(directory)
         cli.message(f"  `mkdir -p {target} && cp -rn {source}/. {target}`", "yellow")
     for path in (path for path in paths if path not in missing):
-        copy = shlex.join(["cp", f"{answer['config_copy']}{path}", path])
+        copy = shlex.join(["cp", f"{response['config_copy']}{path}", path])
         cli.message(f"{path} differs from the backup; to restore it, run `{copy}`", "yellow")
     return bool(paths)
 
@@ -262,7 +264,7 @@ def _home_for(cli: CliContext, description: Answer) -> Path:
     return home_of(name)
 
 
-def restored_lines(answer: Answer, display: Display) -> list[str]:
+def restored_lines(response: Answer, display: Display) -> list[str]:
     """A summary of the restored `hw.backup/1`."""
-    at = clock(answer["at"], now=display.now)
-    return [f"restored {answer['platform']} as of {at} to {answer['restored']}: {content(answer)}"]
+    at = clock(response["at"], now=display.now)
+    return [f"restored {response['platform']} as of {at} to {response['restored']}: {content(response)}"]

@@ -133,7 +133,7 @@ class _Turn:
 
     def __init__(self, cli: CliContext, client: Client, name: str, request: Request) -> None:
         self._cli, self._client, self._name, self.request = cli, client, name, request
-        self._told = ""
+        self._reported = ""
         self._next_at = 0.0  # infinite once the run has started
 
     def update(self) -> None:
@@ -146,11 +146,11 @@ class _Turn:
             return
         has_started, status = turn_of(unit["instances"], self.request)
         self._next_at = math.inf if has_started else time.monotonic() + LOOK_AGAIN_S
-        if status and status != self._told:
+        if status and status != self._reported:
             self._cli.message(short_names(status))
-            if not has_started and not self._told:
+            if not has_started and not self._reported:
                 print_output_of_cause(self._cli, self._client.at_once(), self._name)
-            self._told = status
+            self._reported = status
 
 
 def turn_of(instances: Iterable[InstanceShape], request: Request) -> tuple[bool, str]:

@@ -208,12 +208,12 @@ def _print_zones(cli: CliContext, client: Client) -> None:
             cli.message(f"times are shown in {here}; schedules use {', '.join(others[:3])}", "dim")
 
 
-def firing_table(answer: Next, display: Display) -> list[str]:
+def firing_table(response: Next, display: Display) -> list[str]:
     """`hw.next/1` as a table."""
-    if not answer["firings"]:
+    if not response["firings"]:
         return ["no scheduled runs in this period; `hw why NAME` shows a unit's triggers"]
     rows = []
-    for firing in answer["firings"]:
+    for firing in response["firings"]:
         delay_s = firing["at"] - display.now
         skip_reason = f"skipped: {firing['suppressed']}" if firing.get("suppressed") else ""
         row = [

@@ -93,7 +93,7 @@ def ls(cli: CliContext) -> None:
     Exits with status 3 if a server is unreachable, or a node has an outdated or conflicting copy.
     """
     if is_running(cli.home):
-        answer = cli.client().fetch(SecretList, "GET", "/v1/secrets", timeout_s=CHANGE_S)
+        response = cli.client().fetch(SecretList, "GET", "/v1/secrets", timeout_s=CHANGE_S)
     else:
         cli.message("the platform is not running, so users and other nodes are not shown", "yellow")
         files = SecretFiles(cli.home)
@@ -102,10 +102,10 @@ def ls(cli: CliContext) -> None:
             for name in sorted(files.names())
             if (copy := files.copy(name)).exists
         ]
-        answer = {"schema": "hw.secrets/1", "secrets": entries, "unreachable": []}
-    cli.show(answer, _table, lambda shown: dict.fromkeys(entry["name"] for entry in shown["secrets"]))
-    is_incomplete = any(not node.get("edge") for node in answer["unreachable"])
-    if is_incomplete or any(entry["status"] in ("outdated", "conflict") for entry in answer["secrets"]):
+        response = {"schema": "hw.secrets/1", "secrets": entries, "unreachable": []}
+    cli.show(response, _table, lambda shown: dict.fromkeys(entry["name"] for entry in shown["secrets"]))
+    is_incomplete = any(not node.get("edge") for node in response["unreachable"])
+    if is_incomplete or any(entry["status"] in ("outdated", "conflict") for entry in response["secrets"]):
         raise click.exceptions.Exit(Exit.UNMET)
 
 
@@ -230,8 +230,8 @@ def _warn_of_pending(cli: CliContext, change: SecretChange) -> None:
         cli.message("\n".join([*change["pending"].values(), advice]), "yellow")
 
 
-def _table(answer: SecretList, display: Display) -> list[str]:
-    entries = answer["secrets"]
+def _table(response: SecretList, display: Display) -> list[str]:
+    entries = response["secrets"]
     if not entries:
         return ["no secrets; create one with `hw secret set NAME`"]
     keys = ("name", "node", "status") if entries[0]["node"] else ("name", "status")

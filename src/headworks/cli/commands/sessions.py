@@ -52,19 +52,19 @@ def session(cli: CliContext, lines: tuple[str, ...], for_s: float | None) -> int
 @click.pass_obj
 def sessions(cli: CliContext, ended_too: bool) -> None:
     """List interactive sessions."""
-    answer = cli.client().fetch(Sessions, "GET", "/v1/sessions", all=1 if ended_too else None)
-    cli.show(answer, session_table, lambda shown: [entry["id"] for entry in shown["sessions"]])
+    response = cli.client().fetch(Sessions, "GET", "/v1/sessions", all=1 if ended_too else None)
+    cli.show(response, session_table, lambda shown: [entry["id"] for entry in shown["sessions"]])
 
 
-def session_table(answer: Sessions, display: Display) -> list[str]:
+def session_table(response: Sessions, display: Display) -> list[str]:
     """`hw.sessions/1` as a table."""
-    if not answer["sessions"]:
+    if not response["sessions"]:
         return ["no sessions"]
     rows = [
         [
             row["id"], row["by"], row["terminal"] or "-", age(row["since_at"], display), str(row["pid"] or "over"),
             str(row["timers"]), str(row["triggers"]),
         ]
-        for row in answer["sessions"]
+        for row in response["sessions"]
     ]  # fmt: skip
     return columns(["ID", "BY", "TERMINAL", "SINCE", "PID", "TIMERS", "TRIGGERS"], rows, display)

@@ -26,8 +26,8 @@ def ack(cli: CliContext, name: str) -> None:
 
     Incidents, such as lost records, appear in `hw status` until they are acknowledged. Run this on the stage's node.
     """
-    answer = cli.client().fetch(AcknowledgedIncidents, "DELETE", "/v1/stages/incidents", stage=name)
-    cli.show(answer, lambda shown, _: [f"acknowledged {many(len(shown['incidents']), 'incident')} of {name}"])
+    response = cli.client().fetch(AcknowledgedIncidents, "DELETE", "/v1/stages/incidents", stage=name)
+    cli.show(response, lambda shown, _: [f"acknowledged {many(len(shown['incidents']), 'incident')} of {name}"])
 
 
 @stage.command("try")
@@ -79,7 +79,7 @@ def replay_stage(cli: CliContext, name: str, start: str, target: str | None, yes
         cli.message("nothing was changed; add --yes to move the positions")
 
 
-def _positions_table(answer: Answer, display: Display) -> list[str]:
+def _positions_table(response: Answer, display: Display) -> list[str]:
     fields = ("target", "partition", "from", "to")
-    rows = [["-" if move[field] is None else str(move[field]) for field in fields] for move in answer["positions"]]
+    rows = [["-" if move[field] is None else str(move[field]) for field in fields] for move in response["positions"]]
     return columns([field.upper() for field in fields], rows, display)

@@ -73,21 +73,21 @@ def status(cli: CliContext, name: str | None, at: str | None, strict: bool) -> N
     if at is not None:
         _status_at(cli, name, at)
         return
-    answer: Platform | UnitDetail
+    response: Platform | UnitDetail
     if name is None:
-        answer = platform = client.platform()
+        response = platform = client.platform()
         cli.show(platform, lambda shown, display: platform_view(shown, display, _more(client.at_once(), None, shown)))
         is_unmet = bool(platform.get("unmet") or _degraded(platform))
     else:
-        answer = unit = _unit_with_conditions(client, name)
+        response = unit = _unit_with_conditions(client, name)
         cli.show(unit, lambda shown, display: unit_view(shown, display, _more(client.at_once(), name)))
         is_unmet = not all(instance["unit"]["ok"] for instance in unit["instances"])
     if (
         is_unmet
-        or trouble_of(answer)
-        or unreachable_servers(answer)
-        or any(map(answer.get, UNHEALTHY))
-        or (strict and any(map(answer.get, WARNINGS)))
+        or trouble_of(response)
+        or unreachable_servers(response)
+        or any(map(response.get, UNHEALTHY))
+        or (strict and any(map(response.get, WARNINGS)))
     ):
         raise click.exceptions.Exit(Exit.UNMET)
 
@@ -110,9 +110,9 @@ def _status_at(cli: CliContext, name: str | None, at: str) -> None:
 
     if name is not None:
         raise Refused("cannot use --at with a unit name", hint=f"hw events {short(name)} --since {at!r}")
-    answer = cli.all_nodes().health(at=past(at, time.time()))
-    cli.show(answer, view)
-    if any(part["state"] != "ok" for part in answer["parts"] if split_node(part["id"])[0] == "units"):
+    response = cli.all_nodes().health(at=past(at, time.time()))
+    cli.show(response, view)
+    if any(part["state"] != "ok" for part in response["parts"] if split_node(part["id"])[0] == "units"):
         raise click.exceptions.Exit(Exit.UNMET)
 
 
@@ -149,83 +149,83 @@ def _name(instance: InstanceShape) -> str:
     return name_of(instance["unit"])
 
 
-def _verdict(answer: Platform) -> tuple[str, str]:
+def _verdict(response: Platform) -> tuple[str, str]:
     """The headline and its colour."""
-    unmet = answer.get("unmet") or []
-    count = sum(answer["counts"].values())
-    if "stale" in answer:
+    unmet = response.get("unmet") or []
+    count = sum(response["counts"].values())
+    if "stale" in response:
         headline, colour = f"{many(count, 'instance')}; the system process is unavailable", "yellow"
-    elif trouble_of(answer):
-        headline, colour = f"{many(count, 'instance')}; cannot persist state: {trouble_of(answer)}", "red"
-    elif answer.get("topics_trouble") and not unmet:
+    elif trouble_of(response):
+        headline, colour = f"{many(count, 'instance')}; cannot persist state: {trouble_of(response)}", "red"
+    elif response.get("topics_trouble") and not unmet:
         headline, colour = f"{many(count, 'instance')}; topics have problems", "red"
     elif unmet:
         headline, colour = f"{len(unmet)} of {many(count, 'instance')} unhealthy", "red"
-    elif unplaced := answer.get("without_node"):
+    elif unplaced := response.get("without_node"):
         headline, colour = f"{many(count, 'instance')}; {len(unplaced)} more cannot be placed", "red"
-    elif answer.get("store_unreachable"):
+    elif response.get("store_unreachable"):
         headline, colour = f"{many(count, 'instance')}; the cluster store is unreachable", "red"
-    elif nodes := unreachable_servers(answer):
+    elif nodes := unreachable_servers(response):
         headline, colour = f"{many(count, 'instance')}; {many(len(nodes), 'node')} unreachable", "red"
-    elif faults := answer.get("faults"):
+    elif faults := response.get("faults"):
         headline, colour = f"{many(count, 'instance')}; {many(len(faults), 'platform fault')}", "red"
-    elif degraded := _degraded(answer):
+    elif degraded := _degraded(response):
         headline, colour = f"{many(count, 'instance')}; {many(degraded, 'replicated service')} degraded", "red"
-    elif stages := {unit_of(problem.partition(" ")[0]) for problem in answer.get("stage_problems") or ()}:
+    elif stages := {unit_of(problem.partition(" ")[0]) for problem in response.get("stage_problems") or ()}:
         headline, colour = f"{many(count, 'instance')}; {many(len(stages), 'stage')} cannot deliver", "yellow"
-    elif warnings := answer.get("stage_warnings"):
+    elif warnings := response.get("stage_warnings"):
         headline, colour = f"{many(count, 'instance')}; {many(len(warnings), 'stage warning')}", "yellow"
-    elif edges := answer.get("unreachable"):
+    elif edges := response.get("unreachable"):
         headline, colour = f"{many(count, 'instance')} healthy; {many(len(edges), 'edge node')} unreachable", "yellow"
-    elif problems := answer.get("conditions") or answer.get("machine") or answer.get("damages"):
+    elif problems := response.get("conditions") or response.get("machine") or response.get("damages"):
         headline, colour = f"{many(count, 'instance')}; {many(len(problems), 'warning')}", "yellow"
     else:
         headline, colour = f"{many(count, 'instance')}, all healthy", "green"
     return headline, colour
 
 
-def platform_view(answer: Platform, display: Display, more: Answer) -> list[str]:
+def platform_view(response: Platform, display: Display, more: Answer) -> list[str]:
     """`hw.status/1` as text."""
-    headline, colour = _verdict(answer)
-    title = answer["platform"] and (more.get("label") or answer["platform"])
+    headline, colour = _verdict(response)
+    title = response["platform"] and (more.get("label") or response["platform"])
     name = display.paint(title or "unconfigured platform", "bold")
     lines = [f"{name}  {display.paint(headline, colour)}"]
-    lines.append("  " + ", ".join(f"{number} {display.state(word)}" for word, number in answer["counts"].items()))
-    if instances := answer.get("instances"):
+    lines.append("  " + ", ".join(f"{number} {display.state(word)}" for word, number in response["counts"].items()))
+    if instances := response.get("instances"):
         lines.append("  " + _nodes(instances))
-    boot = answer["boot"]
-    version = f"Headworks {answer['version']}; " if answer.get("version") else ""
-    uptime = f", running for {age(answer['started_at'], display)}" if answer.get("started_at") else ""
-    processes = f"boot {_process(boot.get('pid'))}, system {_process(answer['system_pid'])}{uptime}"
-    lines.append(display.paint(f"  {version}home {answer['home']}; {processes}", "dim"))
-    if answer.get("socket"):
-        shared = [f"{app}/{name}" for app, names in answer["shared"].items() for name in names]
+    boot = response["boot"]
+    version = f"Headworks {response['version']}; " if response.get("version") else ""
+    uptime = f", running for {age(response['started_at'], display)}" if response.get("started_at") else ""
+    processes = f"boot {_process(boot.get('pid'))}, system {_process(response['system_pid'])}{uptime}"
+    lines.append(display.paint(f"  {version}home {response['home']}; {processes}", "dim"))
+    if response.get("socket"):
+        shared = [f"{app}/{name}" for app, names in response["shared"].items() for name in names]
         sharing = f"; its units share {', '.join(map(short, shared))}" if shared else ""
-        lines.append(display.paint(f"  listening on {answer['socket']}{sharing}", "dim"))
-    lines += _fault_tolerance(answer.get("fault_tolerance"), display)
-    lines += _offsite(answer.get("offsite") or [], display)
-    lines += _pools(answer.get("pools") or [], len(instances or ()) > 1)
-    lines += _unmet(answer, display) + _stage_problems(answer.get("stage_problems") or [], display)
-    lines += _stage_problems(answer.get("stage_warnings") or [], display)
-    lines += _faults(answer.get("faults") or [], display) + _faults(_other_conditions(answer), display)
-    if answer.get("topics_trouble"):
+        lines.append(display.paint(f"  listening on {response['socket']}{sharing}", "dim"))
+    lines += _fault_tolerance(response.get("fault_tolerance"), display)
+    lines += _offsite(response.get("offsite") or [], display)
+    lines += _pools(response.get("pools") or [], len(instances or ()) > 1)
+    lines += _unmet(response, display) + _stage_problems(response.get("stage_problems") or [], display)
+    lines += _stage_problems(response.get("stage_warnings") or [], display)
+    lines += _faults(response.get("faults") or [], display) + _faults(_other_conditions(response), display)
+    if response.get("topics_trouble"):
         lines += [
             "",
-            *(f"  {display.paint('✗', 'red')} {problem}" for problem in answer["topics_trouble"].splitlines()),
+            *(f"  {display.paint('✗', 'red')} {problem}" for problem in response["topics_trouble"].splitlines()),
         ]
-    if machine := [*filter(None, [answer.get("shared_store")]), *(answer.get("machine") or ())]:
+    if machine := [*filter(None, [response.get("shared_store")]), *(response.get("machine") or ())]:
         marked = (f"  {display.paint('✗', 'red')} {without_controls(problem)}" for problem in machine)
         lines += ["", *(part for problem in marked for part in wrapped(problem, display.width, hang=4))]
-    for damage in answer.get("damages") or ():
+    for damage in response.get("damages") or ():
         lines += ["", f"  {display.paint('✗', 'red')} {damage['text']}", f"    {display.paint(damage['fix'], 'dim')}"]
-    notes = _upgrade_notes(answer)
-    notes += _skipped(answer.get("skipped") or [])
-    hints = (*notes, answer.get("topics_warning"), more.get("edited"), more.get("older"), *more.get("outdated", ()))
-    hints += tuple(answer.get("data_warnings", ())[:UNMET_MAX])
+    notes = _upgrade_notes(response)
+    notes += _skipped(response.get("skipped") or [])
+    hints = (*notes, response.get("topics_warning"), more.get("edited"), more.get("older"), *more.get("outdated", ()))
+    hints += tuple(response.get("data_warnings", ())[:UNMET_MAX])
     for text in filter(None, hints):
         lines += ["", display.paint(f"  {text}", "yellow")]
-    lines += [] if answer.get("unmet") else _tail(more, display)  # a crash loop would fill it with repetitions
-    return [*lines, "", f"  try     {display.paint(_suggested_command(answer), 'cyan')}"]
+    lines += [] if response.get("unmet") else _tail(more, display)  # a crash loop would fill it with repetitions
+    return [*lines, "", f"  try     {display.paint(_suggested_command(response), 'cyan')}"]
 
 
 def _fault_tolerance(tolerance: FaultTolerance | None, display: Display) -> list[str]:
@@ -253,9 +253,9 @@ def _offsite(summaries: list[OffsiteSummary], display: Display) -> list[str]:
     return lines
 
 
-def _degraded(answer: Platform) -> int:
+def _degraded(response: Platform) -> int:
     """The number of replicated services with a member that is not in sync."""
-    tolerance = answer.get("fault_tolerance")
+    tolerance = response.get("fault_tolerance")
     services = tolerance.get("services", []) if tolerance else []
     return sum(any(member["state"] != "synced" for member in service["members"]) for service in services)
 
@@ -286,9 +286,12 @@ def _skipped(tasks: list[str]) -> list[str]:
     return [f"skipped because of `skip: true`: {', '.join(map(short, tasks[:SKIPPED_MAX]))}{more}"] if tasks else []
 
 
-def _unmet(answer: Platform, display: Display) -> list[str]:
+def _unmet(response: Platform, display: Display) -> list[str]:
     """The unhealthy instances, with the last output of those that failed."""
-    unmet, output = _causes_first(answer), {entry["instance"]: entry["lines"] for entry in answer.get("output") or ()}
+    unmet, output = (
+        _causes_first(response),
+        {entry["instance"]: entry["lines"] for entry in response.get("output") or ()},
+    )
     lines = [""] if unmet else []
     for reason in unmet[:UNMET_MAX]:
         lines += wrapped(
@@ -299,23 +302,23 @@ def _unmet(answer: Platform, display: Display) -> list[str]:
     return [*lines, f"  … and {len(unmet) - UNMET_MAX} more: hw ps"] if len(unmet) > UNMET_MAX else lines
 
 
-def _upgrade_notes(answer: Platform) -> list[str]:
+def _upgrade_notes(response: Platform) -> list[str]:
     """The notes on deployments, without the placement failures that a listed fault repeats."""
-    listed = " ".join(fault["text"] for fault in (answer.get("faults") or [])[:UNMET_MAX])
+    listed = " ".join(fault["text"] for fault in (response.get("faults") or [])[:UNMET_MAX])
     notes = []
-    for note in answer.get("upgrades") or ():
+    for note in response.get("upgrades") or ():
         instance, _, reason = note.partition(": ")
-        if instance not in answer.get("without_node", ()) or reason not in listed:
+        if instance not in response.get("without_node", ()) or reason not in listed:
             notes.append(short_names(without_controls(note)))
     return notes
 
 
-def _other_conditions(answer: Platform) -> list[Condition]:
+def _other_conditions(response: Platform) -> list[Condition]:
     """The conditions that no other field describes, including the last ones reported by unreachable nodes."""
-    unreachable = {node["node"] for node in answer.get("unreachable") or ()}
+    unreachable = {node["node"] for node in response.get("unreachable") or ()}
     return [
         condition
-        for condition in answer.get("conditions") or ()
+        for condition in response.get("conditions") or ()
         if condition["kind"] not in KINDS_WITH_FIELDS or (condition["node"] and condition["node"] in unreachable)
     ]
 
@@ -341,65 +344,65 @@ def _stage_problems(problems: list[str], display: Display) -> list[str]:
     return [*lines, f"  … and {more} more: hw ps"] if more > 0 else lines
 
 
-def _causes_first(answer: Platform) -> list[str]:
+def _causes_first(response: Platform) -> list[str]:
     """The unhealthy instances, with those that only wait for others last."""
-    return sorted(answer.get("unmet") or (), key=lambda reason: reason.split(" ", 3)[2] in ("waiting:", "skipped:"))
+    return sorted(response.get("unmet") or (), key=lambda reason: reason.split(" ", 3)[2] in ("waiting:", "skipped:"))
 
 
 def _process(pid: int | None) -> str:
     return f"pid {pid}" if pid else "not running"
 
 
-def _suggested_command(answer: Platform) -> str:
-    if "stale" in answer:
-        return "hw doctor" if answer["boot"].get("pid") else "hw up"
-    if trouble_of(answer) or answer.get("damages"):
+def _suggested_command(response: Platform) -> str:
+    if "stale" in response:
+        return "hw doctor" if response["boot"].get("pid") else "hw up"
+    if trouble_of(response) or response.get("damages"):
         return "hw doctor"
-    if not answer["unmet"] and answer.get("topics_trouble"):
+    if not response["unmet"] and response.get("topics_trouble"):
         return "hw doctor"
-    if answer["unmet"]:
-        return f"hw why {short(_causes_first(answer)[0].partition(' ')[0])}"
-    if answer.get("without_node"):
+    if response["unmet"]:
+        return f"hw why {short(_causes_first(response)[0].partition(' ')[0])}"
+    if response.get("without_node"):
         return "hw app ls"
-    if faults := answer.get("faults"):
+    if faults := response.get("faults"):
         return without_controls(faults[0]["command"])
-    if answer.get("store_unreachable") or answer.get("unreachable"):
+    if response.get("store_unreachable") or response.get("unreachable"):
         return "hw node ls"
-    if answer.get("machine"):
+    if response.get("machine"):
         return "hw health"
-    if problems := answer.get("stage_problems") or answer.get("stage_warnings"):
+    if problems := response.get("stage_problems") or response.get("stage_warnings"):
         return f"hw why {short(problems[0].partition(' ')[0])}"
-    if conditions := answer.get("conditions"):
+    if conditions := response.get("conditions"):
         return without_controls(conditions[0]["command"])
-    return "hw top" if answer["counts"] else "hw up DIRECTORY"
+    return "hw top" if response["counts"] else "hw up DIRECTORY"
 
 
-def unit_view(answer: UnitDetail, display: Display, more: Answer) -> list[str]:
+def unit_view(response: UnitDetail, display: Display, more: Answer) -> list[str]:
     """`hw.unit/1` as text."""
-    spec = answer.get("spec") or {}
-    lines = [f"{display.paint(short(answer['name']), 'bold')}  {spec.get('kind', 'no longer in the configuration')}"]
+    spec = response.get("spec") or {}
+    lines = [f"{display.paint(short(response['name']), 'bold')}  {spec.get('kind', 'no longer in the configuration')}"]
     lines += [f"  {without_controls(spec['description'])}"] if spec.get("description") else []
     lines += [display.paint(f"  runs    {' '.join(spec['command'])}", "dim")] if spec.get("command") else []
-    for instance in answer["instances"]:
+    for instance in response["instances"]:
         lines += _instance(instance, display)
-    for unit, condition in answer["needs"].items():
+    for unit, condition in response["needs"].items():
         lines.append(f"  needs   {short(unit)} {condition}")
     lines += [f"  needs   a slot in pool {spec['pool']}"] if spec.get("pool") else []
     lines += [display.paint("  skip    triggers do not run the command", "yellow")] if spec.get("skip") else []
     lines += [display.paint("  bypass  records pass unchanged", "yellow")] if spec.get("bypass") else []
-    for firing in answer["next"][:3]:
+    for firing in response["next"][:3]:
         remaining = span(max(0.0, firing["at"] - display.now))
         lines.append(f"  next    {clock(firing['at'], now=display.now)}, in {remaining}: {firing['trigger']}")
-    if answer["stderr"] and not all(instance["unit"]["ok"] for instance in answer["instances"]):
+    if response["stderr"] and not all(instance["unit"]["ok"] for instance in response["instances"]):
         lines += [
             "",
             "  recent stderr",
-            *(f"    {display.paint(without_controls(line), 'red')}" for line in answer["stderr"][-LINES:]),
+            *(f"    {display.paint(without_controls(line), 'red')}" for line in response["stderr"][-LINES:]),
         ]
-    conditions = [condition for condition in answer.get("conditions") or () if condition["kind"] != "unit"]
-    lines += _faults(conditions or answer.get("faults") or [], display) + _tail(more, display)
+    conditions = [condition for condition in response.get("conditions") or () if condition["kind"] != "unit"]
+    lines += _faults(conditions or response.get("faults") or [], display) + _tail(more, display)
     why = more.get("why") or {}
-    try_next = why.get("try") or f"hw logs -f {short(answer['name'])}"
+    try_next = why.get("try") or f"hw logs -f {short(response['name'])}"
     return [*lines, "", f"  try     {display.paint(try_next, 'cyan')}"]
 
 

@@ -45,12 +45,12 @@ def store() -> None:
 def ls(cli: CliContext, prefix: str) -> None:
     """List the keys under PREFIX (default: /user)."""
     client = cli.client()
-    answer = client.fetch(Entries, "GET", "/v1/store", prefix=_rooted(prefix))
-    while answer.get("more"):
-        after = answer["entries"][-1]["key"]
+    response = client.fetch(Entries, "GET", "/v1/store", prefix=_rooted(prefix))
+    while response.get("more"):
+        after = response["entries"][-1]["key"]
         following = client.fetch(Entries, "GET", "/v1/store", prefix=_rooted(prefix), after=after)
-        answer = {**following, "entries": answer["entries"] + following["entries"]}
-    cli.show(answer, view, lambda shown: [entry["key"] for entry in shown["entries"]])
+        response = {**following, "entries": response["entries"] + following["entries"]}
+    cli.show(response, view, lambda shown: [entry["key"] for entry in shown["entries"]])
 
 
 @store.command()
@@ -104,17 +104,17 @@ def move(cli: CliContext, address: str, replace: bool, force: bool) -> None:
     store is in effect; run the command again to resume.
     """
     body = {"address": address, "replace": replace, **({"force": True} if force else {})}
-    answer = cli.client().fetch(StorePlaceShape, "PUT", "/v1/nodes/store", body, timeout_s=MOVE_S)
+    response = cli.client().fetch(StorePlaceShape, "PUT", "/v1/nodes/store", body, timeout_s=MOVE_S)
     from headworks.operations.hosted_store.hosting import remove_superseded
 
     remove_superseded(cli.client(), cli.message)
-    _show_location(cli, answer)
+    _show_location(cli, response)
 
 
-def _show_location(cli: CliContext, answer: StorePlaceShape) -> None:
-    location = f"on node {answer['node']}" if answer["node"] else f"at {answer['address']}"
-    cli.show(answer, lambda _, __: [f"the cluster store is {location}"], lambda _: [location])
-    if warning := answer.get("warning"):
+def _show_location(cli: CliContext, response: StorePlaceShape) -> None:
+    location = f"on node {response['node']}" if response["node"] else f"at {response['address']}"
+    cli.show(response, lambda _, __: [f"the cluster store is {location}"], lambda _: [location])
+    if warning := response.get("warning"):
         cli.message(warning, "yellow")
 
 
@@ -192,11 +192,11 @@ def watch(cli: CliContext, prefix: str) -> None:
     client, after, prefix = cli.client(), None, _rooted(prefix)
     with until_output_closes():
         while True:
-            answer = retry_unavailable(
+            response = retry_unavailable(
                 client, partial(client.fetch, Changed, "GET", "/v1/changes", prefix=prefix, after=after)
             )
-            after = answer["revision"]
-            for change in answer["changes"]:
+            after = response["revision"]
+            for change in response["changes"]:
                 if cli.form in ("table", "wide"):
                     print_lines([f"{clock(time.time())}  {change['key']}{'  removed' if change['removed'] else ''}"])
                 else:
@@ -220,9 +220,9 @@ def _exchange(cli: CliContext, method: str, key: str, value: bytes | None = None
     return body
 
 
-def view(answer: Entries, display: Display) -> list[str]:
+def view(response: Entries, display: Display) -> list[str]:
     """`hw.store/1` as a table."""
-    if not answer["entries"]:
+    if not response["entries"]:
         return ["no matching entries"]
-    rows = [[entry["key"], size(entry["size_bytes"]), str(entry["revision"])] for entry in answer["entries"]]
+    rows = [[entry["key"], size(entry["size_bytes"]), str(entry["revision"])] for entry in response["entries"]]
     return columns(["KEY", "SIZE", "REVISION"], rows, display)

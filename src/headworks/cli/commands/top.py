@@ -142,9 +142,9 @@ def _print_changes(cli: CliContext, client: Client) -> None:
     try:
         while not received:
             try:
-                answer = client.fetch(Units, "GET", "/v1/units")
-                progress.update(answer["units"])
-                if (trouble := trouble_of(answer)) != last_trouble:
+                response = client.fetch(Units, "GET", "/v1/units")
+                progress.update(response["units"])
+                if (trouble := trouble_of(response)) != last_trouble:
                     cli.message(
                         cannot_write(trouble) if trouble else "state can be persisted again", "red" if trouble else ""
                     )

@@ -83,9 +83,9 @@ def ls(cli: CliContext, all_of_them: bool) -> None:
     from headworks.cli.topics import tables
 
     with connected(cli.client()) as (cluster, about):
-        answer = tables.list_topics(cluster, about, all_of_them)
+        response = tables.list_topics(cluster, about, all_of_them)
     cli.show(
-        answer,
+        response,
         lambda shown, display: tables.list_view(shown, display, all_of_them),
         lambda shown: [entry["name"] for entry in shown["topics"]],
     )
@@ -100,8 +100,8 @@ def describe(cli: CliContext, name: str) -> None:
     from headworks.cli.topics import tables
 
     with _connected_for(cli, name) as (cluster, about, topic_name):
-        answer = tables.describe_topic(cluster, about, topic_name)
-    cli.show(answer, tables.topic_view)
+        response = tables.describe_topic(cluster, about, topic_name)
+    cli.show(response, tables.topic_view)
 
 
 @topic.command()
@@ -208,12 +208,12 @@ def lag(cli: CliContext, groups: tuple[str, ...], name: str | None, over_s: floa
 
     name = name and _own_name(cli, name)
     with connected(cli.client()) as (cluster, _):
-        answer = tables.lag_of_groups(cluster, groups, name, over_s)
-    answer["stages"] = []
+        response = tables.lag_of_groups(cluster, groups, name, over_s)
+    response["stages"] = []
     with suppress(Error):  # the broker responds even while the system process is unavailable
         stages = cli.client().at_once().fetch(Stages, "GET", "/v1/stages")["stages"]
-        answer["stages"] = tables.stage_targets(stages, groups, name)
-    cli.show(answer, tables.lag_view)
+        response["stages"] = tables.stage_targets(stages, groups, name)
+    cli.show(response, tables.lag_view)
 
 
 @topic.command()
@@ -237,8 +237,8 @@ def ack(cli: CliContext, name: str) -> None:
 
     NAME is the unit or topic that `hw status` shows with the incident. Run this on the node that reports it.
     """
-    answer = cli.client().fetch(AcknowledgedIncidents, "DELETE", "/v1/stages/incidents", stage=name)
-    cli.show(answer, lambda shown, _: [f"acknowledged {many(len(shown['incidents']), 'incident')} of {name}"])
+    response = cli.client().fetch(AcknowledgedIncidents, "DELETE", "/v1/stages/incidents", stage=name)
+    cli.show(response, lambda shown, _: [f"acknowledged {many(len(shown['incidents']), 'incident')} of {name}"])
 
 
 @topic.command()
@@ -277,9 +277,9 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
 
     name = _own_name(cli, name)
     with connected(cli.client()) as (cluster, _):
-        answer = reset_group(cluster, target, cli.client() if yes else None, group=group, name=name)
-    cli.show(answer, reset_view)
-    if all(partition["from"] is None for partition in answer["partitions"]):
+        response = reset_group(cluster, target, cli.client() if yes else None, group=group, name=name)
+    cli.show(response, reset_view)
+    if all(partition["from"] is None for partition in response["partitions"]):
         done = " and will start at these offsets" if yes else ""
         cli.message(f"{group} has not read {name} yet{done}; `hw topic lag` lists existing groups")
     if not yes:

@@ -276,6 +276,6 @@ def send(cli: CliContext, name: str, kind: str, data: tuple[str, ...]) -> None:
     )
 
 
-def push_lines(answer: PushesSent, display: Display) -> list[str]:
+def push_lines(response: PushesSent, display: Display) -> list[str]:
     """`hw.pushes-sent/1` as a line per run."""
-    return [f"queued `{entry['push']['kind']}` for {short(entry['run'])}" for entry in answer["sent"]]
+    return [f"queued `{entry['push']['kind']}` for {short(entry['run'])}" for entry in response["sent"]]

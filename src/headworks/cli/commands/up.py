@@ -171,10 +171,10 @@ def _after_apply(cli: CliContext, client: Client, timeout_s: float | None, *, wa
         try:
             wait_until_ready(cli, client, timeout_s)
         except click.exceptions.Exit:
-            _answer(cli)
+            _show_result(cli)
             raise
         _warn_of_kafka_outage(cli, client, client.platform())
-        _answer(cli)
+        _show_result(cli)
     elif not detach:
         from headworks.cli.commands.top import stay
 
@@ -187,7 +187,7 @@ def _after_apply(cli: CliContext, client: Client, timeout_s: float | None, *, wa
         else:
             hw = find_home.command(client.home)
             cli.message(f"{cli.platform} is up: {counted(units)}; list units with `{hw} ps`, stop with `{hw} down`")
-        _answer(cli)
+        _show_result(cli)
 
 
 def counted(units: Units) -> str:
@@ -218,7 +218,7 @@ def _warn_of_kafka_outage(cli: CliContext, client: Client, platform: Platform) -
         cli.message(platform["topics_trouble"], "yellow")
 
 
-def _answer(cli: CliContext) -> None:
+def _show_result(cli: CliContext) -> None:
     """Print the platform's status if structured output was requested."""
     if not cli.is_person:
         cli.show(cli.client().platform(), lambda *_: (), lambda shown: filter(None, [shown["platform"]]))
@@ -277,13 +277,13 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
     from headworks.config import plan
 
     print_warnings(cli, loaded)
-    answer = client.config()
-    old = spec_in(answer)
-    if loaded.spec.digest in answer.get("rolled_back", ()) and not again:
+    response = client.config()
+    old = spec_in(response)
+    if loaded.spec.digest in response.get("rolled_back", ()) and not again:
         reason = "this configuration was rolled back and is not reapplied automatically"
         cli.message(f"{reason}; correct the file, or run `hw up DIRECTORY --again`", "yellow")
         return plan(old, old or loaded.spec)
-    refuse_deployed(loaded, answer)
+    refuse_deployed(loaded, response)
     warn_of_abandoned_data(cli, old, loaded.spec)
     planned = plan(old, loaded.spec)
     if not planned.changed:
@@ -316,11 +316,11 @@ def wait_until_ready(cli: CliContext, client: Client, timeout_s: float | None = 
     try:
         while True:
             polled_at = time.monotonic()
-            answer = retry_unavailable(client, lambda: client.fetch(Units, "GET", "/v1/units"))
-            check_writable(answer, "free disk space; the units then start automatically")
-            units = [unit for unit in answer["units"] if is_awaited(unit)]
+            response = retry_unavailable(client, lambda: client.fetch(Units, "GET", "/v1/units"))
+            check_writable(response, "free disk space; the units then start automatically")
+            units = [unit for unit in response["units"] if is_awaited(unit)]
             pending, failed = verdict(units, patience.failing(units, polled_at))
-            stopped = [unit for unit in answer["units"] if unit.get("update") == "stopped"]
+            stopped = [unit for unit in response["units"] if unit.get("update") == "stopped"]
             if not pending or patience.is_over(pending, failed, stopped, polled_at):
                 break
             progress.update(units)

@@ -71,9 +71,9 @@ def get(cli: CliContext, names: tuple[str, ...]) -> None:
     by_name = {value["name"]: value for value in _all(cli.client(), names)["values"]}
     if missing := [name for name in names if name not in by_name and not set(name) & set("*?[")]:
         raise NotFound(f"cannot find a value named `{missing[0]}`", hint="run `hw values ls` to list values")
-    answer: Values = {"schema": "hw.values/1", "values": list(by_name.values())}
+    response: Values = {"schema": "hw.values/1", "values": list(by_name.values())}
     cli.show(
-        answer,
+        response,
         lambda shown, display: [line for entry in shown["values"] for line in value_text(entry).split("\n")],
         _names,
     )
@@ -92,11 +92,11 @@ def write(cli: CliContext, name: str, value: str, quality: str) -> None:
 
     Put `--` before a string that starts with `-`.
     """
-    answer = cli.client().fetch(SetResult, "PUT", "/v1/values", {name: {"value": reading(value), "quality": quality}})
-    if answer["refused"]:
-        raise Refused(f"cannot set `{name}`", hint=next(iter(answer["refused"].values())))
+    response = cli.client().fetch(SetResult, "PUT", "/v1/values", {name: {"value": reading(value), "quality": quality}})
+    if response["refused"]:
+        raise Refused(f"cannot set `{name}`", hint=next(iter(response["refused"].values())))
     if cli.form not in ("table", "wide", "name"):
-        print_lines(format_answer(answer, cli.form))
+        print_lines(format_answer(response, cli.form))
     elif _DECIMAL_COMMA.fullmatch(value):
         cli.message(
             f"{name} was set to the string `{value}`; for a number, use a decimal point, as in "
@@ -194,9 +194,9 @@ def _draw(cli: CliContext, client: Client, patterns: tuple[str, ...]) -> None:
     raise errors[0]
 
 
-def picture(found: list[Value], moves: dict[str, list[tuple[float, float]]], display: Display) -> list[str]:
+def picture(readings: list[Value], moves: dict[str, list[tuple[float, float]]], display: Display) -> list[str]:
     """The values as a table, with sparklines of the last minute."""
-    if not found:
+    if not readings:
         return ["no values yet"]
     rows = [
         [
@@ -206,7 +206,7 @@ def picture(found: list[Value], moves: dict[str, list[tuple[float, float]]], dis
             _quality(entry, display),
             _age(entry, display),
         ]
-        for entry in sorted(found, key=lambda each: str(each["name"]))
+        for entry in sorted(readings, key=lambda each: str(each["name"]))
     ]
     return columns(["NAME", "VALUE", "LAST MINUTE", "QUALITY", "AGE"], rows, display)
 
@@ -227,20 +227,20 @@ def curve(points: list[tuple[float, float]], now: float) -> str:
     return text
 
 
-def view(answer: Values, display: Display) -> list[str]:
+def view(response: Values, display: Display) -> list[str]:
     """`hw.values/1` as a table."""
-    if not answer["values"]:
+    if not response["values"]:
         return ["no values"]
     rows = [
         [entry["name"], value_text(entry), _quality(entry, display), _age(entry, display), entry["by"]]
-        for entry in answer["values"]
+        for entry in response["values"]
     ]
     return columns(["NAME", "VALUE", "QUALITY", "AGE", "BY"], rows, display)
 
 
-def value_text(one: Value) -> str:
+def value_text(reading: Value) -> str:
     """A string without quotes, or any other value as JSON."""
-    value = one["value"]
+    value = reading["value"]
     return without_controls(value) if isinstance(value, str) else json.dumps(value)
 
 
@@ -254,13 +254,13 @@ def _age(entry: Value, display: Display) -> str:
 
 def _all(client: Client, patterns: tuple[str, ...]) -> Values:
     """Fetch all pages of the matching values."""
-    answer = client.fetch(Values, "GET", "/v1/values", name=patterns, limit=PAGE)
-    page = answer["values"]
+    response = client.fetch(Values, "GET", "/v1/values", name=patterns, limit=PAGE)
+    page = response["values"]
     while len(page) == PAGE:
         page = client.fetch(Values, "GET", "/v1/values", name=patterns, limit=PAGE, after=page[-1]["name"])["values"]
-        answer["values"] += page
-    return answer
+        response["values"] += page
+    return response
 
 
-def _names(answer: Values) -> list[str]:
-    return [value["name"] for value in answer["values"]]
+def _names(response: Values) -> list[str]:
+    return [value["name"] for value in response["values"]]

@@ -45,12 +45,12 @@ def why(cli: CliContext, name: str) -> None:
     is_whole_unit = len(instances) > 1 and not any(
         "@" in candidate for candidate in instances
     )  # the API picks one that fails
-    answer = client.why(unit if is_whole_unit else instances[0])
-    cli.show(answer, view, lambda shown: [shown["instance"]])
+    response = client.why(unit if is_whole_unit else instances[0])
+    cli.show(response, view, lambda shown: [shown["instance"]])
     for line in (*without_folder(client.home, unit), *missed_files(client.home, unit)) if "@" not in unit else ():
         cli.message(line, "yellow")
     if len(instances) > 1:
-        other = instances[0] if is_whole_unit and answer["instance"] != instances[0] else instances[1]
+        other = instances[0] if is_whole_unit and response["instance"] != instances[0] else instances[1]
         cli.message(f"showing one of {len(instances)} instances; for another, run `hw why {short(other)}`", "dim")
 
 
@@ -60,13 +60,13 @@ def _missing(client: Client, name: str) -> dict[str, list[str]]:
         apps = client.fetch(Apps, "GET", "/v1/apps")["apps"]
     except NotFound:  # a system process of the 0.1.0 preview has no deployed apps
         return {}
-    (wanted, wanted_node), matches = split_node(name), dict[str, list[str]]()
+    (local_name, wanted_node), matches = split_node(name), dict[str, list[str]]()
     for app in apps:
         unplaced = {key: reason for key, reason in app.get("reasons", {}).items() if key not in app["instances"]}
         errors = {node: actual["error"] for node, actual in app.get("nodes", {}).items() if actual["error"]}
         for key, reason in (unplaced | app.get("missing", {})).items():
             instance, node = split_node(f"{app['name']}/{key}")
-            if wanted in spellings(instance) and wanted_node in ("", EVERY, node):
+            if local_name in spellings(instance) and wanted_node in ("", EVERY, node):
                 matches[f"{app['name']}/{key}"] = [
                     f"missing on {node}: {reason}" if node else f"not placed on any node: {reason}",
                     *(f"{other} cannot take over: {error}" for other, error in errors.items() if other != node),
@@ -74,54 +74,54 @@ def _missing(client: Client, name: str) -> dict[str, list[str]]:
     return matches
 
 
-def _conditions(answer: Why) -> list[Condition | Fault]:
+def _conditions(response: Why) -> list[Condition | Fault]:
     """The conditions that the explanation does not already cover. An older system process returns only faults."""
     return [
         condition
-        for condition in answer.get("conditions") or answer.get("faults") or ()
+        for condition in response.get("conditions") or response.get("faults") or ()
         if condition.get("kind") != "unit"
         and condition["id"] != "store:shared"
-        and condition["text"] != answer.get("topics_trouble")
+        and condition["text"] != response.get("topics_trouble")
     ][:CONDITIONS_MAX]
 
 
-def view(answer: Why, display: Display) -> list[str]:
+def view(response: Why, display: Display) -> list[str]:
     """`hw.why/1` as text."""
-    wanted = answer.get("wanted") or "?"
-    since = f" for {age(answer['since_at'], display)}" if answer.get("since_at") else ""
-    name, state = display.paint(short(answer["instance"]), "bold"), display.state(answer["found"])
-    lines = [f"{name}: {state}{since} (desired: {wanted})"]
-    if answer.get("description"):
-        lines.append(cut(f"  {without_controls(answer['description'])}", display.width))
-    prefix = f"{answer['instance']} is {answer['found']}: "  # already in the first line
-    for index, reason in enumerate(cause.removeprefix(prefix) for cause in answer.get("because") or []):
+    desired = response.get("wanted") or "?"
+    since = f" for {age(response['since_at'], display)}" if response.get("since_at") else ""
+    name, state = display.paint(short(response["instance"]), "bold"), display.state(response["found"])
+    lines = [f"{name}: {state}{since} (desired: {desired})"]
+    if response.get("description"):
+        lines.append(cut(f"  {without_controls(response['description'])}", display.width))
+    prefix = f"{response['instance']} is {response['found']}: "  # already in the first line
+    for index, reason in enumerate(cause.removeprefix(prefix) for cause in response.get("because") or []):
         label = "" if index else "because"
         lines += wrapped(f"  {label:<7} {short_names(without_controls(reason))}", display.width, hang=10)
-    if answer.get("output"):
-        lines += ["", f"  recent output of {short(answer['output_of'])}"]
+    if response.get("output"):
+        lines += ["", f"  recent output of {short(response['output_of'])}"]
         lines += [
-            cut(f"    {display.paint(without_controls(line), 'red')}", display.width) for line in answer["output"]
+            cut(f"    {display.paint(without_controls(line), 'red')}", display.width) for line in response["output"]
         ]
         lines += [""]
-    for label, _, guarantee in (line.partition(" ") for line in answer.get("delivery") or ()):
+    for label, _, guarantee in (line.partition(" ") for line in response.get("delivery") or ()):
         lines += wrapped(f"  {label:<7} {without_controls(guarantee)}", display.width, hang=10)
-    if answer.get("topics_trouble"):
-        lines += wrapped(f"  topics  {without_controls(answer['topics_trouble'])}", display.width, hang=10)
-    if answer.get("shared_store"):
-        lines += wrapped(f"  store   {without_controls(answer['shared_store'])}", display.width, hang=10)
-    for condition in _conditions(answer):
+    if response.get("topics_trouble"):
+        lines += wrapped(f"  topics  {without_controls(response['topics_trouble'])}", display.width, hang=10)
+    if response.get("shared_store"):
+        lines += wrapped(f"  store   {without_controls(response['shared_store'])}", display.width, hang=10)
+    for condition in _conditions(response):
         label = "fault" if condition.get("failed", True) else "warning"
         lines += wrapped(f"  {label:<7} {short_names(without_controls(condition['text']))}", display.width, hang=10)
         if condition["fix"]:
             lines += wrapped(f"  fix     {without_controls(condition['fix'])}", display.width, hang=10)
-    if answer.get("next"):
-        lines.append(f"  next    {answer['next']}")
-    if command := answer.get("try"):
+    if response.get("next"):
+        lines.append(f"  next    {response['next']}")
+    if command := response.get("try"):
         lines.append(f"  try     {display.paint(short_names(command), 'cyan')}")
-    if (alert := answer.get("alert")) and alert["taken_by"]:
+    if (alert := response.get("alert")) and alert["taken_by"]:
         note = f": {without_controls(alert['note'])}" if alert["note"] else ""
         lines += wrapped(f"  acknowledged by {alert['taken_by']}{note}", display.width, hang=10)
-    events = (answer.get("events") or [])[-EVENTS:]
+    events = (response.get("events") or [])[-EVENTS:]
     return [
         *lines,
         *(["", "  recent events"] if events else []),

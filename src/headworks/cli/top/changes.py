@@ -131,14 +131,14 @@ def _with_usage(unit: UnitShape, old: UnitShape | None) -> UnitShape:
     return {**unit, "cpu_percent": old.get("cpu_percent"), "rss_bytes": old.get("rss_bytes")}
 
 
-def _merge_boot_report(platform: PlatformState, answer: Units) -> PlatformState:
+def _merge_boot_report(platform: PlatformState, response: Units) -> PlatformState:
     """Merge boot's report. It lacks the desired state, which therefore keeps its last value."""
     units = dict(platform.units)
-    for unit in answer["units"]:
+    for unit in response["units"]:
         known = {key: value for key, value in unit.items() if value is not None}
         units[name_of(unit)] = cast(UnitShape, {**unit, **units.get(name_of(unit), unit), **known, "pid": unit["pid"]})
-    away = str(answer.get("stale") or "not responding")
-    return replace(platform, units=units, away=away, trouble=trouble_of(answer))
+    away = str(response.get("stale") or "not responding")
+    return replace(platform, units=units, away=away, trouble=trouble_of(response))
 
 
 def output_after(output: OutputText, news: OutputRead, *, is_read: bool) -> OutputText:

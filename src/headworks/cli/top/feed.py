@@ -225,8 +225,8 @@ class Feed:
         id, title = uuid.uuid4().hex[:12], actions.title(action)  # the ID makes retries idempotent
         self._inbox.put(Notice(id, f"{title} …"))
         try:
-            asked = partial(self._client.ask, action.verb, action.targets, id=id)
-            request = retry_unavailable(self._client, asked, final=NODE_AWAY)
+            submit = partial(self._client.ask, action.verb, action.targets, id=id)
+            request = retry_unavailable(self._client, submit, final=NODE_AWAY)
             while request["status"] == "open" and not self._is_closed:
                 request = retry_unavailable(self._client, partial(self._client.request, request["id"], wait_s=WAIT_S))
             notice = replace(result_of(request, title, self._results(request)), id=id)
@@ -254,9 +254,9 @@ def with_missing_nodes(problems: Problems) -> Answer:
     return {**problems, "platform": [*lost, *problems["platform"]]}
 
 
-def missing_units(known: dict[str, UnitShape], answer: Units) -> list[UnitShape]:
+def missing_units(known: dict[str, UnitShape], response: Units) -> list[UnitShape]:
     """The units of unreachable nodes, with their state set to `unknown`."""
-    reasons = {node["node"]: node["reason"] for node in answer.get("unreachable") or ()}
+    reasons = {node["node"]: node["reason"] for node in response.get("unreachable") or ()}
     return [
         {**unit, "found": "unknown", "pid": None, "ok": False, "reason": reasons[unit["node"]]}
         for unit in known.values()

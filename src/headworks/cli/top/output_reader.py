@@ -54,14 +54,14 @@ class OutputReader:
         self._waker = Waker()
         start_thread(inbox, self._run)
 
-    def show(self, wanted: WantedOutput) -> None:
+    def show(self, selection: WantedOutput) -> None:
         """Switch to this selection."""
-        self._wanted = wanted
+        self._wanted = selection
         self._waker.wake()
 
-    def read_part(self, place: str, offset: int) -> None:
+    def read_part(self, position: str, offset: int) -> None:
         """Also read the page before (`older`) or after (`newer`) this offset, or the `oldest` page."""
-        self._parts.append((place, offset))
+        self._parts.append((position, offset))
         self._waker.wake()
 
     def close(self) -> None:
@@ -74,43 +74,43 @@ class OutputReader:
         from headworks.host.output.reader import LogQuery, ReadBudget
 
         while not self._is_closed:
-            wanted = self._wanted
+            selection = self._wanted
             self._parts.clear()
-            pattern = re.compile(re.escape(os.fsencode(wanted.find)), re.IGNORECASE) if wanted.find else None
+            pattern = re.compile(re.escape(os.fsencode(selection.find)), re.IGNORECASE) if selection.find else None
             query = LogQuery(tail=PART, grep=pattern, effort=ReadBudget(PART_BYTES_MAX))
             try:
-                names = [wanted.name] if wanted.name else []
-                grep = f"(?i){re.escape(wanted.find)}" if wanted.find else None
+                names = [selection.name] if selection.name else []
+                grep = f"(?i){re.escape(selection.find)}" if selection.find else None
                 with follower_of(self._client, names, query, lambda _: None, grep) as follower:
-                    self._begin(wanted, follower)
-                    self._follow(wanted, follower)
+                    self._begin(selection, follower)
+                    self._follow(selection, follower)
             except (Error, OSError) as error:
                 error_line = OutputLine("", f"cannot read the output: {error}", is_bad=True)
-                self._inbox.put(OutputRead(wanted.turn, [error_line]))
+                self._inbox.put(OutputRead(selection.turn, [error_line]))
                 self._rest(FAILED_S)
 
-    def _begin(self, wanted: WantedOutput, follower: Follower | AllFollower) -> None:
+    def _begin(self, selection: WantedOutput, follower: Follower | AllFollower) -> None:
         """Read the tail. It may overlap with the followed lines, which `changes.py` deduplicates."""
-        if wanted.name:
-            self._read_back(wanted, None, NEW)
+        if selection.name:
+            self._read_back(selection, None, NEW)
         else:
-            self._inbox.put(OutputRead(wanted.turn, shown(follower.past(), is_of_one=False)))
+            self._inbox.put(OutputRead(selection.turn, shown(follower.past(), is_of_one=False)))
 
-    def _follow(self, wanted: WantedOutput, follower: Follower | AllFollower) -> None:
+    def _follow(self, selection: WantedOutput, follower: Follower | AllFollower) -> None:
         from headworks.host.output.lines import join_parts
 
-        while self._wanted is wanted and not self._is_closed:
+        while self._wanted is selection and not self._is_closed:
             lines: list[Line] = []
             began = time.monotonic()
             while time.monotonic() < began + REST_S and (batch := follower.lines()):
                 lines = [*lines, *batch][-4 * PART :]
             took_s = time.monotonic() - began
             if lines:
-                self._inbox.put(OutputRead(wanted.turn, shown(join_parts(lines), is_of_one=bool(wanted.name))))
+                self._inbox.put(OutputRead(selection.turn, shown(join_parts(lines), is_of_one=bool(selection.name))))
             while self._parts:
-                self._read_part(wanted, *self._parts.pop(0))
+                self._read_part(selection, *self._parts.pop(0))
             self._rest(max(REST_S, took_s / SHARE))
-            if self._wanted is wanted and not self._parts and not self._is_closed:
+            if self._wanted is selection and not self._parts and not self._is_closed:
                 polling.ready([self._waker, follower], timeout_s=LOOK_S)
 
     def _rest(self, wait_s: float) -> None:
@@ -118,21 +118,21 @@ class OutputReader:
         if polling.is_readable(self._waker, wait_s):
             self._waker.clear()
 
-    def _read_part(self, wanted: WantedOutput, direction: str, offset: int) -> None:
+    def _read_part(self, selection: WantedOutput, direction: str, offset: int) -> None:
         if direction == OLDER:
-            self._read_back(wanted, offset, OLDER)
+            self._read_back(selection, offset, OLDER)
             return
         after = 0 if direction == OLDEST else offset + 1
-        part = self._client.log_part(wanted.name, find=wanted.find, after=after, limit=PART)
-        self._inbox.put(OutputRead(wanted.turn, lines_of(part), direction, left=part["last"] - part["end"]))
+        part = self._client.log_part(selection.name, find=selection.find, after=after, limit=PART)
+        self._inbox.put(OutputRead(selection.turn, lines_of(part), direction, left=part["last"] - part["end"]))
 
-    def _read_back(self, wanted: WantedOutput, before: int | None, direction: str) -> None:
+    def _read_back(self, selection: WantedOutput, before: int | None, direction: str) -> None:
         """Read the page before an offset. A search continues until it finds a match or reaches the start."""
-        while self._wanted is wanted and not self._is_closed:
-            part = self._client.log_part(wanted.name, find=wanted.find, before=before, limit=PART)
+        while self._wanted is selection and not self._is_closed:
+            part = self._client.log_part(selection.name, find=selection.find, before=before, limit=PART)
             before, left = part["begin"], part["begin"] - part["first"]
             if part["lines"] or left <= 0:
-                self._inbox.put(OutputRead(wanted.turn, lines_of(part), direction, left))
+                self._inbox.put(OutputRead(selection.turn, lines_of(part), direction, left))
                 return
 
 

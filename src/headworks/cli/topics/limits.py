@@ -30,9 +30,9 @@ def used(home: Path, about: Topics) -> Answer:
     return response
 
 
-def limits_view(answer: Answer, display: Display) -> list[str]:
+def limits_view(response: Answer, display: Display) -> list[str]:
     """A table of limits, and one of quotas if there are users."""
-    limits = [[entry["name"], f"{entry['used']:,}", f"{entry['limit']:,}"] for entry in answer["limits"]]
+    limits = [[entry["name"], f"{entry['used']:,}", f"{entry['limit']:,}"] for entry in response["limits"]]
     quotas = [
         [
             entry["user"],
@@ -42,7 +42,7 @@ def limits_view(answer: Answer, display: Display) -> list[str]:
             size(entry["bytes"]),
             span(entry["delayed_s"]) if entry["delayed_s"] else "",
         ]
-        for entry in answer["quotas"]
+        for entry in response["quotas"]
     ]
     lines = columns(["LIMIT", "USED", "MAX"], limits, display)
     heads = ["USER", "DIRECTION", "QUOTA", "RATE", "TOTAL", "DELAYED"]

@@ -60,10 +60,10 @@ def forget_group(cluster: KafkaClient, group: str, name: str, *, do: bool) -> st
     return f"deleted the offsets of {group} in {name}"
 
 
-def reset_view(answer: Answer, display: Display) -> list[str]:
+def reset_view(response: Answer, display: Display) -> list[str]:
     """Render `hw.reset/1`."""
     rows = []
-    for partition in answer["partitions"]:
+    for partition in response["partitions"]:
         replayed = None if partition["from"] is None else partition["from"] - partition["to"]
         effect = "" if not replayed else f"{replayed} replayed" if replayed > 0 else f"{-replayed} skipped"
         rows.append(

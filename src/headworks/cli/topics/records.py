@@ -166,10 +166,10 @@ def _read_as_member(cli: CliContext, cluster: KafkaClient, name: str, choice: Re
                 return
 
 
-def print_records(cli: CliContext, name: str, found: Iterable[tuple[int, Record]], raw: bool) -> None:
+def print_records(cli: CliContext, name: str, records: Iterable[tuple[int, Record]], raw: bool) -> None:
     """Print (partition, record) pairs in the requested format."""
     display = cli.display()
-    for partition, record in found:
+    for partition, record in records:
         if raw:
             sys.stdout.buffer.write((record.value or b"") + b"\n")
             sys.stdout.buffer.flush()

@@ -25,11 +25,11 @@ def print_plan(cli: CliContext, cluster: KafkaClient, about: Topics, *, name: st
             hint="use `hw topic export` to make a copy",
         )
     topic = cluster.topics([name])[name]
-    wanted = copies_for(cluster.node_ids, copies or about["topics"].get(name, {}).get("replicas"))
-    if all(len(part.replicas) == wanted for part in topic.partitions):
-        cli.message(f"{name} has {wanted} of {wanted} replicas; nothing to do")
+    factor = copies_for(cluster.node_ids, copies or about["topics"].get(name, {}).get("replicas"))
+    if all(len(part.replicas) == factor for part in topic.partitions):
+        cli.message(f"{name} has {factor} of {factor} replicas; nothing to do")
         return
-    click.echo(json.dumps(reassignment(topic, cluster.node_ids, wanted)))
-    cli.message(f"{name} has {copies_of(topic)} of {wanted} replicas. Save this plan as plan.json and run:")
+    click.echo(json.dumps(reassignment(topic, cluster.node_ids, factor)))
+    cli.message(f"{name} has {copies_of(topic)} of {factor} replicas. Save this plan as plan.json and run:")
     more = " --command-config client.properties" if "?" in about["engine"] else ""  # TLS or a password
     click.echo(COMMAND.format(about["bootstrap"], more), err=True)

@@ -91,12 +91,12 @@ def list_topics(cluster: KafkaClient, about: Topics, all_of_them: bool) -> Answe
     return {"schema": "hw.topic.list/1", "bootstrap": about["bootstrap"], "topics": [*shown, *missing]}
 
 
-def list_view(answer: Answer, display: Display, all_of_them: bool = True) -> list[str]:
+def list_view(response: Answer, display: Display, all_of_them: bool = True) -> list[str]:
     """Render the topic table. The platform's journal topics appear only on request, or if they have a fault."""
     from headworks.streams.broker.journal_topics import is_reserved
 
-    if not answer["topics"]:
-        return [f"no topics yet; Kafka clients connect to {answer['bootstrap']}"]
+    if not response["topics"]:
+        return [f"no topics yet; Kafka clients connect to {response['bootstrap']}"]
     rows = [
         [
             topic["name"],
@@ -104,10 +104,10 @@ def list_view(answer: Answer, display: Display, all_of_them: bool = True) -> lis
             str(topic["records"]),
             display.paint(topic["fault"], "red") or ("declared" if topic["declared"] else ""),
         ]
-        for topic in answer["topics"]
+        for topic in response["topics"]
         if all_of_them or topic["fault"] or not is_reserved(topic["name"])
     ]
-    hidden = len(answer["topics"]) - len(rows)
+    hidden = len(response["topics"]) - len(rows)
     more = [display.paint(f"{many(hidden, 'internal topic')} hidden; see hw topic ls -a", "dim")] if hidden else []
     return [*(columns(["TOPIC", "PARTITIONS", "RECORDS", "INFO"], rows, display) if rows else ["no topics"]), *more]
 
@@ -145,31 +145,31 @@ def _settings(cluster: KafkaClient, name: str, declared: Answer | None) -> dict[
     return settings
 
 
-def topic_view(answer: Answer, display: Display) -> list[str]:
+def topic_view(response: Answer, display: Display) -> list[str]:
     """Render `hw.topic/1`."""
-    size = f"{many(len(answer['partitions']), 'partition')}, {many(answer['records'], 'record')}"
-    lines = [f"{display.paint(answer['name'], 'bold')}  {size}"]
-    lines += [display.paint(f"  {answer['fault']}", "red")] if answer["fault"] else []
-    lines += [f"  replication factor {answer['replicas']}"] if answer.get("replicas", 1) > 1 else []
-    lines += [f"  declared in {answer['declared']['origin']}"] if answer["declared"] else []
+    size = f"{many(len(response['partitions']), 'partition')}, {many(response['records'], 'record')}"
+    lines = [f"{display.paint(response['name'], 'bold')}  {size}"]
+    lines += [display.paint(f"  {response['fault']}", "red")] if response["fault"] else []
+    lines += [f"  replication factor {response['replicas']}"] if response.get("replicas", 1) > 1 else []
+    lines += [f"  declared in {response['declared']['origin']}"] if response["declared"] else []
     rows = [
         ["unknown" if part[key] is None else str(part[key]) for key in ("partition", "start", "end")]
-        for part in answer["partitions"]
+        for part in response["partitions"]
     ]
     lines += ["", *columns(["PARTITION", "FIRST", "NEXT"], rows, display)]
-    if answer["groups"]:
-        rows = [[group["group"], str(group["members"]), str(group["lag"])] for group in answer["groups"]]
+    if response["groups"]:
+        rows = [[group["group"], str(group["members"]), str(group["lag"])] for group in response["groups"]]
         lines += ["", *columns(["GROUP", "MEMBERS", "LAG"], rows, display)]
-    rows = [[name, value] for name, value in sorted(answer["settings"].items())]
+    rows = [[name, value] for name, value in sorted(response["settings"].items())]
     return [*lines, "", *columns(["SETTING", "VALUE"], rows, display)]
 
 
-def lag_of_groups(cluster: KafkaClient, wanted: Sequence[str], name: str | None, over_s: float) -> Answer:
+def lag_of_groups(cluster: KafkaClient, selected: Sequence[str], name: str | None, over_s: float) -> Answer:
     """Return `hw.lag/1`. `clears_s` is None if a group is not catching up, or if `measured_s` is 0."""
     existing = cluster.list_groups()
-    if unknown := [group for group in wanted if group not in existing]:
+    if unknown := [group for group in selected if group not in existing]:
         raise NotFound(f"cannot find the group {unknown[0]}", hint=f"available groups: {', '.join(existing) or 'none'}")
-    chosen = list(wanted) or group_offsets.readers(cluster)
+    chosen = list(selected) or group_offsets.readers(cluster)
     first = group_offsets.lags(cluster, chosen, name)
     began, speeds = time.monotonic(), {}
     if over_s and any(lag.records for lag in first):
@@ -192,11 +192,11 @@ def lag_of_groups(cluster: KafkaClient, wanted: Sequence[str], name: str | None,
     return {"schema": "hw.lag/1", "measured_s": over_s, "partitions": rows, "faults": faults}
 
 
-def lag_view(answer: Answer, display: Display) -> list[str]:
+def lag_view(response: Answer, display: Display) -> list[str]:
     """Render `hw.lag/1`."""
-    faults = [display.paint(fault, "red") for fault in answer.get("faults", ())]
-    stages = _stages_view(answer.get("stages", ()), display)
-    if not answer["partitions"]:
+    faults = [display.paint(fault, "red") for fault in response.get("faults", ())]
+    stages = _stages_view(response.get("stages", ()), display)
+    if not response["partitions"]:
         return [*stages[1:], *faults] or ["no consumer group has committed offsets"]
     rows = [
         [
@@ -204,12 +204,12 @@ def lag_view(answer: Answer, display: Display) -> list[str]:
             ""
             if not partition["lag"]
             else "not measured"
-            if not answer["measured_s"]
+            if not response["measured_s"]
             else "not catching up"
             if partition["clears_s"] is None
             else f"in {span(partition['clears_s'])}",
         ]
-        for partition in answer["partitions"]
+        for partition in response["partitions"]
     ]
     return [
         *columns(["GROUP", "TOPIC", "PARTITION", "OFFSET", "END", "LAG", "CAUGHT UP"], rows, display),

@@ -37,13 +37,15 @@ def all_checks() -> dict[str, Check]:
     return by_id
 
 
-def examine(place: CheckedPlatform, checks: dict[str, Check]) -> Answer:
+def examine(platform: CheckedPlatform, checks: dict[str, Check]) -> Answer:
     """Run the checks and return their results as `hw.doctor/1`."""
     results = []
     for name, check in checks.items():
         remarks = []
         try:
-            findings = list(check(place)) if place.thorough else in_time(partial(list, check(place)), CHECK_S_MAX)
+            findings = (
+                list(check(platform)) if platform.thorough else in_time(partial(list, check(platform)), CHECK_S_MAX)
+            )
             troubles = [finding._asdict() for finding in findings if isinstance(finding, Problem)]
             remarks = [finding.text for finding in findings if isinstance(finding, Remark)]
         except Exception as error:  # report the failure as a problem and continue with the other checks
@@ -53,7 +55,7 @@ def examine(place: CheckedPlatform, checks: dict[str, Check]) -> Answer:
                     "fix the reported error and run the check again",
                 )._asdict()
             ]
-        place.reported.extend(trouble["text"] for trouble in troubles)
+        platform.reported.extend(trouble["text"] for trouble in troubles)
         title = (check.__doc__ or name).strip().splitlines()[0]
         results.append({"name": name, "title": title, "ok": not troubles, "troubles": troubles, "remarks": remarks})
-    return {"schema": "hw.doctor/1", "home": str(place.home), "checks": results}
+    return {"schema": "hw.doctor/1", "home": str(platform.home), "checks": results}

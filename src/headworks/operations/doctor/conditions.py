@@ -12,41 +12,41 @@ from headworks.operations.doctor import CheckedPlatform, Problem
 OF_BROKER = ("topics:broker", "topics:listener")
 
 
-def broker(place: CheckedPlatform) -> Iterator[Problem]:
+def broker(platform: CheckedPlatform) -> Iterator[Problem]:
     """The embedded broker starts"""
-    yield from _problems(item for item in _of_topics(place) if item["id"] == "topics:broker" and item["halts"])
+    yield from _problems(item for item in _of_topics(platform) if item["id"] == "topics:broker" and item["halts"])
 
 
-def broker_limits(place: CheckedPlatform) -> Iterator[Problem]:
+def broker_limits(platform: CheckedPlatform) -> Iterator[Problem]:
     """The embedded broker has enough resources"""
-    yield from _problems(item for item in _of_topics(place) if item["id"] in OF_BROKER and not item["halts"])
+    yield from _problems(item for item in _of_topics(platform) if item["id"] in OF_BROKER and not item["halts"])
 
 
-def topics(place: CheckedPlatform) -> Iterator[Problem]:
+def topics(platform: CheckedPlatform) -> Iterator[Problem]:
     """Topics match their declarations"""
-    yield from _problems(item for item in _of_topics(place) if item["id"] not in OF_BROKER)
+    yield from _problems(item for item in _of_topics(platform) if item["id"] not in OF_BROKER)
 
 
 def _of_topics(platform: CheckedPlatform) -> list[Condition]:
     return [condition for condition in platform.conditions if condition["kind"] == "topics"]
 
 
-def dead_letters(place: CheckedPlatform) -> Iterator[Problem]:
+def dead_letters(platform: CheckedPlatform) -> Iterator[Problem]:
     """No dead letters are pending"""
-    yield from _problems(condition for condition in place.conditions if condition["kind"] == "dead-letters")
+    yield from _problems(condition for condition in platform.conditions if condition["kind"] == "dead-letters")
 
 
-def certificates(place: CheckedPlatform) -> Iterator[Problem]:
+def certificates(platform: CheckedPlatform) -> Iterator[Problem]:
     """Certificates are valid and not about to expire"""
     from headworks.config.certificate_conditions import certificate_conditions
 
-    for condition in certificate_conditions(place.home, place.spec, time.time()):  # also for a stopped platform
+    for condition in certificate_conditions(platform.home, platform.spec, time.time()):  # also for a stopped platform
         yield Problem(condition.text, condition.fix)
 
 
-def conditions(place: CheckedPlatform) -> Iterator[Problem]:
+def conditions(platform: CheckedPlatform) -> Iterator[Problem]:
     """The platform reports no other condition"""
-    yield from _problems(condition for condition in place.conditions if not _is_covered(place, condition))
+    yield from _problems(condition for condition in platform.conditions if not _is_covered(platform, condition))
 
 
 def _is_covered(platform: CheckedPlatform, condition: Condition) -> bool:

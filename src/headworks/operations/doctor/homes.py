@@ -27,35 +27,35 @@ CODE_AND_STATE = (Layout.RUNTIME, Layout.BOOT_FOLDER, Layout.SYSTEM_FOLDER, Layo
 AHEAD_S = 60.0  # tolerates clock skew on network file systems
 
 
-def home_owner(place: CheckedPlatform) -> Iterator[Problem]:
+def home_owner(platform: CheckedPlatform) -> Iterator[Problem]:
     """You own the home directory"""
-    owner = place.home.stat().st_uid
+    owner = platform.home.stat().st_uid
     if owner != os.geteuid():
         yield Problem(
-            f"{place.home} is owned by uid {owner}, but your uid is {os.geteuid()}",
-            f"run hw as that user, or run: chown -R {os.geteuid()} {place.home}",
+            f"{platform.home} is owned by uid {owner}, but your uid is {os.geteuid()}",
+            f"run hw as that user, or run: chown -R {os.geteuid()} {platform.home}",
         )
 
 
-def home_modes(place: CheckedPlatform) -> Iterator[Problem]:
+def home_modes(platform: CheckedPlatform) -> Iterator[Problem]:
     """Other users cannot write to the home directory"""
-    for path in (place.home, *(place.home / name for name in CODE_AND_STATE)):
+    for path in (platform.home, *(platform.home / name for name in CODE_AND_STATE)):
         if _mode(path) & (stat.S_IWGRP | stat.S_IWOTH):
             yield Problem(
                 f"other users can write to {path}, which lets them run arbitrary programs", f"chmod go-w {path}"
             )
 
 
-def socket_modes(place: CheckedPlatform) -> Iterator[Problem]:
+def socket_modes(platform: CheckedPlatform) -> Iterator[Problem]:
     """Only you can connect to the boot process"""
-    sock = place.home / Layout.BOOT_SOCKET
+    sock = platform.home / Layout.BOOT_SOCKET
     if _mode(sock) & 0o077:
         yield Problem(f"other users can open {sock}", f"chmod 600 {sock}")
 
 
-def secret_modes(place: CheckedPlatform) -> Iterator[Problem]:
+def secret_modes(platform: CheckedPlatform) -> Iterator[Problem]:
     """Other users cannot read the secrets"""
-    directory = place.home / Layout.SECRETS
+    directory = platform.home / Layout.SECRETS
     for path in sorted(directory.iterdir()) if directory.is_dir() else ():
         if _mode(path) & 0o077:
             yield Problem(
@@ -63,14 +63,14 @@ def secret_modes(place: CheckedPlatform) -> Iterator[Problem]:
             )
 
 
-def home_writable(place: CheckedPlatform) -> Iterator[Problem]:
+def home_writable(platform: CheckedPlatform) -> Iterator[Problem]:
     """The home directory is writable"""
-    probe = place.home / f".doctor-{os.getpid()}"
+    probe = platform.home / f".doctor-{os.getpid()}"
     try:
         probe.write_bytes(b"x" * 4096)
     except OSError as error:
         yield Problem(
-            f"cannot write to {place.home}: {(error.strerror or 'it failed').lower()}",
+            f"cannot write to {platform.home}: {(error.strerror or 'it failed').lower()}",
             "free disk space, or remount the file system read-write",
         )
     finally:
@@ -80,53 +80,54 @@ def home_writable(place: CheckedPlatform) -> Iterator[Problem]:
             pass  # reported above
 
 
-def disk_space(place: CheckedPlatform) -> Iterator[Problem]:
+def disk_space(platform: CheckedPlatform) -> Iterator[Problem]:
     """Enough disk space is free"""
-    stats = os.statvfs(place.home)
+    stats = os.statvfs(platform.home)
     free = stats.f_bavail * stats.f_frsize
     if free < FREE_BYTES_MIN:
         yield Problem(
-            f"only {size(free)} of disk space is free for {place.home}",
+            f"only {size(free)} of disk space is free for {platform.home}",
             "free disk space, or reduce log retention with `logs: {keep: 16MB}`",
         )
 
 
-def disk_files(place: CheckedPlatform) -> Iterator[Problem]:
+def disk_files(platform: CheckedPlatform) -> Iterator[Problem]:
     """Enough inodes are free"""
-    stats = os.statvfs(place.home)
+    stats = os.statvfs(platform.home)
     if stats.f_files and stats.f_favail < FREE_FILES_MIN:  # some file systems do not count them
         yield Problem(
-            f"only {stats.f_favail} inodes are free on the file system of {place.home}", "delete unneeded small files"
+            f"only {stats.f_favail} inodes are free on the file system of {platform.home}",
+            "delete unneeded small files",
         )
 
 
-def disk_holes(place: CheckedPlatform) -> Iterator[Problem]:
+def disk_holes(platform: CheckedPlatform) -> Iterator[Problem]:
     """The file system supports hole punching"""
     from headworks.host.output.sparse_files import BLOCK_BYTES, punch
 
-    with suppress(OSError), TemporaryFile(dir=place.home) as probe:  # other checks report an unwritable home
+    with suppress(OSError), TemporaryFile(dir=platform.home) as probe:  # other checks report an unwritable home
         probe.write(bytes(2 * BLOCK_BYTES))
         probe.flush()
         if not punch(probe.fileno(), 0, BLOCK_BYTES):
             yield Problem(
-                f"the file system of {place.home} does not support hole punching, so a run's output is not freed "
+                f"the file system of {platform.home} does not support hole punching, so a run's output is not freed "
                 "until it exits",
                 "move the home directory to ext4, xfs, btrfs or tmpfs, or periodically restart units that log heavily",
             )
 
 
-def path_length(place: CheckedPlatform) -> Iterator[Problem]:
+def path_length(platform: CheckedPlatform) -> Iterator[Problem]:
     """Units can reach the platform's socket"""
-    path = str(place.home / Layout.SYSTEM_SOCKET)
+    path = str(platform.home / Layout.SYSTEM_SOCKET)
     if len(os.fsencode(path)) > PATH_BYTES_MAX:
         yield Problem(
             f"the socket path {path} is too long, so units cannot connect", "use a home directory with a shorter path"
         )
 
 
-def interpreter(place: CheckedPlatform) -> Iterator[Problem]:
+def interpreter(platform: CheckedPlatform) -> Iterator[Problem]:
     """The boot process's Python interpreter exists"""
-    path = str(_settings(place).get("interpreter") or "")
+    path = str(_settings(platform).get("interpreter") or "")
     if path and not os.access(path, os.X_OK):
         yield Problem(
             f"the boot process cannot restart because its interpreter {path} is missing",
@@ -134,9 +135,9 @@ def interpreter(place: CheckedPlatform) -> Iterator[Problem]:
         )
 
 
-def environment(place: CheckedPlatform) -> Iterator[Problem]:
+def environment(platform: CheckedPlatform) -> Iterator[Problem]:
     """The Python environment of the system process exists"""
-    argv = (_settings(place).get("system") or {}).get("argv") or []
+    argv = (_settings(platform).get("system") or {}).get("argv") or []
     if argv and not os.access(argv[0], os.X_OK):
         yield Problem(
             f"the system process cannot restart because its interpreter {argv[0]} is missing",
@@ -144,10 +145,10 @@ def environment(place: CheckedPlatform) -> Iterator[Problem]:
         )
 
 
-def settings(place: CheckedPlatform) -> Iterator[Problem]:
+def settings(platform: CheckedPlatform) -> Iterator[Problem]:
     """The boot process's settings are readable"""
-    file = place.home / Layout.BOOT_SETTINGS
-    if file.exists() and not _settings(place):
+    file = platform.home / Layout.BOOT_SETTINGS
+    if file.exists() and not _settings(platform):
         yield Problem(f"cannot read {file}", "hw up (updates the interpreter path)")
 
 
@@ -158,33 +159,33 @@ def _imported(text: str) -> Iterator[str]:
         yield from [module[1:]] if module else [name.strip() for name in names.split(",")]
 
 
-def boot_copy(place: CheckedPlatform) -> Iterator[Problem]:
+def boot_copy(platform: CheckedPlatform) -> Iterator[Problem]:
     """The boot process's code is complete"""
-    copy = place.home / Layout.BOOT_CODE
+    copy = platform.home / Layout.BOOT_CODE
     sources = {path.name: path.read_text("utf-8") for path in copy.glob("*.py")} if copy.is_dir() else {}
     imported = {f"{name}.py" for text in sources.values() for name in _imported(text)}
     missing = (imported | {"__init__.py", "__main__.py"}) - sources.keys()  # another version may have other modules
     if empty := sorted(name for name, text in sources.items() if not text):
         yield Problem(f"the boot process cannot start because {copy / empty[0]} is empty", "hw up (restores the files)")
-    if (place.home / Layout.BOOT_FOLDER).exists() and missing:
+    if (platform.home / Layout.BOOT_FOLDER).exists() and missing:
         yield Problem(
             f"the boot process cannot restart because {copy} lacks {', '.join(sorted(missing)[:3])}",
             "hw up (restores the files)",
         )
 
 
-def store(place: CheckedPlatform) -> Iterator[Problem]:
+def store(platform: CheckedPlatform) -> Iterator[Problem]:
     """The store is intact"""
     from headworks.client.store_file import damaged_entries, store_damage
     from headworks.host.damage_list import describe_entry, entries
 
-    yield from (Problem(*damage) for damage in entries(place.home))
-    file = place.home / Layout.STORE_FILE
-    damaged = damaged_entries(place.home)
+    yield from (Problem(*damage) for damage in entries(platform.home))
+    file = platform.home / Layout.STORE_FILE
+    damaged = damaged_entries(platform.home)
     for key in damaged:
         fix = "hw up, or hw debug system restart (restores entries that have a redundant copy and moves the rest aside)"
         yield Problem(f"{describe_entry(key)[0]} is corrupt in the store", fix)
-    if not damaged and (damage := store_damage(place.home)):
+    if not damaged and (damage := store_damage(platform.home)):
         aside = file.parent / f"damaged-{int(file.stat().st_mtime)}"
         fix = (
             f"hw down; restore the file from a backup; hw up. Without a backup: hw down; mkdir {aside}; mv {file}* "
@@ -194,42 +195,42 @@ def store(place: CheckedPlatform) -> Iterator[Problem]:
         yield Problem(f"{file} is corrupt: {damage}", fix)
 
 
-def broker_address(place: CheckedPlatform) -> Iterator[Problem]:
+def broker_address(platform: CheckedPlatform) -> Iterator[Problem]:
     """The broker's address file is intact"""
     from headworks.streams import address
 
-    aside = address.damaged_of(place.home)
+    aside = address.damaged_of(platform.home)
     try:
-        address.read(place.home)
+        address.read(platform.home)
     except Corrupt as error:
         yield Problem(error.message, error.hint)
     if aside.exists():
-        message = f"{address.path_of(place.home)} was corrupt and has been repaired from its copy without data loss"
+        message = f"{address.path_of(platform.home)} was corrupt and has been repaired from its copy without data loss"
         yield Problem(message, f"check for disk errors (dmesg), then run: rm {aside}")
 
 
-def journals(place: CheckedPlatform) -> Iterator[Problem]:
+def journals(platform: CheckedPlatform) -> Iterator[Problem]:
     """The journals are intact"""
     from headworks.host import damage_list
     from headworks.streams.log.reader import Reader
 
-    for directory in filter(Path.is_dir, damage_list.journals(place.home)):
-        name = damage_list.describe_journal(place.home, directory)
+    for directory in filter(Path.is_dir, damage_list.journals(platform.home)):
+        name = damage_list.describe_journal(platform.home, directory)
         with Reader(directory) as reader:
             for error in reader.verify():
                 message = f"{name} is partly corrupt (the remaining records are intact): {error.message}"
                 yield Problem(
                     message, "restore the file from a backup, or let the platform move the corrupt data aside"
                 )
-    yield from (Problem(*damage) for damage in damage_list.records(place.home))
+    yield from (Problem(*damage) for damage in damage_list.records(platform.home))
 
 
-def records(place: CheckedPlatform) -> Iterator[Problem | Remark]:
+def records(platform: CheckedPlatform) -> Iterator[Problem | Remark]:
     """Topic records are intact"""
     from headworks.streams.log.recovery.damage_search import check_topics
 
     until = time.monotonic() + TOPICS_S
-    result = check_topics(place.home, lambda: not place.thorough and time.monotonic() > until)
+    result = check_topics(platform.home, lambda: not platform.thorough and time.monotonic() > until)
     for error in result.damaged:
         topic = Path(error.detail["file"]).parent.name.rpartition("-")[0]
         fix = (
@@ -246,11 +247,11 @@ def records(place: CheckedPlatform) -> Iterator[Problem | Remark]:
         yield Remark(f"checked all {size(result.whole_bytes)} of topic data")
 
 
-def clock(place: CheckedPlatform) -> Iterator[Problem]:
+def clock(platform: CheckedPlatform) -> Iterator[Problem]:
     """The clock was not set back"""
     now = time.time()
     for name in (Layout.STORE_FILE, Layout.BOOT_PID, Layout.SYSTEM_PID, Layout.BOOT_SETTINGS):
-        file = place.home / name
+        file = platform.home / name
         ahead = file.stat().st_mtime - now if file.exists() else 0.0
         if ahead > AHEAD_S:
             yield Problem(

@@ -23,10 +23,10 @@ HOME_FILES = {
 }
 
 
-def empty_files(place: CheckedPlatform) -> Iterator[Problem]:
+def empty_files(platform: CheckedPlatform) -> Iterator[Problem]:
     """No configuration file was emptied by a power cut"""
-    fixes = {path: fix for pattern, fix in HOME_FILES.items() for path in sorted(place.home.glob(pattern))}
-    unit = f"{systemd_service.unit_name(place.home.name)}.service"
+    fixes = {path: fix for pattern, fix in HOME_FILES.items() for path in sorted(platform.home.glob(pattern))}
+    unit = f"{systemd_service.unit_name(platform.home.name)}.service"
     fixes[systemd.units_folder() / unit] = "hw install-service"
     for path in (systemd.SYSTEM_UNITS / unit, needrestart.EXCEPTIONS):
         fixes[path] = "sudo hw install-service"
@@ -37,14 +37,14 @@ def empty_files(place: CheckedPlatform) -> Iterator[Problem]:
             yield Problem(f"{path} is empty, probably after a power cut", fix)
 
 
-def package_files(place: CheckedPlatform) -> Iterator[Problem]:
+def package_files(platform: CheckedPlatform) -> Iterator[Problem]:
     """No file of Headworks or a plugin was emptied by a power cut"""
     fixes = {Path(path): "pip install --force-reinstall PACKAGE" for path in site.getsitepackages()}
-    for plugin in sorted((place.home / Layout.PLUGINS).glob("*")):
+    for plugin in sorted((platform.home / Layout.PLUGINS).glob("*")):
         fixes[plugin] = f"reinstall {plugin.name} with `hw plugin add`"
-    versions = platform_versions.versions_of(place.home)
+    versions = platform_versions.versions_of(platform.home)
     if versions and (current := versions.get(versions.current)) and current.is_installed_here:
-        for directory in platform_versions.environment(place.home, current).glob("lib/python*/site-packages"):
+        for directory in platform_versions.environment(platform.home, current).glob("lib/python*/site-packages"):
             fixes[directory] = platform_versions.REINSTALL
     for directory, fix in fixes.items():
         if damaged := list(emptied_package_files(directory)):
@@ -52,13 +52,13 @@ def package_files(place: CheckedPlatform) -> Iterator[Problem]:
             yield Problem(f"{subject} empty, probably after a power cut", fix)
 
 
-def platform_version(place: CheckedPlatform) -> Iterator[Problem]:
+def platform_version(platform: CheckedPlatform) -> Iterator[Problem]:
     """The version installed by `hw self-update` can start"""
-    if problem := platform_versions.broken_version(place.home):
+    if problem := platform_versions.broken_version(platform.home):
         yield Problem(problem, platform_versions.REINSTALL)
 
 
-def ssh_penalties(place: CheckedPlatform) -> Iterator[Problem]:
+def ssh_penalties(platform: CheckedPlatform) -> Iterator[Problem]:
     """Failed logins cannot block ssh on port 443 for everyone"""
     if (host := nginx_service.ssh_upstream()) and (source := sshd.penalized_source(host)):
         yield Problem(*sshd.penalty_warning(source))

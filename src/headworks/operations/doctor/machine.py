@@ -31,9 +31,9 @@ PACKAGES = (
 )
 
 
-def open_files(place: CheckedPlatform) -> Iterator[Problem]:
+def open_files(platform: CheckedPlatform) -> Iterator[Problem]:
     """The open file limit is sufficient"""
-    hard = _limit(place, resource.RLIMIT_NOFILE)
+    hard = _limit(platform, resource.RLIMIT_NOFILE)
     if hard < FILES_MIN:
         yield Problem(
             f"the open file limit is only {hard}; the boot process needs several descriptors per run",
@@ -41,16 +41,16 @@ def open_files(place: CheckedPlatform) -> Iterator[Problem]:
         )
 
 
-def processes_allowed(place: CheckedPlatform) -> Iterator[Problem]:
+def processes_allowed(platform: CheckedPlatform) -> Iterator[Problem]:
     """The process limit is sufficient"""
-    hard = _limit(place, resource.RLIMIT_NPROC)
+    hard = _limit(platform, resource.RLIMIT_NPROC)
     if hard < PROCESSES_MIN:
         yield Problem(f"this user's process limit is only {hard}", "raise nproc in /etc/security/limits.conf")
 
 
-def file_size(place: CheckedPlatform) -> Iterator[Problem]:
+def file_size(platform: CheckedPlatform) -> Iterator[Problem]:
     """The file size limit is sufficient"""
-    pid = place.boot_pid  # all platform processes inherit its limits
+    pid = platform.boot_pid  # all platform processes inherit its limits
     soft, _ = resource.prlimit(pid, resource.RLIMIT_FSIZE) if pid else resource.getrlimit(resource.RLIMIT_FSIZE)
     if soft != resource.RLIM_INFINITY and soft < FILE_BYTES_MIN:
         yield Problem(
@@ -65,7 +65,7 @@ def _limit(platform: CheckedPlatform, which: int) -> float:
     return float("inf") if hard == resource.RLIM_INFINITY else hard
 
 
-def time_zones(place: CheckedPlatform) -> Iterator[Problem]:
+def time_zones(platform: CheckedPlatform) -> Iterator[Problem]:
     """The time zone database is installed"""
     from zoneinfo import ZoneInfo
 
@@ -78,7 +78,7 @@ def time_zones(place: CheckedPlatform) -> Iterator[Problem]:
         )
 
 
-def language(place: CheckedPlatform) -> Iterator[Problem]:
+def language(platform: CheckedPlatform) -> Iterator[Problem]:
     """The locale is installed"""
     before = locale.setlocale(locale.LC_ALL)
     try:
@@ -90,7 +90,7 @@ def language(place: CheckedPlatform) -> Iterator[Problem]:
         locale.setlocale(locale.LC_ALL, before)
 
 
-def temporary_folder(place: CheckedPlatform) -> Iterator[Problem]:
+def temporary_folder(platform: CheckedPlatform) -> Iterator[Problem]:
     """The temporary directory is writable"""
     given = os.environ.get("TMPDIR")
     if given and not os.access(given, os.W_OK | os.X_OK):
@@ -100,7 +100,7 @@ def temporary_folder(place: CheckedPlatform) -> Iterator[Problem]:
         )
 
 
-def packages(place: CheckedPlatform) -> Iterator[Problem]:
+def packages(platform: CheckedPlatform) -> Iterator[Problem]:
     """Required Python packages can be imported"""
     for name in PACKAGES:
         try:
@@ -109,7 +109,7 @@ def packages(place: CheckedPlatform) -> Iterator[Problem]:
             yield Problem(f"cannot import {name}: {error}", "pip install --force-reinstall headworks")
 
 
-def checksums(place: CheckedPlatform) -> Iterator[Problem]:
+def checksums(platform: CheckedPlatform) -> Iterator[Problem]:
     """The CRC32C extension is installed"""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # the library's own warning does not explain the impact

@@ -21,28 +21,28 @@ from headworks.operations.drift import older_sessions, older_system
 SETTLED_S = 10.0  # the time allowed for a start of the system process
 
 
-def boot(place: CheckedPlatform) -> Iterator[Problem]:
+def boot(platform: CheckedPlatform) -> Iterator[Problem]:
     """The boot process responds"""
-    if place.boot_pid and place.hello is None:
+    if platform.boot_pid and platform.hello is None:
         yield Problem(
-            f"the boot process (pid {place.boot_pid}) is not responding",
-            f"kill -9 {place.boot_pid}; hw up (units keep running and are adopted)",
+            f"the boot process (pid {platform.boot_pid}) is not responding",
+            f"kill -9 {platform.boot_pid}; hw up (units keep running and are adopted)",
         )
 
 
-def boot_left(place: CheckedPlatform) -> Iterator[Problem]:
+def boot_left(platform: CheckedPlatform) -> Iterator[Problem]:
     """The boot process was not killed"""
-    if place.boot_pid is None and (place.home / Layout.BOOT_PID).exists():
+    if platform.boot_pid is None and (platform.home / Layout.BOOT_PID).exists():
         yield Problem(
             "the boot process was killed and left a stale pid file; its units may still be running",
             "hw up (adopts the units), or hw down (stops them)",
         )
 
 
-def boot_version(place: CheckedPlatform) -> Iterator[Problem]:
+def boot_version(platform: CheckedPlatform) -> Iterator[Problem]:
     """The boot process is up to date"""
     text = (installed_boot() / "__init__.py").read_text("utf-8")
-    version = place.hello and place.hello["version"]
+    version = platform.hello and platform.hello["version"]
     if version and f'VERSION = "{version}"' not in text:
         yield Problem(
             f"the boot process runs version {version}, which differs from the installed version",
@@ -50,24 +50,24 @@ def boot_version(place: CheckedPlatform) -> Iterator[Problem]:
         )
 
 
-def under_service(place: CheckedPlatform) -> Iterator[Problem]:
+def under_service(platform: CheckedPlatform) -> Iterator[Problem]:
     """The platform runs under its systemd service, if installed"""
-    if place.hello and not place.hello["guarded"] and (service := service_of(place.home)):
-        text, commands = outside(place.home, service)
+    if platform.hello and not platform.hello["guarded"] and (service := service_of(platform.home)):
+        text, commands = outside(platform.home, service)
         yield Problem(text, f"{commands} (restarts all units)")
 
 
-def system(place: CheckedPlatform) -> Iterator[Problem]:
+def system(platform: CheckedPlatform) -> Iterator[Problem]:
     """The system process is running"""
-    status = place.hello and place.hello["system"]
+    status = platform.hello and platform.hello["system"]
     if status and status["state"] == "starting" and status["why"]:  # it exited before; see whether this start succeeds
-        status = _settled(place) or status
+        status = _settled(platform) or status
     if status and status["state"] not in ("up", "starting"):
         lines = str(status["why"]).strip().splitlines()
         fix = (
             "hw debug system release"
             if status["state"] == "held"
-            else f"see {place.home}/{Layout.SYSTEM_LOG}; the boot process retries automatically"
+            else f"see {platform.home}/{Layout.SYSTEM_LOG}; the boot process retries automatically"
         )
         yield Problem(f"the system process is {status['state']}" + (f": {lines[-1]}" if lines else ""), fix)
 
@@ -84,21 +84,21 @@ def _settled(platform: CheckedPlatform) -> dict[str, Any] | None:
     return None
 
 
-def older_code(place: CheckedPlatform) -> Iterator[Problem]:
+def older_code(platform: CheckedPlatform) -> Iterator[Problem]:
     """The system process and the sessions run the installed code"""
-    status = place.hello and place.hello["system"]
-    if status and status["state"] == "up" and (warning := older_system(place.home, status["pid"])):
+    status = platform.hello and platform.hello["system"]
+    if status and status["state"] == "up" and (warning := older_system(platform.home, status["pid"])):
         yield Problem(warning.partition(":")[0], "hw self-update --installed (units keep running)")
-    for id in older_sessions(place.home):
+    for id in older_sessions(platform.home):
         yield Problem(f"the session {id} runs older code than this `hw`", "exit the session and open a new one")
 
 
-def system_answers(place: CheckedPlatform) -> Iterator[Problem]:
+def system_answers(platform: CheckedPlatform) -> Iterator[Problem]:
     """The system process responds"""
-    status = place.hello and place.hello["system"]
+    status = platform.hello and platform.hello["system"]
     if status and status["state"] == "up":
         try:
-            place.client.call("GET", "/v1/platform")
+            platform.client.call("GET", "/v1/platform")
         except Error as error:
             yield Problem(
                 f"the system process (pid {status['pid']}) is running, but a request failed: {error.message}",
@@ -106,30 +106,30 @@ def system_answers(place: CheckedPlatform) -> Iterator[Problem]:
             )
 
 
-def nodes(place: CheckedPlatform) -> Iterator[Problem]:
+def nodes(platform: CheckedPlatform) -> Iterator[Problem]:
     """All nodes are reachable"""
-    if warning := place.nodes.get("warning"):
+    if warning := platform.nodes.get("warning"):
         yield Problem(warning, "hw node ls (shows node status); hw node address (if a node's address has changed)")
 
 
-def store_version(place: CheckedPlatform) -> Iterator[Problem]:
+def store_version(platform: CheckedPlatform) -> Iterator[Problem]:
     """The cluster store's server version is safe"""
     with suppress(Error):  # other checks report an unavailable store or system process
-        if place.nodes.get("store") and (
-            warning := place.client.fetch(StorePlaceShape, "GET", "/v1/nodes/store/server")["warning"]
+        if platform.nodes.get("store") and (
+            warning := platform.client.fetch(StorePlaceShape, "GET", "/v1/nodes/store/server")["warning"]
         ):
             yield Problem(warning, "upgrade the members one at a time")
 
 
-def strangers(place: CheckedPlatform) -> Iterator[Problem]:
+def strangers(platform: CheckedPlatform) -> Iterator[Problem]:
     """The boot process tracks all processes"""
-    processes = left_behind(place.home)  # scan before querying boot, so that later starts are not suspected
-    known = {run["run"] for run in (place.runs or {}).get("runs", ()) if not run.get("ended")}
+    processes = left_behind(platform.home)  # scan before querying boot, so that later starts are not suspected
+    known = {run["run"] for run in (platform.runs or {}).get("runs", ()) if not run.get("ended")}
     unknown = {pid: run for pid, run in processes.items() if run not in known and not run.startswith("system#")}
-    survivors = left_behind(place.home) if unknown else {}  # ignore those that exited in between
+    survivors = left_behind(platform.home) if unknown else {}  # ignore those that exited in between
     for pid, run in sorted(unknown.items()):
         if pid in survivors:
-            fix = "hw down (stops it)" if place.boot_pid else "hw up (adopts it), or hw down (stops it)"
+            fix = "hw down (stops it)" if platform.boot_pid else "hw up (adopts it), or hw down (stops it)"
             yield Problem(
                 f"process {pid} ({run or 'unknown run'}) is not tracked by the boot process", f"{fix}, or kill {pid}"
             )

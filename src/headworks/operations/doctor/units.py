@@ -37,9 +37,9 @@ FILES_S_MAX = 3.0  # for one unit's directory, program and `${file:…}` referen
 CALM_S = 3600.0  # restarts count from the platform's start; a unit that has been up this long is stable
 
 
-def as_wanted(place: CheckedPlatform) -> Iterator[Problem]:
+def as_wanted(platform: CheckedPlatform) -> Iterator[Problem]:
     """All units are in their desired state"""
-    for unit in place.units:
+    for unit in platform.units:
         if not unit["ok"] and unit["found"] not in ("starting", "stopping"):
             name = short(name_of(unit))
             state = f"{state_phrase(unit['found'])}: {unit['reason']}"
@@ -48,26 +48,26 @@ def as_wanted(place: CheckedPlatform) -> Iterator[Problem]:
             yield Problem(f"{name} {state}", f"hw why {name}; hw logs {name}")
 
 
-def restarts(place: CheckedPlatform) -> Iterator[Problem]:
+def restarts(platform: CheckedPlatform) -> Iterator[Problem]:
     """No unit is in a restart loop"""
     now = time.time()
-    for unit in place.units:
+    for unit in platform.units:
         if unit["restarts"] >= RESTARTS_MANY and now - (unit["started_at"] or now) < CALM_S:
             name = short(name_of(unit))
             yield Problem(f"{name} was restarted automatically {unit['restarts']} times", f"hw logs {name} --previous")
 
 
-def configuration(place: CheckedPlatform) -> Iterator[Problem]:
+def configuration(platform: CheckedPlatform) -> Iterator[Problem]:
     """The configuration file is valid and applied"""
     from headworks.config import Checks, digest, load
     from headworks.config.planning import with_current_defaults
 
-    if place.spec is None or not place.spec.root:
+    if platform.spec is None or not platform.spec.root:
         return
-    layers = layers_of(place.home, place.spec.digest) or [str(Path(place.spec.root, "platform.yaml"))]
+    layers = layers_of(platform.home, platform.spec.digest) or [str(Path(platform.spec.root, "platform.yaml"))]
     file = " and ".join(layers)
     try:
-        loaded = load(layers, checks=Checks.here(place.home))
+        loaded = load(layers, checks=Checks.here(platform.home))
     except NotFound:
         yield Problem(
             f"the configuration file {file} is missing",
@@ -76,14 +76,14 @@ def configuration(place: CheckedPlatform) -> Iterator[Problem]:
     except Error as error:
         yield Problem(f"{error.message}; the next `hw apply` would fail", f"hw validate {' -f '.join(layers)}")
     else:
-        if loaded.spec.digest not in (place.spec.digest, digest(with_current_defaults(place.spec, loaded.spec))):
+        if loaded.spec.digest not in (platform.spec.digest, digest(with_current_defaults(platform.spec, loaded.spec))):
             named = " -f ".join(layers)
             yield Problem(f"{file} has unapplied changes", f"hw plan {named}; hw apply {named}")
 
 
-def folders(place: CheckedPlatform) -> Iterator[Problem]:
+def folders(platform: CheckedPlatform) -> Iterator[Problem]:
     """The units' working directories exist"""
-    for name, launch in _launches(place):
+    for name, launch in _launches(platform):
         if isinstance(launch, Error):
             continue
         if not os.path.isdir(launch.directory):
@@ -93,9 +93,9 @@ def folders(place: CheckedPlatform) -> Iterator[Problem]:
             )
 
 
-def programs(place: CheckedPlatform) -> Iterator[Problem]:
+def programs(platform: CheckedPlatform) -> Iterator[Problem]:
     """The units' programs exist"""
-    for name, launch in _launches(place):
+    for name, launch in _launches(platform):
         if not isinstance(launch, Error) and os.path.isdir(launch.directory) and not launch.executable:
             program = "podman" if launch.container else launch.argv[0]
             fix = (
@@ -106,28 +106,28 @@ def programs(place: CheckedPlatform) -> Iterator[Problem]:
             yield Problem(f"{name} cannot start: program {program} not found", fix)
 
 
-def variables(place: CheckedPlatform) -> Iterator[Problem]:
+def variables(platform: CheckedPlatform) -> Iterator[Problem]:
     """The units' secrets and variables exist"""
-    for name, launch in _launches(place):
+    for name, launch in _launches(platform):
         if isinstance(launch, Error):
             reason = launch.message.partition(": ")[2] or launch.message
             yield Problem(f"{name} cannot start: {reason}", launch.hint or f"hw why {name}")
 
 
-def other_users(place: CheckedPlatform) -> Iterator[Problem]:
+def other_users(platform: CheckedPlatform) -> Iterator[Problem]:
     """Units that run as other users can reach the platform"""
     from headworks.config.building.host_checks import closed_to
 
-    for unit in place.spec.units.values() if place.spec is not None else ():
-        if unit.user and (closed := closed_to(unit.user, place.home / Layout.RUNTIME)):
+    for unit in platform.spec.units.values() if platform.spec is not None else ():
+        if unit.user and (closed := closed_to(unit.user, platform.home / Layout.RUNTIME)):
             text = f"{short(unit.full_name)} runs as {unit.user}, who cannot access {closed}"
             yield Problem(f"{text}, so the unit cannot report readiness or use the unit API", f"chmod o+x {closed}")
 
 
-def addresses(place: CheckedPlatform) -> Iterator[Problem]:
+def addresses(platform: CheckedPlatform) -> Iterator[Problem]:
     """Units accept connections at their configured addresses"""
-    ready = {short(unit_of(name_of(unit))) for unit in place.units if unit["found"] in ("ready", "degraded")}
-    for name, launch in _launches(place):
+    ready = {short(unit_of(name_of(unit))) for unit in platform.units if unit["found"] in ("ready", "degraded")}
+    for name, launch in _launches(platform):
         if isinstance(launch, Error) or name not in ready:
             continue
         if launch.container is not None and launch.container.port:  # its addresses are in a private network
@@ -169,19 +169,19 @@ def _unreachable(host: str, port: int) -> str:
 
 
 @lru_cache(maxsize=1)
-def _launches(place: CheckedPlatform) -> list[tuple[str, Launch | Error]]:
+def _launches(platform: CheckedPlatform) -> list[tuple[str, Launch | Error]]:
     """The launch parameters of each unit's next run, or the error that prevents it."""
     from headworks.config import RunFacts, expand_unit
     from headworks.config.run_environment import ProgramFinder
 
-    spec = place.spec
+    spec = platform.spec
     if spec is None:
         return []
-    find, path, now = ProgramFinder(), _path(place), time.time()
+    find, path, now = ProgramFinder(), _path(platform), time.time()
 
     def launch_of(unit: UnitSpec) -> Launch:
         facts = RunFacts(
-            f"{place.home}", f"{unit.instance_names()[0]}#0", now, spec.name, spec.root,
+            f"{platform.home}", f"{unit.instance_names()[0]}#0", now, spec.name, spec.root,
             interpreter_dir=_interpreter_dir(), path=path,
         )  # fmt: skip
         return expand_unit(unit, facts, find)

@@ -72,14 +72,14 @@ class NewMachine:
 
     def set_up(self, files: Sequence[Path], options: Sequence[str]) -> int:
         """Install Headworks with `boot.sh` and join. Returns the script's exit status if the machine has joined."""
-        with self._connected(COPY.format(mark=MARK)) as (process, folder), suppress(BrokenPipeError):
+        with self._connected(COPY.format(mark=MARK)) as (process, directory), suppress(BrokenPipeError):
             assert process.stdin is not None
             _pack(process.stdin, files, self._invite())
             process.communicate()
         if process.returncode:
             raise self._failure(process.returncode)
-        folder = shlex.quote(folder)
-        script = SET_UP.format(remove=shlex.quote(f"rm -rf {folder}"), folder=folder, options=shlex.join(options))
+        directory = shlex.quote(directory)
+        script = SET_UP.format(remove=shlex.quote(f"rm -rf {directory}"), folder=directory, options=shlex.join(options))
         terminal = ["-t"] if sys.stdin.isatty() else []  # sudo may ask for a password
         with self._start(
             script, terminal, stdin=None if terminal else subprocess.DEVNULL, stdout=sys.stderr

@@ -150,8 +150,8 @@ def _install(environment: Environment, source: VersionSource, running: str, log:
 class _Commands:
     """Runs commands and logs their output."""
 
-    def __init__(self, place: BuildContext, log: Path, source: VersionSource) -> None:
-        self._place, self._log, self._source = place, log, source
+    def __init__(self, context: BuildContext, log: Path, source: VersionSource) -> None:
+        self._place, self._log, self._source = context, log, source
 
     def __call__(self, *words: str) -> None:
         lines, log = list[str](), BuildLog(self._log)

@@ -104,8 +104,8 @@ def link_packages(known: Mapping[str, metadata.Distribution], environment: Path,
     if OF_PLATFORM in known:
         left += [(name, inner) for name, extra, inner in _requirements(known[OF_PLATFORM]) if extra in extras]
     while left:
-        name, wanted = left.pop()
-        new = {(name, extra) for extra in ("", *wanted)} - taken
+        name, requested = left.pop()
+        new = {(name, extra) for extra in ("", *requested)} - taken
         if name in known and new:
             taken |= new
             if (name, "") in new:

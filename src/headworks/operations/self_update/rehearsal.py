@@ -27,12 +27,13 @@ END_S = 10.0
 LOOK_S = 0.05
 
 
-def rehearse(home: Path, python: str, place: Path, ready_s: float = READY_S) -> int:
-    """Start a version in the new directory `place`, which the caller removes, and return the resulting state format.
+def rehearse(home: Path, python: str, scratch_home: Path, ready_s: float = READY_S) -> int:
+    """Start a version in the new directory `scratch_home`, which the caller removes, and return the resulting state
+    format.
 
     Raises Error with the tail of its output if it does not become ready.
     """
-    store, log = place / Layout.STORE_FILE, place / "log"
+    store, log = scratch_home / Layout.STORE_FILE, scratch_home / "log"
     store.parent.mkdir(mode=0o700, parents=True)
     if (home / Layout.STORE_FILE).exists():
         with closing(SqliteSnapshot(home / Layout.STORE_FILE)) as snapshot:
@@ -43,7 +44,7 @@ def rehearse(home: Path, python: str, place: Path, ready_s: float = READY_S) -> 
         notified.bind(f"\0{address}")
         notified.settimeout(LOOK_S)
         env = {**preserved_environment(), "NOTIFY_SOCKET": f"@{address}", REHEARSAL: "1"}
-        argv = [python, "-X", "utf8", "-m", "headworks.system", str(place)]
+        argv = [python, "-X", "utf8", "-m", "headworks.system", str(scratch_home)]
         process = subprocess.Popen(
             argv, env=env, cwd="/", stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
         )

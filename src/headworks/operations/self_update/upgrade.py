@@ -180,8 +180,8 @@ def _test_start(home: Path, python: str, name: str, options: UpdateOptions) -> i
 
 def _plan(home: Path, running: Version, name: str, format: int) -> Answer:
     """Return `hw.upgrade/1`. Its `format` is that of the home, now and after the new version's trial."""
-    answer = {"schema": "hw.upgrade/1", "app": OF_PLATFORM, "from": running.name, "to": name, "release": None}
-    return {**answer, "request": None, "waves": [], "format": [_format(home), format]}
+    response = {"schema": "hw.upgrade/1", "app": OF_PLATFORM, "from": running.name, "to": name, "release": None}
+    return {**response, "request": None, "waves": [], "format": [_format(home), format]}
 
 
 def _format(home: Path) -> int:
@@ -189,13 +189,13 @@ def _format(home: Path) -> int:
     return format_of(home / Layout.STORE_FILE) if (home / Layout.STORE_FILE).exists() else 0
 
 
-def plan_lines(answer: Answer) -> list[str]:
+def plan_lines(response: Answer) -> list[str]:
     """Describe the effects of the upgrade."""
-    before, after = answer["format"]
-    lines = [f"Headworks: {answer['from']} → {answer['to']}", "  units and the boot process keep running"]
+    before, after = response["format"]
+    lines = [f"Headworks: {response['from']} → {response['to']}", "  units and the boot process keep running"]
     if after > before > 0:
         lines.append(
-            f"  the home directory will be migrated to format {after}, which {answer['from']} cannot read; {BACKUP}"
+            f"  the home directory will be migrated to format {after}, which {response['from']} cannot read; {BACKUP}"
         )
     return lines
 

@@ -57,14 +57,16 @@ class _Manifest(msgspec.Struct):
     name: str = ""
 
 
-def write_files(report: Reporter, cluster: KafkaClient, name: str, folder: Path) -> None:
+def write_files(report: Reporter, cluster: KafkaClient, name: str, directory: Path) -> None:
     """Export the topic's current records. A failed export is removed again."""
     partitions = partitions_of(cluster, name)
-    if (folder / ABOUT).exists():
-        raise Conflict(f"cannot export to {folder}: it already contains an export", hint="choose an empty directory")
-    created = [path for path in (folder, *(folder / str(number) for _, number in partitions)) if not path.exists()]
+    if (directory / ABOUT).exists():
+        raise Conflict(f"cannot export to {directory}: it already contains an export", hint="choose an empty directory")
+    created = [
+        path for path in (directory, *(directory / str(number) for _, number in partitions)) if not path.exists()
+    ]
     try:
-        count = _copy(cluster, partitions, folder, created)
+        count = _copy(cluster, partitions, directory, created)
         manifest = {
             "schema": SCHEMA,
             "name": name,
@@ -72,11 +74,11 @@ def write_files(report: Reporter, cluster: KafkaClient, name: str, folder: Path)
             "settings": cluster.topic_configs(name),
         }
         # Written last, because it marks the export as complete.
-        replace(folder / ABOUT, f"{json.dumps(manifest, indent=1)}\n".encode(), durable=True, mode=0o666)
+        replace(directory / ABOUT, f"{json.dumps(manifest, indent=1)}\n".encode(), durable=True, mode=0o666)
     except BaseException:
         _remove_created(created)
         raise
-    report(f"exported {many(count, 'record')} from {name} to {folder}")
+    report(f"exported {many(count, 'record')} from {name} to {directory}")
 
 
 def _remove_created(created: list[Path]) -> None:
@@ -108,10 +110,10 @@ def _copy(cluster: KafkaClient, partitions: list[TopicPartition], directory: Pat
     return count
 
 
-def read_batches(cluster: KafkaClient, place: TopicPartition, at: int, end: int) -> Iterator[StoredBatch]:
+def read_batches(cluster: KafkaClient, source: TopicPartition, at: int, end: int) -> Iterator[StoredBatch]:
     """The batches of a partition from `at` on that begin before `end`."""
     while at < end:
-        batches, following = cluster.persist(partial(cluster.stored, place, at))
+        batches, following = cluster.persist(partial(cluster.stored, source, at))
         yield from (batch for batch in batches if batch.header.base_offset < end)
         if following == at:
             return
@@ -130,27 +132,27 @@ def without_producer(header: BatchHeader, batch: bytes) -> bytes:
 
 
 def read_files(
-    report: Reporter, cluster: KafkaClient, folder: Path, *, topic: str | None = None, embedded: bool = False
+    report: Reporter, cluster: KafkaClient, directory: Path, *, topic: str | None = None, embedded: bool = False
 ) -> None:
     """Import an export. `topic` overrides its topic name; `embedded` is true for the embedded broker."""
-    with _alone(folder):
-        name, partitions = _prepared(cluster, folder, topic=topic, embedded=embedded)
+    with _alone(directory):
+        name, partitions = _prepared(cluster, directory, topic=topic, embedded=embedded)
         starts, ends = (cluster.persist(partial(cluster.offsets, partitions, where)) for where in (START, END))
         imported = {
-            partition: _compared(cluster, folder, partition, (starts[partition], ends[partition]))
+            partition: _compared(cluster, directory, partition, (starts[partition], ends[partition]))
             for partition in partitions
         }
         count = foreign = 0
         try:
             for partition in partitions:
-                batches = _without(_batches(folder / str(partition[1])), imported[partition])
+                batches = _without(_batches(directory / str(partition[1])), imported[partition])
                 written, between = _send(cluster, partition, batches, ends[partition])
                 count, foreign = count + written, foreign + between
         except Unavailable as error:
-            message = f"cannot import all of {folder} to {name} ({error.message})"
+            message = f"cannot import all of {directory} to {name} ({error.message})"
             raise Unavailable(message, hint=_AGAIN, code=error.code) from error
         except (KeyboardInterrupt, SystemExit):
-            report(f"{folder} was only partly imported into {name}; {_AGAIN}")
+            report(f"{directory} was only partly imported into {name}; {_AGAIN}")
             raise
     before = sum(ends.values()) - sum(starts.values())
     report(f"{many(count, 'record')} written to {name}" + (f"; {before} already present" if before else ""))
@@ -159,34 +161,34 @@ def read_files(
 
 
 @contextmanager
-def _alone(folder: Path) -> Iterator[None]:
+def _alone(directory: Path) -> Iterator[None]:
     """Lock the directory, because two concurrent imports would each write every record."""
-    lock = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+    lock = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:
         with suppress(OSError):  # not every file system supports locks
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                raise Conflict(f"cannot import {folder}: another import of it is in progress") from None
+                raise Conflict(f"cannot import {directory}: another import of it is in progress") from None
         yield
     finally:
         os.close(lock)
 
 
 def _prepared(
-    cluster: KafkaClient, folder: Path, *, topic: str | None = None, embedded: bool = False
+    cluster: KafkaClient, directory: Path, *, topic: str | None = None, embedded: bool = False
 ) -> tuple[str, list[TopicPartition]]:
     """Return the topic's name and partitions, creating the topic if it is missing."""
     try:
-        manifest = msgspec.json.decode((folder / ABOUT).read_bytes(), type=_Manifest, strict=False)
+        manifest = msgspec.json.decode((directory / ABOUT).read_bytes(), type=_Manifest, strict=False)
     except (OSError, ValueError, RecursionError, msgspec.DecodeError) as error:
-        problem = f"cannot import {folder}: {ABOUT} is missing or invalid ({error})"
+        problem = f"cannot import {directory}: {ABOUT} is missing or invalid ({error})"
         raise Refused(problem, hint="use a directory that `hw topic export` wrote") from error
     name, partitions, settings = topic or manifest.name, manifest.partitions, manifest.settings
     if not name:
-        raise Refused(f"cannot import {folder}: {ABOUT} has no topic name", hint="pass one after the directory")
-    if omitted := [path.name for path in folder.iterdir() if path.name.isdecimal() and int(path.name) >= partitions]:
-        problem = f"cannot import {folder}: {ABOUT} omits partition {min(omitted, key=int)}"
+        raise Refused(f"cannot import {directory}: {ABOUT} has no topic name", hint="pass one after the directory")
+    if omitted := [path.name for path in directory.iterdir() if path.name.isdecimal() and int(path.name) >= partitions]:
+        problem = f"cannot import {directory}: {ABOUT} omits partition {min(omitted, key=int)}"
         raise Refused(problem, hint="correct `partitions` in that file, or remove the partition's directory")
     if name not in cluster.topics():
         supported = {key: value for key, value in settings.items() if embedded or key not in topics.EMBEDDED_ONLY}
@@ -196,7 +198,8 @@ def _prepared(
     existing = partitions_of(cluster, name)
     if len(existing) < partitions:
         raise Conflict(
-            f"cannot import {folder}: {name} has {many(len(existing), 'partition')}, but the export needs {partitions}"
+            f"cannot import {directory}: {name} has {many(len(existing), 'partition')}, "
+            f"but the export needs {partitions}"
         )
     return name, existing
 

@@ -54,8 +54,8 @@ def follow_records(
 ) -> Iterator[tuple[int, Record]]:
     """Yield records from `places`, which is advanced in place, up to `ends` or indefinitely."""
     while ends is None or any(places[partition] < ends[partition] for partition in places):
-        wanted = places if ends is None else {partition: at for partition, at in places.items() if at < ends[partition]}
-        batches = cluster.persist(lambda wanted=wanted: list(cluster.fetch(wanted, WAIT_MS)))  # type: ignore[misc]
+        unread = places if ends is None else {partition: at for partition, at in places.items() if at < ends[partition]}
+        batches = cluster.persist(lambda unread=unread: list(cluster.fetch(unread, WAIT_MS)))  # type: ignore[misc]
         for batch in batches:
             partition = (batch.topic, batch.partition)
             for record in batch.records:

@@ -337,14 +337,14 @@ async def _begin(
     before, after = units_of(state, app, numbers[-1]), release.spec.units
     planned = [WaveShape(*wave) for wave in plan_waves(before, after, runs_tasks=how != "back")]
     old_name = name_of(state, app, numbers[-1]) if numbers[-1] else ""
-    answer = Upgrade(app, old_name, release.name, release.number, None, planned[::-1] if how == "back" else planned)
+    response = Upgrade(app, old_name, release.name, release.number, None, planned[::-1] if how == "back" else planned)
     if only_plan:
-        return answer
+        return response
     args = {"app": app, "release": release.name}
     request = Request(f"r-{secrets.token_hex(5)}", "apply", (), by, now.wall, args)
     event = UpgradeRequested(app, release.number, request, release if how == "new" else None, how == "back")
     await _committed(context, event, request.id)
-    return msgspec.structs.replace(answer, request=request.id)
+    return msgspec.structs.replace(response, request=request.id)
 
 
 async def _committed(context: ApiContext, event: Event, request: str) -> None:

@@ -112,14 +112,14 @@ async def change(
         several.check_storage(app, release)
     units = [whole(side) if side is not None else {} for side in (old, new)]
     planned = [WaveShape(*wave) for wave in plan_waves(*units, runs_tasks=not is_back)] if old or new else []
-    answer = Upgrade(app, old_name, release.name if release is not None else "", number, None, planned)
+    response = Upgrade(app, old_name, release.name if release is not None else "", number, None, planned)
     if body.plan:
-        return answer
+        return response
     if is_back and registry.apps[app].rollout is not None:
         hint = f"wait, or roll back with `hw upgrade {app} --cancel`"
         raise Conflict(f"cannot change {app}: a deployment is in progress", hint=hint, code="upgrading")
     desired = await several.want(app, number, by, is_back=is_back)
-    return msgspec.structs.replace(answer, request=desired.request)
+    return msgspec.structs.replace(response, request=desired.request)
 
 
 def _name(apps: ClusterApps, app: str) -> str:

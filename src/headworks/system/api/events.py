@@ -106,7 +106,7 @@ async def events(context: ApiContext, http: Http) -> Events:
         newest = following[-1].seq if following else after
         return Events([event_shape(entry) for entry in following], newest if is_full else max(newest, last_seq))
 
-    return await long_poll(context, http, lambda: context.history.grew, poll, lambda answer: answer.events)
+    return await long_poll(context, http, lambda: context.history.grew, poll, lambda response: response.events)
 
 
 def _is_about(note: HistoryEvent, abouts: set[str]) -> bool:

@@ -145,11 +145,11 @@ def _more(snapshot: Snapshot, instance: Instance) -> list[str]:
     if (stopped := run or last) is not None and stopped.stop_problem:
         details.append(f"the stop command of {stopped.id} failed: {stopped.stop_problem}")
     if run is None and last is not None and last.exit is not None:
-        asked = last.stop_at is not None and last.stop_kind == "asked"
-        how = last.stop_cause if asked else str(last.exit)
+        was_requested = last.stop_at is not None and last.stop_kind == "asked"
+        how = last.stop_cause if was_requested else str(last.exit)
         if how not in instance.reason:
-            details.append(f"{last.id} {'was stopped' if asked else 'ended'}: {how}")
-        if last.exit.left and not asked and instance.status not in {Status.STARTING, Status.READY}:
+            details.append(f"{last.id} {'was stopped' if was_requested else 'ended'}: {how}")
+        if last.exit.left and not was_requested and instance.status not in {Status.STARTING, Status.READY}:
             details.append("a run ends when its main process exits; configure the program to stay in the foreground")
     return details
 

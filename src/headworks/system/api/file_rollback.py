@@ -35,10 +35,10 @@ class FileRollback(msgspec.Struct, frozen=True):
     request: str = ""
 
 
-async def roll_back_files(context: ApiContext, wanted: str | int | None, by: str, *, only_plan: bool) -> FileRollback:
+async def roll_back_files(context: ApiContext, selector: str | int | None, by: str, *, only_plan: bool) -> FileRollback:
     """Apply an earlier configuration, by default the previous one. The caller must hold `Controller.applying`."""
     state, now = context.controller.state, context.clock.now()
-    old, release = from_files(state), _chosen(state, wanted)
+    old, release = from_files(state), _chosen(state, selector)
     planned = [
         change
         for _, changes in plan_waves(old.units if old is not None else {}, release.spec.units)

@@ -31,15 +31,17 @@ class Reader(msgspec.Struct, frozen=True):
     movable: bool = False  # POST /v1/groups/{group}/offsets would currently accept a reset
 
 
-def described(state: State, found: Reader, rate: float) -> Reader:
+def described(state: State, reader: Reader, rate: float) -> Reader:
     """Add the platform's information to the broker's view of a group. `rate` is in records per second."""
-    if found.group.startswith(TRIGGER_GROUP):  # a trigger may wait for many records, and cannot be reset
-        spec = state.unit(found.group.removeprefix(TRIGGER_GROUP))
-        return Reader(found.group, found.lag, found.members, spec.full_name if spec else "", reads=spec is not None)
-    spec = unit_of_group(state, found.group)
-    reads = found.members > 0 or stage_runs(state, spec)
-    late = is_late(spec, found.lag, rate)
-    return Reader(found.group, found.lag, found.members, spec.full_name if spec else "", reads, late, movable=not reads)
+    if reader.group.startswith(TRIGGER_GROUP):  # a trigger may wait for many records, and cannot be reset
+        spec = state.unit(reader.group.removeprefix(TRIGGER_GROUP))
+        return Reader(reader.group, reader.lag, reader.members, spec.full_name if spec else "", reads=spec is not None)
+    spec = unit_of_group(state, reader.group)
+    reads = reader.members > 0 or stage_runs(state, spec)
+    late = is_late(spec, reader.lag, rate)
+    return Reader(
+        reader.group, reader.lag, reader.members, spec.full_name if spec else "", reads, late, movable=not reads
+    )
 
 
 def unit_of_group(state: State, group: str) -> UnitSpec | None:

@@ -130,8 +130,8 @@ async def preview(context: ApiContext, http: Http) -> GroupMove:
         partitions_of(client, topic)
         time_ms = int(since * 1000) if since is not None else START if start == "start" else END
         offsets = group_offsets.offsets_at(client, topic, time_ms, offset)
-        answer = _answer(group, topic, client.offsets_and_lost(group)[0], offsets, done=False)
-        return msgspec.structs.replace(answer, members=group_offsets.members_text(client.list_members(group)))
+        response = _response(group, topic, client.offsets_and_lost(group)[0], offsets, done=False)
+        return msgspec.structs.replace(response, members=group_offsets.members_text(client.list_members(group)))
 
     return await with_client(context, move_offsets)
 
@@ -155,13 +155,13 @@ async def move(context: ApiContext, http: Http) -> GroupMove:
         before = client.offsets_and_lost(group)[0]
         client.commit_offsets(group, offsets)
         committed = client.offsets_and_lost(group)[0]  # report what the broker stored
-        return _answer(
+        return _response(
             group, body.topic, before, {partition: committed.get(partition, -1) for partition in offsets}, done=True
         )
 
-    answer = await with_client(context, work)
-    await context.controller.record(_event(answer, spec.full_name if spec else None, by, context.clock.now().wall))
-    return answer
+    response = await with_client(context, work)
+    await context.controller.record(_event(response, spec.full_name if spec else None, by, context.clock.now().wall))
+    return response
 
 
 def _event(done: GroupMove, unit: str | None, by: str, at: float) -> HistoryEvent:
@@ -197,7 +197,7 @@ def _checked(client: KafkaClient, body: NewOffsets) -> dict[TopicPartition, int]
     return requested
 
 
-def _answer(
+def _response(
     group: str, topic: str, before: dict[TopicPartition, int], after: dict[TopicPartition, int], *, done: bool
 ) -> GroupMove:
     rows: Iterable[PartitionOffsets] = (

@@ -52,15 +52,15 @@ async def health(context: ApiContext, http: Http) -> HealthReport:
     return structs.replace(report, parts=[_named(report, part_id)]) if part_id else report
 
 
-def _named(report: HealthReport, wanted: str) -> HealthPart:
+def _named(report: HealthReport, selector: str) -> HealthPart:
     """Return the part with this ID, or else the first whose ID has it as a suffix."""
     parts = list(all_parts(report.parts))
-    matches = [part for part in parts if part.id == wanted] or [
-        part for part in parts if part.id.endswith(f"{SEPARATOR}{wanted}")
+    matches = [part for part in parts if part.id == selector] or [
+        part for part in parts if part.id.endswith(f"{SEPARATOR}{selector}")
     ]
     if not matches:
         groups = ", ".join(part.id for part in report.parts)
         raise NotFound(
-            f"cannot find the health component {wanted!r}", hint=f"available groups: {groups}", code="no_such_part"
+            f"cannot find the health component {selector!r}", hint=f"available groups: {groups}", code="no_such_part"
         )
     return matches[0]

@@ -124,7 +124,7 @@ async def _read_for(http: Http, home: str, instances: tuple[str, ...], log_query
     return await in_thread(http, lambda: _read(Path(home), list(instances), log_query), log_query)
 
 
-async def in_thread(http: Http, read: Callable[[], Found], wanted: LogQuery) -> Found:
+async def in_thread(http: Http, read: Callable[[], Found], query: LogQuery) -> Found:
     """Run `read` in the thread pool for logs, and abort it if the client disconnects."""
     reading = asyncio.get_running_loop().run_in_executor(_threads, read)
     try:
@@ -134,17 +134,17 @@ async def in_thread(http: Http, read: Callable[[], Found], wanted: LogQuery) -> 
             raise Unavailable("cannot continue reading: the client has disconnected")
         return reading.result()
     finally:
-        wanted.effort.end()
+        query.effort.end()
 
 
-async def last_words(http: Http, home: str, found: tuple[str, ...]) -> list[str]:
+async def last_words(http: Http, home: str, instances: tuple[str, ...]) -> list[str]:
     """The newest lines that these instances wrote to stderr, if they are in the newest part of their output."""
-    found = found[:STDERR_INSTANCES_MAX]
-    wanted = LogQuery(tail=STDERR_LINES, stream="stderr", effort=ReadBudget(STDERR_BYTES_MAX))
-    return [line.text for line in await _read_for(http, home, found, wanted)]
+    instances = instances[:STDERR_INSTANCES_MAX]
+    query = LogQuery(tail=STDERR_LINES, stream="stderr", effort=ReadBudget(STDERR_BYTES_MAX))
+    return [line.text for line in await _read_for(http, home, instances, query)]
 
 
 async def run_output(http: Http, home: str, run: str) -> list[str]:
     """The last lines that a run wrote to stdout and stderr."""
-    wanted = LogQuery(tail=RUN_LINES, run=run, unread=True, effort=ReadBudget(STDERR_BYTES_MAX))
-    return [line.text for line in await _read_for(http, home, (instance_of(run),), wanted)]
+    query = LogQuery(tail=RUN_LINES, run=run, unread=True, effort=ReadBudget(STDERR_BYTES_MAX))
+    return [line.text for line in await _read_for(http, home, (instance_of(run),), query)]

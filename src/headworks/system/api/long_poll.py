@@ -32,9 +32,9 @@ async def long_poll(
         change = changed()  # before reading, so that no change is missed
         left_s = 0.0 if context.unit_data.over else until - time.monotonic()
         try:
-            answer = await look()
-            if left_s <= 0 or is_new(answer):
-                return answer
+            response = await look()
+            if left_s <= 0 or is_new(response):
+                return response
         except NotFound:  # it may still be created
             if left_s <= 0:
                 raise

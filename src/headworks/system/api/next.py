@@ -28,7 +28,9 @@ class Next(MergedResponse, frozen=True):
     @classmethod
     def joined(cls, answers: Mapping[str, Next], here: str, query: Mapping[str, str]) -> Next:
         """Merge the nodes' firings by time and keep the first `count`."""
-        merged = [structs.replace(firing, node=node) for node, answer in answers.items() for firing in answer.firings]
+        merged = [
+            structs.replace(firing, node=node) for node, response in answers.items() for firing in response.firings
+        ]
         count = counted(query, "count")
         return cls(sorted(merged, key=attrgetter("at"))[: COUNT if count is None else count])
 

@@ -233,9 +233,9 @@ class _Change:
             return error
 
 
-def _selects_nothing(answer: Answer | Error) -> bool:
+def _selects_nothing(response: Answer | Error) -> bool:
     """Whether a node has no unit that a request selects."""
-    return isinstance(answer, Error) and answer.code == "nothing_selected"
+    return isinstance(response, Error) and response.code == "nothing_selected"
 
 
 def _unchanged(error: Error) -> Error:

@@ -27,14 +27,14 @@ OF_FILES = "spec"  # the field with user-written configuration
 _NAME = re.compile(r"[\w-]+/[\w-]+(?:\.\d+)?(?:#\d+)?", re.ASCII)
 
 
-async def for_node(context: ApiContext, answer: Any, status: int) -> Response:
+async def for_node(context: ApiContext, response: Any, status: int) -> Response:
     """Build the redacted and qualified response for another node."""
     assert context.nodes.identity is not None
-    known, secrets, settings = context.controller.state.instances, context.secrets, hasattr(answer, OF_FILES)
+    known, secrets, settings = context.controller.state.instances, context.secrets, hasattr(response, OF_FILES)
     marks = Marks(context.nodes.identity.name, {app_of(name) for name in known})
 
     def prepared() -> Any:
-        plain = msgspec.to_builtins(answer)
+        plain = msgspec.to_builtins(response)
         redactor = secrets.redactor()
         if settings or redactor.has_known(msgspec.json.encode(plain).decode()):
             plain = redactor.cleaned(plain, settings=settings)

@@ -59,9 +59,9 @@ async def ask(context: ApiContext, path: str, queries: Mapping[str, Query], shap
     """Send a GET to several nodes, each with its own query."""
     questions = {node: Question("GET", target(path, query)) for node, query in queries.items()}
     responses, missing = dict[str, Any](), dict[str, Error]()
-    for node, answer in (await context.nodes.peers.ask_all(questions)).items():
+    for node, response in (await context.nodes.peers.ask_all(questions)).items():
         try:
-            responses[node] = decoded(node, answer, shape)
+            responses[node] = decoded(node, response, shape)
         except Error as error:
             missing[node] = error
     return NodeResponses(responses, missing)

@@ -103,8 +103,8 @@ class Problems(MergedResponse, frozen=True):
     def joined(cls, answers: Mapping[str, Problems], here: str, query: Mapping[str, str]) -> Problems:
         """Merge the nodes' problems, listing each cluster-wide one once."""
         platform: dict[str, PlatformProblem] = {}
-        for node, answer in answers.items():
-            for problem in answer.platform:
+        for node, response in answers.items():
+            for problem in response.platform:
                 if problem.node in answers:  # that node's own response is more recent
                     continue
                 if node == here or problem.cluster_wide or problem.node:
@@ -115,12 +115,12 @@ class Problems(MergedResponse, frozen=True):
                     platform[text] = msgspec.structs.replace(problem, text=text, try_=command, id=id, node=node)
         return cls(
             list(platform.values()),
-            [unit_problem for answer in answers.values() for unit_problem in answer.problems][:PROBLEMS_MAX],
-            sum(answer.count for answer in answers.values()),
-            sum(answer.unmet for answer in answers.values()),
-            list(dict.fromkeys(text for answer in answers.values() for text in answer.upgrades)),
+            [unit_problem for response in answers.values() for unit_problem in response.problems][:PROBLEMS_MAX],
+            sum(response.count for response in answers.values()),
+            sum(response.unmet for response in answers.values()),
+            list(dict.fromkeys(text for response in answers.values() for text in response.upgrades)),
             next(iter(answers.values())).version,
-            fault_tolerance=assess({node: answer.redundancy for node, answer in answers.items()}, here, query),
+            fault_tolerance=assess({node: response.redundancy for node, response in answers.items()}, here, query),
         )
 
 

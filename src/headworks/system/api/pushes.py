@@ -88,5 +88,5 @@ async def pushes(context: ApiContext, http: Http) -> PushList:
         return PushList(pending, pending[-1].seq if pending else after)
 
     return await long_poll(
-        context, http, lambda: context.unit_data.pushes.changed(me.run), poll, lambda answer: answer.pushes
+        context, http, lambda: context.unit_data.pushes.changed(me.run), poll, lambda response: response.pushes
     )

@@ -210,13 +210,13 @@ async def target_results(context: ApiContext, http: Http) -> TargetResults:
         hint = "details are kept only for recent requests; see `hw requests --all` for older results"
         raise NotFound(f"cannot find the request {name!r}", hint=hint, code="no_such_request")
     results = operator_requests.results(state, state.requests[name])
-    return TargetResults([_target_result(target, answer) for target, answer in results.items()])
+    return TargetResults([_target_result(target, response) for target, response in results.items()])
 
 
-def _target_result(target: str, answer: tuple[bool, str] | None) -> TargetResult:
-    if answer is None:
+def _target_result(target: str, response: tuple[bool, str] | None) -> TargetResult:
+    if response is None:
         return TargetResult(target, "open", "")
-    return TargetResult(target, "done" if answer[0] else "failed", answer[1])
+    return TargetResult(target, "done" if response[0] else "failed", response[1])
 
 
 def _is_over(state: State, name: str) -> bool:

@@ -25,7 +25,6 @@ from headworks.system.api.request_body import number
 from headworks.system.api.snapshot import Snapshot
 from headworks.system.api.upcoming import TIME_MAX, Range, upcoming
 
-SHOWN_S = 10_800.0
 RANGE_S_MAX = 7 * 86_400.0
 SLOTS = 240  # the axis is a few hundred pixels wide
 EVENTS_MAX = 50_000

@@ -120,7 +120,7 @@ async def table(context: ApiContext, http: Http) -> Shared:
         return _shape(app, name, *await context.unit_data.tables.read(app, name, after, limit))
 
     tables = context.unit_data.tables
-    return await long_poll(context, http, lambda: tables.change_of(app, name), poll, lambda answer: answer.records)
+    return await long_poll(context, http, lambda: tables.change_of(app, name), poll, lambda response: response.records)
 
 
 @endpoint("PUT", TABLE, body=NewHeaders)

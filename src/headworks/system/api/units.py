@@ -164,14 +164,14 @@ async def units(context: ApiContext, http: Http) -> Units:
     if any(choice):
         specs = {name: state.unit(name) for name in (state.instances if matches is None else matches)}
         matches = tuple(name for name, spec in specs.items() if choice.fits(name, spec.labels if spec else {}))
-    answer = list_units(snapshot, matches)
+    response = list_units(snapshot, matches)
     redactor = await redactor_for(context, http)
-    shown = answer.units if redactor is None else [with_texts(unit, redactor.known) for unit in answer.units]
+    shown = response.units if redactor is None else [with_texts(unit, redactor.known) for unit in response.units]
     chosen, counts = select([ListedUnit(unit) for unit in shown], unit_query)
     offset = int(number(http, "offset", 0, len(chosen)))
     part = chosen[offset : offset + int(number(http, "limit", len(chosen), len(chosen)))]
     return msgspec.structs.replace(
-        answer,
+        response,
         units=[] if only_names else [listed.unit for listed in part],
         names=[listed.name for listed in part] if only_names else [],
         count=len(chosen),

@@ -54,14 +54,14 @@ class Range(Struct, frozen=True):
     suppressed: bool = False  # include suppressed firings
 
 
-def upcoming(state: State, now: Now, wanted: Range) -> list[Firing]:
+def upcoming(state: State, now: Now, period: Range) -> list[Firing]:
     """Return the firings in a range, earliest first."""
     specs = state.spec.units if state.spec is not None else {}
-    chosen = specs.values() if wanted.units is None else [specs[name] for name in sorted(wanted.units & specs.keys())]
-    streams = [_one_at_a_time(merge(*_of_unit(state, spec, now, wanted), key=_at)) for spec in chosen]
+    chosen = specs.values() if period.units is None else [specs[name] for name in sorted(period.units & specs.keys())]
+    streams = [_one_at_a_time(merge(*_of_unit(state, spec, now, period), key=_at)) for spec in chosen]
     merged = merge(*streams, key=attrgetter("at", "unit"))
-    shown = merged if wanted.suppressed else (firing for firing in merged if not firing.suppressed)
-    return [_with_note(firing, specs[firing.unit]) for firing in islice(shown, min(wanted.count, FIRINGS_MAX))]
+    shown = merged if period.suppressed else (firing for firing in merged if not firing.suppressed)
+    return [_with_note(firing, specs[firing.unit]) for firing in islice(shown, min(period.count, FIRINGS_MAX))]
 
 
 def _with_note(firing: Firing, spec: UnitSpec) -> Firing:
@@ -72,17 +72,17 @@ def _with_note(firing: Firing, spec: UnitSpec) -> Firing:
     return replace(firing, note=f"needs a slot in pool {spec.pool}") if spec.pool else firing
 
 
-def next_of_each(state: State, now: Now, wanted: Range) -> list[Firing]:
+def next_of_each(state: State, now: Now, period: Range) -> list[Firing]:
     """Return each unit's next firing. If all of a unit's firings are suppressed, the first one gives the reason."""
     specs = state.spec.units if state.spec is not None else {}
     next_firings: list[Firing] = []
     for name, spec in specs.items():
-        if _has_instants(state, spec) and (wanted.units is None or name in wanted.units):
-            own = replace(wanted, count=1, units=frozenset({name}), suppressed=False)
+        if _has_instants(state, spec) and (period.units is None or name in period.units):
+            own = replace(period, count=1, units=frozenset({name}), suppressed=False)
             next_firings += upcoming(state, now, own) or upcoming(
-                state, now, replace(own, suppressed=wanted.suppressed)
+                state, now, replace(own, suppressed=period.suppressed)
             )
-    return sorted(next_firings, key=attrgetter("at", "unit"))[: min(wanted.count, FIRINGS_MAX)]
+    return sorted(next_firings, key=attrgetter("at", "unit"))[: min(period.count, FIRINGS_MAX)]
 
 
 def _has_instants(state: State, spec: UnitSpec) -> bool:
