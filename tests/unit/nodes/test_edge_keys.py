@@ -69,6 +69,22 @@ def test_a_grant_covers_only_matching_units_and_no_wildcards() -> None:
     assert grant_of(node, cluster, {("app", 1): ReleaseAccess(access)}).read == ()
 
 
+@pytest.mark.parametrize(("taken", "topics"), [("r1", ("new",)), ("r2", ())])
+def test_a_requested_release_loses_its_grant_after_a_rollback(taken: str, topics: tuple[str, ...]) -> None:
+    apps, requested = {"app": ClusterApp(1, taken=taken)}, {"app": Wanted("r2", 2, "", 0)}
+    access = {("app", 2): ReleaseAccess({"poll": UnitAccess(read=("new",))})}
+    assert (
+        grant_of(Node("box", edge=True), Cluster({}, apps, wanted=requested, releases=RELEASES), access).read == topics
+    )
+
+
+@pytest.mark.parametrize(("alone", "granted"), [(False, {"app/poll"}), (True, set())])
+def test_units_and_releases_of_the_home_node_are_not_granted(alone: bool, granted: set[str]) -> None:
+    release = ClusterRelease("1", "", "a", {"local": PlacedUnit(), "poll": UNITS["poll"]}, alone=alone)
+    cluster = Cluster({}, {"app": ClusterApp(1)}, releases={"app": {1: release}})
+    assert grant_of(Node("box", edge=True), cluster, {}).units == granted
+
+
 def arbitrary(kind: inspect.Type, rng: random.Random) -> Any:
     match kind:
         case inspect.StructType():

@@ -1,0 +1,52 @@
+"""The console's cache of verified tokens: it ends with a revocation, and outlasts an outage of the platform."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from starlette.requests import Request
+
+from headworks.client import Client
+from headworks.console import authentication
+from headworks.console.authentication import Visitors
+from headworks.console.settings import Settings
+from headworks.errors import Denied, Unavailable
+from support.cli import Site, site
+
+
+def request_with(token: str, scheme: str = "Bearer") -> Request:
+    return Request({"type": "http", "headers": [(b"authorization", f"{scheme} {token}".encode())]})
+
+
+async def check_cache(here: Site, patch: pytest.MonkeyPatch) -> None:
+    client = Client(here.home)
+    visitors = Visitors(client, Settings())
+    alice, bob = (
+        client.call("POST", "/v1/console/access", {"name": name, "role": role})["secret"]
+        for name, role in (("alice", "operator"), ("bob", "viewer"))
+    )
+    patch.setattr(authentication, "FRESH_S", 600)
+    assert (await visitors.who(request_with(alice))).may_change
+    assert not (await visitors.who(request_with(bob))).may_change
+    with pytest.raises(Denied):
+        await visitors.who(request_with(alice, "Basic"))
+
+    client.call("DELETE", "/v1/console/access/alice")
+    assert (await visitors.who(request_with(alice))).name == "alice"
+    patch.setattr(authentication, "FRESH_S", 0.01)
+    connection = asyncio.create_task(visitors.until_ended(request_with(bob)))
+    async with asyncio.timeout(60):
+        await visitors.until_ended(request_with(alice))
+
+    here.hw("down").good()
+    assert (await visitors.who(request_with(bob))).name == "bob"
+    with pytest.raises(Unavailable):
+        await visitors.who(request_with(alice))
+    assert connection.cancel(), "a connection with a valid token stays open"
+
+
+def test_revocation_and_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+    with site() as here:
+        here.up()
+        asyncio.run(check_cache(here, monkeypatch))
