@@ -20,7 +20,7 @@ from headworks.client import Client
 ROOT = Path(__file__).resolve().parents[1]
 IMAGE = ROOT / "docs/images/console.png"
 WARM_UP_S = 60  # until the scheduled tasks have run
-CAPTURE_SECOND = 15  # of a minute: just after the example has closed a window
+CAPTURE_SECOND = 7  # of a minute: just after the example has closed a window
 
 
 def main() -> None:
