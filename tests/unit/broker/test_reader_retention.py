@@ -166,3 +166,42 @@ def test_a_group_expires_only_if_it_is_undeclared_and_would_repeat_nothing(rig: 
         rig.commit(group, "raw", offset, age_days=age_days)
     rig.groups.expire()
     assert {group for group in groups if not rig.groups.positions_of(group)} == {"abandoned"}
+
+
+@pytest.mark.parametrize("configs", [{}, {"cleanup.policy": "compact", "retention.ms": "1000"}])
+def test_no_risk_is_reported_if_retention_cannot_overtake_a_reader(rig: Rig, configs: dict[str, str]) -> None:
+    partition = rig.topic("raw")
+    rig.commit("main.job", "raw", 1)
+    rig.after(30)
+    rig.log.configure("raw", configs)
+    rig.retention.assess(Moment.at((rig.now_ms + 30 * DAY_MS) / 1000))
+    assert (partition.log_start, rig.retention.report.risks) == (1, [])
+
+
+@pytest.mark.parametrize("behind", ["main.job", "custom"])
+def test_a_reader_at_the_end_does_not_hide_the_risk_of_another(rig: Rig, behind: str) -> None:
+    rig.topic("raw", {"retention.ms": str(DAY_MS)})
+    for group in ("main.job", "custom"):
+        rig.commit(group, "raw", 0 if group == behind else 4)
+    rig.retention.assess(Moment.at((rig.now_ms + DAY_MS) / 1000))
+    assert rig.retention.report.risks == [Risk(behind, "raw", "time")]
+
+
+@pytest.mark.parametrize(("offset", "risks"), [(3, [Risk("main.copy.to.new", "raw", "passed")]), (4, [])])
+def test_a_stage_is_overtaken_only_below_the_first_offset(rig: Rig, offset: int, risks: list[Risk]) -> None:
+    rig.topic("raw", {"retention.ms": str(DAY_MS)})
+    rig.commit("main.copy.to.new", "raw", offset, f"stage {rig.log.topic('raw').id.hex[:16]}")
+    rig.after(2)
+    rig.retention.assess(Moment.at((rig.now_ms + 2 * DAY_MS) / 1000))
+    assert rig.retention.report.risks == risks
+
+
+@pytest.mark.parametrize(
+    ("topic", "retention_ms", "losses"), [("raw.dlq", -1, {REDRIVE_GROUP: 4}), ("raw.dlq", 0, {}), ("raw", -1, {})]
+)
+def test_only_dead_letters_without_a_time_limit_are_lost_without_a_reader(
+    rig: Rig, topic: str, retention_ms: int, losses: dict[str, int]
+) -> None:
+    partition = rig.topic(topic, {"retention.ms": str(retention_ms), "retention.bytes": "0"})
+    rig.after(0)
+    assert (partition.log_start, rig.losses()) == (4, losses)

@@ -8,12 +8,16 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import msgspec
 import pytest
 
-from headworks.streams.access import Guest
+from headworks.errors import Refused
+from headworks.home import Layout
+from headworks.streams.access import Access, BrokerUser, Guest
 from headworks.streams.broker.authorizer import Authorizer
 from headworks.streams.broker.user_permissions import topic_guard
 from headworks.streams.protocol.fetch import Fetch
+from headworks.streams.protocol.login import SaslHandshake
 
 
 def request_of(uid: int | None) -> Any:
@@ -61,3 +65,36 @@ def test_each_new_list_counts(tmp_path: Path) -> None:
         assert guest is not None
         guard = topic_guard(guest, Fetch)
         assert guard is not None and guard("orders", False) is may
+
+
+def authorizer_with(home: Path, access: Access) -> Authorizer:
+    (home / Layout.BROKER_FOLDER).mkdir(parents=True, exist_ok=True)
+    (home / Layout.BROKER_ACCESS).write_bytes(msgspec.json.encode(access))
+    (home / Layout.BROKER_GUESTS).write_text(json.dumps({"topics": ["*"], "users": [4321]}))
+    authorizer = Authorizer(home)
+    authorizer.refresh()
+    return authorizer
+
+
+@pytest.mark.parametrize(("uid", "secure", "local_login"), [(None, True, False), (4322, False, True)])
+def test_only_the_handshake_precedes_a_required_login(
+    tmp_path: Path, uid: int | None, secure: bool, local_login: bool
+) -> None:
+    authorizer, request = authorizer_with(tmp_path, Access(local_login=local_login)), request_of(uid)
+    request.connection.secure = secure
+    with pytest.raises(Refused, match="has not authenticated"):
+        authorizer.user(request)
+    request.api = SaslHandshake
+    assert authorizer.user(request) is None
+    assert [authorizer.user(request_of(known)) for known in (os.getuid(), 4321)] == [None, None]
+
+
+def test_a_session_ends_with_its_user_or_password(tmp_path: Path) -> None:
+    alice, request = BrokerUser({}, read=("orders",)), request_of(None)
+    authorizer = authorizer_with(tmp_path, Access(users={"alice": alice}))
+    request.connection.login = ("alice", alice.keys)
+    assert authorizer.user(request) == alice
+    for login in (("alice", {"SCRAM-SHA-256": "previous keys"}), ("removed", alice.keys)):
+        request.connection.login = login
+        with pytest.raises(Refused, match="removed or the password changed"):
+            authorizer.user(request)

@@ -121,3 +121,20 @@ def test_the_sender_is_acknowledged_only_when_the_last_record_is_committed() -> 
     assert not sender.commits
     sender.acknowledge({0: batch.following})
     assert len(sender.commits) == 1
+
+
+@pytest.mark.parametrize(
+    ("stored", "repeated", "confirmations"), [(0, [b"1", b"2"], 0), (1, [b"2"], 0), (2, [], 1), (3, [b"1", b"2"], 0)]
+)
+def test_after_a_failed_commit_only_stored_records_are_acknowledged(
+    stored: int, repeated: list[bytes], confirmations: int
+) -> None:
+    """A position beyond the batch was written by another process, and proves nothing about these records."""
+    sender = Sender([0.0], "?every=0s", None, 0)
+    sender.receive = lambda wait_s: [Record(None, b"1"), Record(None, b"2")]
+    sender.read(sender.resume({}), 1.0)
+    sender.receive = lambda wait_s: []
+    positions = sender.resume({0: Position(stored)})
+    assert sender.behind(positions) == {0: bool(repeated)}
+    assert [record.value for batch in sender.read(positions, 0.0) for record in batch.records] == repeated
+    assert len(sender.commits) == confirmations
