@@ -15,8 +15,8 @@ import msgspec
 from headworks.model.field_types import FRACTIONAL, INTEGER_BITS, JSON, JSON_NULL, FieldType
 from headworks.stage.capture_catalog import Column
 from headworks.stage.pgoutput import Values
-from headworks.stage.truncation import truncate_marker
 from headworks.streams.log.record_batch import Record
+from headworks.streams.truncation import truncate_marker
 from headworks.streams.typed_records import types_header
 
 # A row (None for TRUNCATE), whether it was deleted, the time, and the LSN and count of the position after it.

@@ -3,7 +3,7 @@
 The target stores the position, and the slot is never confirmed beyond it. A slot that is missing or further ahead
 therefore proves a gap. Every gap has the same remedy: a new slot, a truncate marker and a new snapshot.
 
-Read next: `capture_catalog.py`, `capture_records.py`, `pgoutput.py`, `truncation.py`.
+Read next: `capture_catalog.py`, `capture_records.py`, `pgoutput.py`, `streams/truncation.py`.
 """
 
 from __future__ import annotations

@@ -25,6 +25,7 @@ from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_lookups import ROWS_MAX, Columns, LookupRow
 from headworks.streams.sql_rows import plain_value, text_or_bytes
 from headworks.streams.sql_statements import ALONE, columns_of
+from headworks.streams.truncation import is_marker
 from headworks.streams.typed_records import declared_types, decode_exact, decode_fields, encode_exact
 
 BYTES_MAX = 256 * 1024 * 1024
@@ -177,6 +178,8 @@ class TopicLookup:
         return Contents(version, columns, self._rows())
 
     def _apply(self, record: Record) -> None:
+        if is_marker(record):
+            self._records, self._size_bytes = {}, 0
         key = record.key or b""
         if replaced := self._records.pop(key, None):
             self._size_bytes -= len(key) + len(replaced.value or b"")

@@ -21,8 +21,8 @@ from headworks.stage.table_positions import TablePositions
 from headworks.stage.table_rows import RowMapper
 from headworks.stage.table_schema import TableSchema
 from headworks.stage.table_writer import TableWriter, delete_statement, insert_statement
-from headworks.stage.truncation import TRUNCATE, marker_indexes
 from headworks.streams.log.record_batch import Record, header_text
+from headworks.streams.truncation import TRUNCATE, marker_indexes
 
 
 class TableTarget:

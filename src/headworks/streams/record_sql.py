@@ -35,17 +35,20 @@ from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_aggregates import original_name
 from headworks.streams.sql_earlier_rows import EarlierRows
+from headworks.streams.sql_expressions import Origin, result_origins
 from headworks.streams.sql_functions import connect
 from headworks.streams.sql_lookups import LookupTables
 from headworks.streams.sql_results import ResultPlan
 from headworks.streams.sql_rows import SHAPES_MAX, Layout, RowReader
 from headworks.streams.sql_state import LAST_OUTPUT, PREVIOUS, STATE_TABLES
 from headworks.streams.sql_statements import missing_columns, state_references, statement_for
-from headworks.streams.typed_records import NO_TYPES
+from headworks.streams.truncation import is_marker
+from headworks.streams.typed_records import NO_TYPES, raw_types
 
 QUERY_S_MAX = 10.0  # for one record
 BATCH_RECORDS_MIN = 32  # smaller batches are faster record by record
 SKIPPED_BATCHES = 16  # after `apply_batch` has wasted its work
+_KEY = Origin(sources=("key",))
 _STEPS = 100_000  # of SQLite's virtual machine, between two checks of the deadline
 
 
@@ -71,6 +74,7 @@ class RecordQuery:
         self._database = lookups.database if lookups else connect()
         self._reader = RowReader(self.sql, per_record=True, state=self.state, lookups=self._database)
         self._earlier = {table: EarlierRows(self.state.columns_of(table)) for table in STATE_TABLES}
+        self._sets_key = result_origins(self.sql, {"key": _KEY}).get("key", _KEY) != _KEY
         self._unknown: set[str] = set()
         self.warnings = self._reader.warnings
         self._seen: set[str] = set()
@@ -107,6 +111,8 @@ class RecordQuery:
                 f"timed out after {QUERY_S_MAX:.0f} s" if str(error) == "interrupted" else self._database.reason(error)
             )
             raise Refused(f"cannot run the query: {reason}", code="sql") from error
+        if record.value is None and layout.keeps_tombstone and self._must_pass(record, rows):
+            return [record]
         if not rows or self._reader.is_filter:
             return [record] * len(rows)
         plan = prepared.plan or self._plan(prepared, layout)
@@ -114,6 +120,10 @@ class RecordQuery:
         if results[0].timestamp_ms < UNSET_BEFORE_MS <= record.timestamp_ms:
             self._reader.warn("the query sets a `time` in 1970; a `time` in `fields` would detect unset clocks")
         return results
+
+    def _must_pass(self, tombstone: Record, rows: Sequence[object]) -> bool:
+        """A captured delete, which declares types, has no fields to satisfy a filter, but must reach the replica."""
+        return is_marker(tombstone) or (not rows and raw_types(tombstone) is not None and not self._sets_key)
 
     def prefers_batch(self, records: Sequence[Record]) -> bool:
         """Whether `apply_batch` is worth an attempt."""

@@ -23,9 +23,9 @@ from headworks.stage import capture_source, pgoutput
 from headworks.stage.assemble import target_of
 from headworks.stage.interface import Position
 from headworks.stage.positions.claimed_target import ClaimedTarget
-from headworks.stage.truncation import truncate_marker
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
+from headworks.streams.truncation import truncate_marker
 from support.postgresql import NO_SYNC, Server, postgresql, program
 from support.routes import route, source_at, target_at
 from support.stages import consume, running_stage

@@ -15,6 +15,7 @@ from headworks.stage import lookups
 from headworks.streams.client.connect import connect
 from headworks.streams.client.topics import empty
 from headworks.streams.log.record_batch import Record
+from headworks.streams.truncation import truncate_marker
 from support.stages import catch_up, produce, stages_by_hand, values
 
 SUM = "select n + coalesce(last_output.sum, 0) as sum, note from records"
@@ -109,6 +110,14 @@ def test_a_lookup_follows_its_topic(line):
         catch_up(stage)
         line.send(1)
     assert line.output("name") == ["first", "second", None]
+
+
+def test_a_lookup_in_captured_changes_is_emptied_by_a_truncation(line):
+    line.client.create_topic(owners := f"{line.source}.owners", 1, {"cleanup.policy": "compact"})
+    line.client.producer().append(owners, [Record(b"a", b"{}"), truncate_marker(["id"], 0, 0), Record(b"b", b"{}")])
+    line.send(1)
+    line.run(sql="select count(*) as sum from owners", lookups={"owners": owners})
+    assert line.output() == [1]
 
 
 def test_a_rule_fires_no_timer_before_it_has_caught_up(line):

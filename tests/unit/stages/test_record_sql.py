@@ -11,6 +11,7 @@ from headworks.streams.log.record_batch import Record
 from headworks.streams.record_sql import RecordQuery
 from headworks.streams.sql_rows import FIELDS_MAX
 from headworks.streams.sql_statements import query_problem
+from headworks.streams.truncation import truncate_marker
 
 PUMP = Record(
     b"pump-1",
@@ -139,3 +140,12 @@ def test_columns_are_checked_if_they_are_known() -> None:
     assert query_problem("select celsius, key, time from records", ["celsius"]) is None
     problem = query_problem("select celcius from records", ["celsius"])
     assert problem is not None and problem[1] == "celcius"
+
+
+@pytest.mark.parametrize("columns", ["*", "id, key", "site as key"])
+def test_captured_deletes_pass_a_filter(columns: str) -> None:
+    query = RecordQuery(f"select {columns} from records where site = 'north'")
+    delete, marker = Record(b"7", None, (("hw-types", b'{"id":"int32"}'),)), truncate_marker(["id"], 1, 0)
+    assert query.apply(delete) == ([] if "as key" in columns else [delete])
+    assert query.apply(marker) == [marker]
+    assert query.apply(Record(b"7", None)) == []

@@ -258,6 +258,7 @@ def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
     declarations = [(declared, spec, spec.stage) for declared, spec in units if spec.stage is not None]
     _check_former_names(declarations)
     stages = [(declared, stage) for declared, _, stage in declarations]
+    _check_filtered_replicas(stages)
     written = {target for _, stage in stages for target in stage.target_topics}
     for declared, stage in stages:
         check_lookup_topics(declared, stage, topics)
@@ -271,6 +272,18 @@ def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
             declared.refuse(("from",), f"unknown topic `{stage.source}`", hint)
         elif topic is not None and topic.schema is not None and stage.sql and not (stage.fields or stage.lookups):
             _check_columns(declared, _with_files(stage.sql) or stage.sql, topic.schema.text)
+
+
+def _check_filtered_replicas(stages: Sequence[tuple[Declared, StageSpec]]) -> None:
+    """A query sees only the new version of a captured row, so it cannot delete one that has ceased to match."""
+    reached = [(pair, False) for pair in stages if "capture=changes" in pair[1].source]
+    for (declared, stage), was_filtered in reached:  # the list grows
+        is_filtered = was_filtered or bool(re.search(r"(?i)\bwhere\b", _with_files(stage.sql) or ""))
+        if is_filtered and any("upsert=" in target for target in stage.targets):
+            message = "a row that an update moves out of the `where` clause stays in the replica, with its old values"
+            declared.warn(("to",), message, "filter only on columns that never change, or use a view on the replica")
+        readers = [(pair, is_filtered) for pair in stages if pair[1].source in stage.target_topics]
+        reached.extend(reader for reader in readers if reader not in reached)
 
 
 def _check_former_names(stages: Sequence[tuple[Declared, UnitSpec, StageSpec]]) -> None:

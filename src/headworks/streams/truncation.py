@@ -1,6 +1,6 @@
 """The record by which change capture withdraws all earlier rows: after TRUNCATE, and before a repeated snapshot.
 
-It is a tombstone, so it passes through topics and transforms like a delete. `tables.py` applies it.
+It is a tombstone, so it passes through topics and transforms like a delete. `stage/tables.py` applies it.
 """
 
 from __future__ import annotations
@@ -19,4 +19,9 @@ def truncate_marker(key: Sequence[str], time_ms: int, offset: int) -> Record:
 
 def marker_indexes(records: Sequence[Record]) -> list[int]:
     """The indexes of the markers among these records."""
-    return [index for index, record in enumerate(records) if record.value is None and header_text(record, TRUNCATE)]
+    return [index for index, record in enumerate(records) if record.value is None and is_marker(record)]
+
+
+def is_marker(record: Record) -> bool:
+    """Whether the record is such a marker."""
+    return record.value is None and bool(header_text(record, TRUNCATE))
