@@ -21,6 +21,7 @@ from headworks.durations import span
 from headworks.errors import Refused
 from headworks.model.alert_rules import ALARMS_MAX, FIRING, Alarm, Alarms, RuleSpec
 from headworks.model.predicate import parse
+from headworks.stage.notices import Notices
 from headworks.stage.positions.claims import digest
 from headworks.stage.state_store import StateStore
 from headworks.stage.transform import Result, Sql
@@ -42,7 +43,7 @@ class Subject(msgspec.Struct, array_like=True, gc=False):
     since_ms: int = 0  # … which is this timestamp of a record
     is_firing: bool = False
     fired_at: float = 0.0  # wall clock; 0 once the alarm is no longer listed
-    sample: str = ""
+    sample: str = ""  # the condition at that time, and the record that met it
 
 
 class Timers(msgspec.Struct, array_like=True):
@@ -64,13 +65,13 @@ class AlertRule:
         self._spec, self._topic, self._sql = spec, topic, Sql(spec.sql)
         self.store = StateStore(f"rule {digest(topic, spec.key, spec.by, spec.where, str(bool(spec.when)))}")
         self._slack_s = PRECISION * min(filter(None, (spec.silent_s, spec.for_s, spec.forget_s)), default=float("inf"))
-        self._listed_at = dict[bytes, float]()
+        self._listed_at, self._notices = dict[bytes, float](), Notices()
         self.alarms: Alarms | None = None
         self.restore()
 
     @property
     def doubt(self) -> str:
-        return self._sql.doubt
+        return "; ".join(filter(None, (self._sql.doubt, str(self._notices))))
 
     def restore(self) -> None:
         """Continue from the contents of the store."""
@@ -81,7 +82,9 @@ class AlertRule:
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         transitions, failed, spec = list[Record](), dict[int, str](), self._spec
         for number, record in enumerate(records):
-            if spec.key and not fnmatchcase((record.key or b"").decode(errors="replace"), spec.key):
+            if spec.key and not fnmatchcase(key := (record.key or b"").decode(errors="replace"), spec.key):
+                if fnmatchcase(key.casefold(), spec.key.casefold()):
+                    self._notices.add("key", f"the rule ignores keys that differ from `{spec.key}` only in case")
                 continue
             try:
                 transitions += self._apply(topic, partition, record)
@@ -93,7 +96,7 @@ class AlertRule:
     def _apply(self, topic: str, partition: int, record: Record) -> list[Record]:
         spec, key, verdict = self._spec, _KEY + (record.key or b""), {}
         if record.value is None:
-            return [] if spec.by else self._forget(key)
+            return self._forget(key)
         if spec.where and not parse(spec.where)(RecordFields(partition, record)):
             return []
         if spec.when or spec.by:
@@ -121,7 +124,7 @@ class AlertRule:
         elif verdict["violates"] is not None:
             if verdict["violates"] and subject.since_at is None:
                 subject.since_at, subject.since_ms = now, record.timestamp_ms
-                subject.sample = _text(record.value or b"", SAMPLE_BYTES_MAX)
+                subject.sample = f"{self._spec.when[:200]}: {_text(record.value or b'', SAMPLE_BYTES_MAX)}"
             held_ms = record.timestamp_ms - subject.since_ms + verdict["violates"]  # a value holds until the next one
             if subject.since_at is not None and held_ms > self._spec.for_s * 1000:
                 transitions.append(self._toggle(key, subject))
@@ -207,7 +210,7 @@ class AlertRule:
     def _alarm(self, key: bytes, subject: Subject) -> Alarm:
         spec, name = self._spec, "" if key == _TOPIC else _text(key[1:], KEY_CHARS_MAX)
         if spec.when:
-            return Alarm(name, f"{name or self._topic} has {spec.when[:200]}: {subject.sample}")
+            return Alarm(name, f"{name or self._topic} has {subject.sample}")
         if key == _TOPIC:
             matching = "matching " * bool(spec.key or spec.where)
             return Alarm(name, f"{self._topic} has had no {matching}records for {span(spec.silent_s)}")

@@ -34,6 +34,7 @@ class TableTarget:
         self._schema = TableSchema(database, route.target.name, self._positions)
         self._mapper = RowMapper(database, self._schema, route.target.options)
         self._route, self._is_ordered = route, True
+        self._starts_over = False  # the source has withdrawn all rows, or is being read from its start
         self._reported: set[str] = set()
         self.written: dict[int, Position] = {}
         self.delay_s, self.takes_several, self.throttled_until = 0.0, True, 0.0
@@ -62,6 +63,7 @@ class TableTarget:
                 self._rollback()
                 raise RolledBack(error.message, partial(self._find_rejected, places)) from error
         self.written |= places
+        self._starts_over &= not self._schema.table.columns
         for warning in sorted(self._mapper.warnings - self._reported):
             self._report(warning)
             self._reported.add(warning)
@@ -100,10 +102,11 @@ class TableTarget:
 
     def _apply(self, records: Sequence[Record]) -> None:
         start = 0
+        self._starts_over |= not any(position.offset for position in self.written.values())
         for index in marker_indexes(records) if "upsert" in self._route.target.options else ():
             self._apply_rows(records[start:index])
             self._truncate(records[index])
-            start = index + 1
+            start, self._starts_over = index + 1, True
         self._apply_rows(records[start:])
 
     def _truncate(self, marker: Record) -> None:
@@ -123,8 +126,11 @@ class TableTarget:
             self._database.execute(f"delete from {name}")
 
     def _apply_rows(self, records: Sequence[Record]) -> None:
+        was_dropped = self._schema.is_managed and not self._schema.table.columns and not self._starts_over
         database, runs = self._database, self._mapper.runs(records)
         table, key = self._schema.table, self._mapper.key_columns()
+        if was_dropped and key and table.columns:
+            self._mapper.warnings.add(f"{table.name} was dropped, and lacks its earlier rows until `hw stage replay`")
         if not key:
             database.append(table, runs)
             return

@@ -122,6 +122,23 @@ def usage_of(sql: str) -> ColumnUsage:
     return usage
 
 
+def compared_columns(sql: str, *, by_order: bool) -> dict[str, set[str]]:
+    """For each column, the columns that it is directly compared with: by order, or else for equality."""
+    tokens = _tokens(sql)
+    tokens = ["", *(token for token, after in pairwise([*tokens, ""]) if "." not in (token, after)), "", ""]
+    operators = ("<", "<=", ">", ">=", "between") if by_order else ("=", "==")
+    partners = dict[str, set[str]]()
+    for index in range(len(tokens) - 4):
+        before, left, operator, right, after = tokens[index : index + 5]
+        if (left, operator) == ("using", "(") and not by_order:
+            left, operator = right, "="
+        is_direct = operator in operators and after != "(" and not {before, after} & {"->", "->>", "||"}
+        if is_direct and (first := _name(left)) and (second := _name(right)):
+            partners.setdefault(first, set()).add(second)
+            partners.setdefault(second, set()).add(first)
+    return partners
+
+
 def _unqualified(tokens: list[str]) -> list[str]:
     """Drop each `records.` before a column, which would separate it from its operator."""
     dots = {index for index, pair in enumerate(pairwise(tokens), 1) if pair == ("records", ".")}

@@ -16,10 +16,11 @@ from decimal import Decimal
 from typing import Any
 
 from headworks.errors import Refused, Unavailable
+from headworks.model.device_values import NUMERIC, example
 from headworks.model.field_types import BOOLEAN, FLOAT64, FRACTIONAL, JSON, JSON_NULL, FieldType, FieldTypes, fits
-from headworks.streams.sql_expressions import usage_of
+from headworks.streams.sql_expressions import compared_columns, usage_of
 from headworks.streams.sql_functions import connect
-from headworks.streams.sql_rows import FIELDS_MAX
+from headworks.streams.sql_rows import FIELDS_MAX, time_comparison_warning
 from headworks.streams.sql_text import normalized, quoted_name
 from headworks.streams.typed_records import field_text
 
@@ -34,7 +35,8 @@ class LookupTables:
 
     def __init__(self, sql: str) -> None:
         self._sql = normalized(sql)
-        self.database, self._usage = connect(""), usage_of(self._sql)
+        self.database, self._usage = connect(""), usage_of(re.sub(r"\b[^\W\d]\w*\.(?=[\w`])", "", self._sql))
+        self._usage.names.update(usage_of(self._sql).names)  # a quoted name may contain a dot
         self.database.execute(f"pragma cache_size = -{CACHE_KB}")
         self.columns = dict[str, Columns]()  # by table
         self.warnings = dict[str, str]()  # by table
@@ -77,11 +79,23 @@ class LookupTables:
             self.database.rollback()
             raise Unavailable(f"cannot store its rows: {error}") from error
         self.columns[table] = {name: BOOLEAN if kinds[name] == {bool} else types.get(name) for name in values}
-        rounded = next((name for name, column in values.items() if any(map(_is_rounded, column))), "")
-        warning = rounded and f"the query rounds `{table}.{rounded}` to double precision (15 to 17 digits)"
-        missing = min(absent, default="")
-        self.warnings[table] = warning or (missing and f"no row of the lookup {table} has the field `{missing}`")
+        warnings = [f"no row of the lookup {table} has the field `{name}`" for name in sorted(absent)]
+        warnings += [self._warning(f"{table}.{name}", column, kinds[name]) for name, column in values.items()]
+        self.warnings[table] = next(filter(None, warnings), "")
         return count
+
+    def _warning(self, column: str, values: list[Any], kinds: set[type]) -> str:
+        name = column.partition(".")[2].casefold()
+        if str in kinds and "time" in compared_columns(self._sql, by_order=True).get(name, ()):
+            return time_comparison_warning(column)
+        is_numeric = name in self._usage.in_arithmetic or name in self._usage.compared_with_number
+        texts = (value for value in values if type(value) is str and not NUMERIC.fullmatch(value))
+        if is_numeric and (text := next(texts, None)) is not None:
+            return f"`{column}` is used as a number, but has strings such as {example(text)}, so results are wrong"
+        if float in kinds and name in compared_columns(self._sql, by_order=False):
+            return f"`{column}` is joined as a number, so 1.10 matches 1.1; make it text (`string=` for a CSV file)"
+        is_rounded = kinds & {int, Decimal} and any(map(_is_rounded, values))
+        return f"the query rounds `{column}` to double precision (15 to 17 digits)" if is_rounded else ""
 
     def _by_column(self, declared: Columns, rows: Iterable[LookupRow]) -> tuple[dict[str, list[Any]], int]:
         values, spellings, count = dict[str, list[Any]](), dict[str, str](), 0
@@ -117,6 +131,8 @@ def _affinity(kinds: set[type], declared: FieldType | None) -> str:
 
 
 def _bound(value: Any) -> Any:
+    if type(value) is str:
+        return value.rstrip(" ")  # the padding of char(n)
     if type(value) is Decimal or (type(value) is int and not -(2**63) <= value < 2**63):
         return float(Decimal(value))
     return field_text(value) if type(value) in (dict, list) else value

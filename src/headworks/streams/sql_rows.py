@@ -25,7 +25,7 @@ from headworks.model.wire_format import without_schema_id
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import decoding_fault, text_of
 from headworks.streams.sql_aggregates import Aggregates
-from headworks.streams.sql_expressions import usage_of
+from headworks.streams.sql_expressions import compared_columns, usage_of
 from headworks.streams.sql_functions import QueryDatabase
 from headworks.streams.sql_state import PREVIOUS, StateReferences
 from headworks.streams.sql_statements import ALONE, OWN, columns_of, missing_columns
@@ -99,6 +99,11 @@ def headers_column(record: Record) -> str | None:
     return encode_json({name: text_of(value) for name, value in headers}).decode() if headers else None
 
 
+def time_comparison_warning(column: str) -> str:
+    """The warning for a column of strings that is compared with `time`."""
+    return f"`{column}` is a string but is compared with `time`, a number; use unixepoch({column})"
+
+
 class RowReader:
     """Reads records as the rows that a query needs. Not thread-safe, but other threads may read `warnings`.
 
@@ -119,6 +124,7 @@ class RowReader:
         self._usage, self._per_record = usage_of(sql), per_record
         self.names, self.is_filter = self._usage.names, per_record and self._usage.is_filter
         self.warnings: list[str] = []
+        self._ordered_with = compared_columns(sql, by_order=True)
         self.aggregates = Aggregates(sql)
         self._unguarded = usage_of(normalized(self.aggregates.sql)).in_arithmetic
         self._selects_time = re.search(r"(?<![\w.])`?time`?\s+as\s+`?time\b", sql, re.IGNORECASE) is not None
@@ -247,6 +253,8 @@ class RowReader:
                 return partial(self._compared_string, column)
             if operands := usage.compared_with_times.get(name):
                 return partial(self._checked_time, column, operands)
+            if name in self._ordered_with and name != "key" and name not in usage.compared_with_string:
+                return partial(self._ordered_string, column, declared is None)
             return partial(self._checked_string, column) if name in self._unguarded else None
         if kind in (dict, list):
             if is_compared:
@@ -291,6 +299,14 @@ class RowReader:
             return None
         self.warn(f"`{column}` has non-numeric strings, which arithmetic treats as 0 or truncates")
         return text
+
+    def _ordered_string(self, column: str, is_untyped: bool, text: str) -> float | str | None:
+        """For a comparison with another column, in which "99.5" would rank above "100.5"."""
+        if is_untyped and (is_placeholder(text) or not isinstance(number_or_text(text), str)):
+            return self._compared_string(column, text)
+        if "time" in self._ordered_with[column.casefold()]:
+            self.warn(time_comparison_warning(column))
+        return self._checked_string(column, text) if column.casefold() in self._unguarded else text
 
     def _compared_string(self, column: str, text: str) -> float | str | None:
         """SQLite ranks every string above every number."""

@@ -23,6 +23,7 @@ from headworks.stage import capture_source, pgoutput
 from headworks.stage.assemble import target_of
 from headworks.stage.interface import Position
 from headworks.stage.positions.claimed_target import ClaimedTarget
+from headworks.stage.positions.claims import Claim
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from headworks.streams.truncation import truncate_marker
@@ -333,6 +334,21 @@ def test_rows_of_other_writers_are_deleted_only_on_request(synced: Replica) -> N
     synced.start("upsert=id&truncate=true")
     synced.sync("truncate t")
     assert synced.is_equal
+
+
+def test_the_slot_from_before_a_restore_is_no_other_writer(synced: Replica) -> None:
+    ((key,),) = synced.sql("select stage from headworks_positions where partition = 0")
+    old, new = Claim(target="r").text, Claim(target="r", first_key="old").text
+    synced.sql(f"insert into headworks_positions values ('old', -2, 0, '{old}', 0), ('{key}', -2, 0, '{new}', 0)")
+    synced.sync("truncate t")
+    assert synced.is_equal
+
+
+def test_a_dropped_replica_is_an_incident(synced: Replica) -> None:
+    synced.sql("drop table r")
+    synced.start()
+    synced.sync("update t set n = 0 where id = 1")
+    assert synced.incidents == ["r was dropped, and lacks its earlier rows until `hw stage replay`"]
 
 
 def test_several_partitions_are_refused(synced: Replica, bootstrap: str, monkeypatch: pytest.MonkeyPatch) -> None:

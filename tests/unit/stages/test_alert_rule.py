@@ -106,7 +106,7 @@ def test_a_topic_that_never_has_a_matching_record_is_silent():
 
 
 def test_the_list_is_bounded_and_a_tombstone_retires_a_key():
-    watch = Watch(when="c")
+    watch = Watch(when="c", by="key")
     for number in range(50):
         watch.send(f"\x1b{number}", c=True)
     watch.rule.apply("readings", 0, [Record(b"\x1b0", None)])

@@ -93,3 +93,21 @@ def test_a_join_does_not_scan_the_table(file, sql):
     join(meter=17)
     join.transform._query._database.set_progress_handler(lambda: steps.append(1), 1)
     assert join(meter=17)[0]["site"] == "s17" and 0 < len(steps) < 500
+
+
+@pytest.mark.parametrize(
+    ("join", "warning"),
+    [
+        ("on records.time >= sites.since", "unixepoch(sites.since)"),
+        ("on time > due", "unixepoch(due)"),
+        ("on 2 * sites.since", "used as a number"),
+        ("using (room)", "1.10 matches 1.1"),
+        ("on sites.room = key", "1.10 matches 1.1"),
+        ("on time >= unixepoch(since)", None),
+    ],
+)
+def test_a_join_that_would_mismatch_is_reported(file, join, warning):
+    file.write_text("room,since\n1.10,2026-01-01\n")
+    run = joiner(f"csv:{file}", f"select since from records left join sites {join}")
+    run(due="2026-01-01")
+    assert warning in run.transform.doubt if warning else not run.transform.doubt

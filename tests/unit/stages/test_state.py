@@ -162,3 +162,8 @@ def test_mutated_queries_are_judged_without_an_exception():
         verdicts.add(is_valid := stage_query_problem(sql := " ".join(tokens)) is None)
         assert not is_valid or not stage(sql).apply("a", 0, [record({"n": 1})] * 2).failed, sql
     assert verdicts == {True, False}
+
+
+def test_quoted_numbers_are_ordered_as_numbers():
+    transform = stage("select n from records where records.n > previous.n")
+    assert results(transform, *(record({"n": n}) for n in ("99.5", "100.5", "n/a", "7"))) == [{"n": "100.5"}]

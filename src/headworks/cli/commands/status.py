@@ -173,6 +173,8 @@ def _verdict(response: Platform) -> tuple[str, str]:
         headline, colour = f"{many(count, 'instance')}; {many(degraded, 'replicated service')} degraded", "red"
     elif stages := {unit_of(problem.partition(" ")[0]) for problem in response.get("stage_problems") or ()}:
         headline, colour = f"{many(count, 'instance')}; {many(len(stages), 'stage')} cannot deliver", "yellow"
+    elif alarms := [condition for condition in response.get("conditions") or () if condition["kind"] == "rule"]:
+        headline, colour = f"{many(count, 'instance')}; {many(len(alarms), 'rule violation')}", "yellow"
     elif warnings := response.get("stage_warnings"):
         headline, colour = f"{many(count, 'instance')}; {many(len(warnings), 'stage warning')}", "yellow"
     elif edges := response.get("unreachable"):

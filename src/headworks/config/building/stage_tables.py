@@ -45,7 +45,12 @@ def check_state(declared: Declared, stage: StageSpec, sql: str) -> None:
     """Check the settings of a stage against the state that its query uses."""
     from headworks.streams.sql_statements import state_references
 
+    if not stage.window_s and re.search(r"(?i)\b(lag|lead)\s*\(", sql) and not re.search(r"(?i)json_|\bjoin\b", sql):
+        declared.warn(("sql",), "`lag` and `lead` are null, because the query sees one record", "use `previous.NAME`")
     if state_references(sql, stage.lookups).names:
+        if re.search(r"(?i)\bas\s+\"?key\b", sql):
+            message = "the state belongs to the key of the input, not to the `key` that the query selects"
+            declared.warn(("sql",), message, "to keep state by a field, set `key` in `fields` or an earlier stage")
         if problem := stage.state_problem():
             declared.refuse(("sql",), problem, "move the query to a stage of its own")
     elif stage.state is not None:

@@ -55,9 +55,11 @@ class TableSlots:
         return not self._database.columns(f"{schema}.{self._table}")
 
     def has_other_writers(self) -> bool:
-        """Whether another slot, of any stage, was claimed for this table. Uses the open transaction."""
+        """Whether another writer has claimed a slot for this table; a restored one is the same. Does not commit."""
         rows = self._database.select(f"select stage, note from {POSITIONS} where partition = {CLAIM}")
-        return any(key != self._default_key and Slot(key, note, {}).claim.target == self._table for key, note in rows)
+        claims = {key: Slot(key, note, {}).claim for key, note in rows}
+        writers = {key: claim.first_key or key for key, claim in claims.items() if claim.target == self._table}
+        return any(writer != writers.get(self._default_key) for writer in writers.values())
 
     def key_with(self, tag: str) -> str:
         return self._default_key + tag
