@@ -114,7 +114,8 @@ def serve(control: socket.socket) -> None:
     for name in IMPORTED:
         package = importlib.import_module(name)
         for module in pkgutil.walk_packages(package.__path__, f"{name}."):
-            if not module.name.endswith("__main__") and ".cli.query." not in module.name:  # Arrow starts threads
+            uses_arrow = ".cli.query." in module.name or module.name.endswith(".archive_scan")  # which starts threads
+            if not module.name.endswith("__main__") and not uses_arrow:
                 with suppress(ImportError):  # of an extra that is not installed
                     importlib.import_module(module.name)
     _compile(importlib.import_module("headworks.config.schema.section").Section)

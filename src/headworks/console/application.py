@@ -7,6 +7,7 @@
 | `api/v1/…` | GET, POST | proxied to the platform API (`platform_calls.py`) |
 | `names` | GET | the names of all units that match `filter`, `show` and `node`, as in the unit list |
 | `download/NAME` | GET | all output of a unit; `times=1` adds timestamps |
+| `chart` | GET | the downsampled series for the JSON in `request` (`charts.py`) |
 | `zones` | GET | the selectable time zones; the page stores the choice in the `zone` cookie |
 | `status` | GET | the status page, which other pages may embed in a frame (`status_page.py`) |
 | `live` | WebSocket | live updates (`tab.py`) |
@@ -36,6 +37,7 @@ from headworks.client.find_home import shown_name
 from headworks.console import output, platform_calls
 from headworks.console.authentication import Visitor, Visitors
 from headworks.console.changes import Changes
+from headworks.console.charts import ChartProcess
 from headworks.console.error_responses import fault
 from headworks.console.pages import INDEX, Pages
 from headworks.console.secret_filter import SecretFilter
@@ -67,7 +69,8 @@ class Application:
         self._pages = Pages()
         self._is_public = bool(settings.frames)
         self._zone = settings.zone or zone_of_machine()
-        self._is_zone_fixed, self._platform_zone = bool(settings.zone), settings.platform_zone
+        self._is_zone_fixed = bool(settings.zone)
+        self._charts = ChartProcess(client.home, settings.platform_zone)
         self._status = StatusPage(client, settings.frames, self._zone)
         self._tabs = 0
 
@@ -81,6 +84,7 @@ class Application:
             Route("/api/{path:path}", _answering(self.change), methods=["POST"]),
             Route("/download/{name:path}", _answering(self.download), methods=["GET"]),
             Route("/names", _answering(self.names), methods=["GET"]),
+            Route("/chart", _answering(self.chart), methods=["GET"]),
             Route("/zones", _answering(self.zones), methods=["GET"]),
             Route("/status", _answering(self.status), methods=["GET"]),
             WebSocketRoute("/live", self.live),
@@ -151,6 +155,13 @@ class Application:
         await self._visitors.who(http)
         return await output.download(self._client, self._secrets, http, self._zone_of(http))
 
+    async def chart(self, http: Request) -> Response:
+        """Return the series of a topic or an archive."""
+        await self._visitors.who(http)
+        status, body = await self._charts.ask(http.query_params.get("request", ""))
+        await self._secrets.refresh()
+        return Response(self._secrets.body(body), status, media_type="application/json")
+
     async def zones(self, http: Request) -> Response:
         """Return the selectable time zones and the default."""
         await self._visitors.who(http)
@@ -208,7 +219,6 @@ class Application:
             "version": version,
             "zone": zone,
             "zone_fixed": self._is_zone_fixed,
-            "platform_zone": self._platform_zone,
             "clocks": clocks(zone, time.time()),
             "platform": shown_name(self._client.home),
             "host": socket.gethostname(),

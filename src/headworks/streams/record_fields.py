@@ -6,13 +6,18 @@
 from __future__ import annotations
 
 import base64
+from collections.abc import Callable
 from contextlib import suppress
+from fnmatch import fnmatchcase
 from typing import Any
 
 import msgspec
 
+from headworks.errors import Refused
 from headworks.model.escaping import encode_json
+from headworks.model.predicate import parse
 from headworks.model.wire_format import HEAD, without_schema_id
+from headworks.redact import Redactor
 from headworks.streams.log.record_batch import Record
 from headworks.streams.typed_records import decode_exact, encode_exact
 
@@ -51,6 +56,39 @@ class RecordFields(dict[str, Any]):
             with suppress(msgspec.DecodeError, ValueError, ArithmeticError, RecursionError):
                 fields["value"] = msgspec.Raw(encode_exact(decode_exact(without_schema_id(self._record.value or b""))))
         return encode_json({"topic": topic, **fields})
+
+
+def record_filter(key: str, where: str) -> Callable[[int, Record], bool] | None:
+    """The test for a key pattern and a condition, which takes a partition and a record; None if both are empty."""
+    if not key and not where:
+        return None
+    try:
+        condition = parse(where) if where else None
+    except ValueError as error:
+        raise Refused(
+            f"cannot parse the condition: {error}", hint="use an expression such as `value.celsius > 80`"
+        ) from error
+
+    def test(partition: int, record: Record) -> bool:
+        fields = RecordFields(partition, record)
+        if key and (record.key is None or not fnmatchcase(str(fields.get("key")), key)):
+            return False
+        return condition is None or bool(condition(fields))
+
+    return test
+
+
+def redacted_record(record: Record, redactor: Redactor) -> Record:
+    """Redact the known secrets in a record, including its binary parts."""
+    key, value, headers = record.key, record.value, record.headers
+    return record._replace(
+        key=None if key is None else redactor.known_bytes(key),
+        value=None if value is None else redactor.known_bytes(value),
+        headers=tuple(
+            (name, None if header_value is None else redactor.known_bytes(header_value))
+            for name, header_value in headers
+        ),
+    )
 
 
 def decoding_fault(value: bytes) -> str:

@@ -4,8 +4,14 @@ from __future__ import annotations
 
 import json
 import math
+import re
 import time
 from collections.abc import Iterator
+from itertools import product
+from typing import Any
+from urllib.error import HTTPError
+from urllib.parse import urlencode, urljoin
+from urllib.request import urlopen
 
 import pytest
 from playwright.sync_api import Browser, Locator, expect
@@ -20,8 +26,10 @@ from support.waiting import wait_for
 PLATFORM = """
 zone: Asia/Tokyo
 console: {zone: Europe/Berlin}
-topics: {raw: {partitions: 2}, imported: {}, busy: {}, odd: {}, source: {}, minutes: {}}
+topics: {raw: {partitions: 2}, imported: {}, busy: {}, odd: {}, source: {}, minutes: {}, day: {}, private: {}}
+env: {PASSWORD: correct-horse-battery}
 stages:
+  history: {from: day, to: "parquet:history?every=1s"}
   average: {from: source, to: minutes, window: 1m, sql: select avg(level) as level from records}
 """
 START_S = int(time.time()) // 60 * 60 - 3600
@@ -58,7 +66,7 @@ def produce(here: Site, topic: str, rows: list[tuple[str, float, object]]) -> No
         client.producer().append(topic, records)
 
 
-def expect_chart(tab: Tab, summary: str) -> Locator:
+def expect_chart(tab: Tab, summary: str | re.Pattern[str]) -> Locator:
     figure = tab.page.get_by_role("figure")
     expect(figure.get_by_role("img")).to_have_accessible_name(summary)
     expect(figure.locator("canvas")).to_be_visible()
@@ -93,13 +101,16 @@ def test_a_field_is_charted_per_key_with_gaps_hover_and_zoom(here: Site, tab: Ta
     expect(visible).not_to_have_text(whole)
     zoomed = visible.inner_text()
     produce(here, "raw", [("boiler", 301, {"celsius": 50})])
-    expect_chart(tab, "2 series, 541 values from -9 to 50")
+    tab.page.reload()
     expect(visible).to_have_text(zoomed)
     tab.page.set_viewport_size({"width": 360, "height": 1100})
     tab.check_access()
     tab.picture("chart-narrow", full=False)
     tab.page.set_viewport_size({"width": 1400, "height": 900})
     figure.get_by_role("button", name="Reset").click()
+    expect_chart(tab, "2 series, 541 values from -9 to 50")
+    produce(here, "raw", [("<b>roof</b>", 301, {"celsius": -10})])
+    expect_chart(tab, "2 series, 542 values from -10 to 50")
 
     tab.page.get_by_role("searchbox", name="Filter by key").fill("boiler")
     expect_chart(tab, "1 series, 241 values from 40 to 50")
@@ -114,11 +125,10 @@ def test_imported_rows_are_charted_against_a_time_field(here: Site, tab: Tab) ->
     here.hw("topic", "produce", "imported", "--csv", str(file)).good()
     tab.open("topics/imported?chart=value.celsius")
     tab.page.get_by_role("combobox", name="Time axis").select_option(label="measured")
-    expect(tab.page.locator("main")).to_contain_text("248 records are hidden by later ones")
+    expect_chart(tab, "1 series, 62 values from 0.5 to 248.5")
     tab.page.get_by_role("combobox", name="Series").select_option(label="sensor")
-    figure = expect_chart(tab, "8 series, 248 values from 0.5 to 217.5")
+    figure = expect_chart(tab, "9 series, 279 values from 0.5 to 248.5")
     expect(figure).to_contain_text("2024-03-01 00:00:00 to 2024-03-31 00:00:00 CET")
-    expect(tab.page.locator("main")).to_contain_text("Showing 8 of 9 series")
     tab.picture("chart-csv", full=False)
 
 
@@ -137,19 +147,92 @@ def test_time_formats_and_unusable_records(here: Site, tab: Tab) -> None:
     tab.open("topics/odd?chart=value.tank.full")
     expect(expect_chart(tab, "1 series, 1 value from 1 to 1")).to_contain_text("2024-01-01 01:00:00")
     expect(tab.page.locator("main")).to_contain_text("Skipped 9 records")
-    tab.page.get_by_role("combobox", name="Field").select_option(label="time")
+    tab.page.get_by_role("combobox", name="Field", exact=True).select_option(label="time")
     tab.page.get_by_role("combobox", name="Time axis").select_option("timestamp")
-    expect_chart(tab, "1 series, 1 value from 1.000e+300 to 1.000e+300")
+    expect_chart(tab, "1 series, 2 values from 1704067200 to 1.000e+300")
     tab.page.get_by_role("combobox", name="Start at").select_option(label="Last minute")
-    expect(tab.page.get_by_role("region", name="Chart")).to_contain_text("0 records.")
+    expect(tab.page.get_by_role("region", name="Chart")).to_contain_text("0 points.")
 
 
-def test_only_the_newest_records_are_kept(here: Site, tab: Tab) -> None:
+def day_of_readings() -> list[tuple[str, float, object]]:
+    """Twelve sensors every 30 seconds, with one spike and one dip."""
+    rows = list[tuple[str, float, object]]()
+    for step, sensor in product(range(2880), range(12)):
+        celsius = round(15 + 3 * sensor + 3 * math.sin(step / 458 + sensor / 3) + math.sin(step**2 + sensor) / 4, 1)
+        value = {"celsius": {(701, 10): 97, (2000, 3): -5}.get((step, sensor), celsius), "pump": {"bar": 2 + sensor}}
+        rows.append((f"sensor-{sensor:02}", 30 * step - 86_400, value))
+    return rows
+
+
+def chart(tab: Tab, **request: object) -> Any:
+    url, parameters = urljoin(tab.page.url, "chart"), {"request": json.dumps(request)}
+    while "pending" in (response := tab.page.request.get(f"{url}?{urlencode(parameters)}").json()):
+        pass
+    return response
+
+
+def test_a_day_keeps_its_spikes_in_the_topic_the_archive_and_a_link(here: Site, tab: Tab) -> None:
+    produce(here, "day", day_of_readings())
+    whole, main = re.compile(r"12 series, .* from -5 to 97"), tab.page.locator("main")
+    tab.open("topics/day?chart=value.celsius")
+    figure = expect_chart(tab, whole)
+    expect(main).to_contain_text(re.compile(r"34,560 points .* every 1 min"))
+    tab.picture("chart-day", full=False)
+    figure.get_by_role("button", name="Zoom in").click()
+    expect_chart(tab, re.compile(r"12 series, .* from -5 to 5"))
+    figure.get_by_role("checkbox", name="Show sensor-02").uncheck()
+    tab.page.get_by_role("combobox", name="Field 2").select_option(label="pump.bar")
+    expect(figure.last.get_by_role("img")).to_have_accessible_name(re.compile(r"from 2 to 13"))
+    shown = figure.first.locator(".tools span").inner_text()
+    tab.page.get_by_role("link", name="Link to this view").click()
+    tab.page.reload()
+    expect(figure.locator(".tools span")).to_have_text([shown, shown])
+    expect(figure.last.get_by_role("checkbox", name="Show sensor-02")).not_to_be_checked()
+    tab.picture("chart-fields", full=False)
+
+    selection = {"fields": ["value.celsius", "value.pump.bar"], "key": "sensor-1*"}
+    wait_for(lambda: chart(tab, archive="history", selection=selection)["count"] == 4 * 2880, "the archive")
+    part = {"selection": selection, "since": START_S - 7200, "until": START_S - 3600}
+    assert chart(tab, topic="day", selection=selection, until=START_S - 3600)["count"] == 4 * 2760
+    assert chart(tab, topic="day", selection=selection)["count"] == 4 * 2880  # not from a partly cached chunk
+    assert chart(tab, topic="day", **part)["count"] == 4 * 120
+    assert chart(tab, topic="day", **part)["series"] == chart(tab, archive="history", **part)["series"]
+    tab.open("archives")
+    tab.page.get_by_role("link", name="history").click()
+    tab.page.get_by_role("combobox", name="Field").select_option(label="celsius")
+    expect_chart(tab, whole)
+    tab.check_access()
+    tab.picture("chart-archive", full=False)
+    tab.open("archives/history?chart=value.celsius&zoom=1000000000,1000000060")
+    expect(main).to_contain_text("0 points.")
+    figure.get_by_role("button", name="Reset").click()
+    expect_chart(tab, whole)
+    next(here.root.rglob("*.parquet")).write_bytes(b"damaged")
+    assert "cannot read" in chart(tab, archive="history", selection=selection)["message"]
+
+
+def test_omitted_series_are_reported(here: Site, tab: Tab) -> None:
+    produce(here, "busy", [(f"k{n:02}", n, n) for n in range(70)])
     tab.open("topics/busy?chart=value")
-    for first, end in ((0, 5100), (5100, 5800), (5800, 12000)):
-        produce(here, "busy", [("k", n / 10, n) for n in range(first, end)])
-        expect_chart(tab, f"1 series, 5,000 values from {end - 5000} to {end - 1}")
-    expect(tab.page.locator("main")).to_contain_text("Limited to the newest 5,000 records")
+    expect_chart(tab, "64 series, 64 values from 0 to 63")
+    expect(tab.page.locator("main")).to_contain_text("Showing only the first 64 series")
+
+
+def test_bad_requests_are_refused_and_secrets_stay_hidden(here: Site, tab: Tab) -> None:
+    tab.open("topics")
+    requests: list[dict[str, object]] = [
+        {"topic": "missing"}, {"archive": "average"}, {"topic": "raw", "zoom": [2, 1]}, {"topic": "raw", "since": 1e99},
+        {"topic": "x" * 9000}, {"topic": "raw", "selection": {"fields": ["value"] * 9}},
+    ]  # fmt: skip
+    for request in requests:
+        assert re.match(r"cannot (?!.*process failed)", chart(tab, **request)["message"])
+    produce(here, "private", [(secret := "correct-horse-battery", 0, {"n": 1})])
+    response = chart(tab, topic="private", selection={"fields": ["value.n"]})
+    assert (response["count"], secret in str(response)) == (1, False)
+    assert chart(tab, topic="private", selection={"fields": ["value.n"], "key": f"{secret[:8]}*"})["count"] == 0
+    with pytest.raises(HTTPError, match="401") as denied:
+        urlopen(urljoin(tab.page.url, "chart?request={}"))
+    denied.value.close()
 
 
 def test_a_live_value_is_charted(here: Site, tab: Tab) -> None:

@@ -3,8 +3,7 @@
 engine.py      runs the statement
 scan.py        derives the needed records from the statement
 tables.py      resolves table names, and provides each table as local Parquet files
-chunks.py      reads a topic
-conversion.py  converts its records
+conversion.py  converts the records of a topic, which `operations/topics/chunks.py` reads
 cache.py       stores converted records for later queries
 output.py      prints the result
 """

@@ -25,13 +25,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headworks.cli.query.cache import QueryCache
-from headworks.cli.query.chunks import CHUNK_OFFSETS, Chunk
 from headworks.cli.query.scan import ALL_TIME
 from headworks.errors import Refused
 from headworks.host import installed_code
 from headworks.model.field_types import FieldType
 from headworks.model.specs import TopicSchema
 from headworks.operations.topics.as_read import TopicReader
+from headworks.operations.topics.chunks import CHUNK_OFFSETS, Chunk
 from headworks.stage.decoding import avro_decoder, with_schema_types
 from headworks.stage.parquet_columns import Columns, ColumnState
 from headworks.streams.log.record_batch import Record
@@ -39,7 +39,7 @@ from headworks.streams.sql_rows import plain_value
 from headworks.streams.typed_records import DEPTH_MAX, decode_exact
 
 GROUP_RECORDS_MAX, GROUP_BYTES_MAX = CHUNK_OFFSETS + 8192, 8 << 20  # converted at once
-_CODE = ("cli/query", "model", "stage", "streams")
+_CODE = ("cli/query", "model", "operations/topics", "stage", "streams")
 _VOLATILE = re.compile(r"random|now|current_|localtime|(date|time|day|epoch)\s*\(\s*\)|strftime", re.IGNORECASE)
 _decode_object = msgspec.json.Decoder(dict, float_hook=lru_cache(4096)(decode_exact)).decode  # readings repeat
 

@@ -2,38 +2,29 @@
 
 from __future__ import annotations
 
-import re
 import tempfile
 from collections import defaultdict
 from collections.abc import Sequence
-from contextlib import chdir, closing
+from contextlib import closing
 from pathlib import Path
 
-import msgspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headworks.cli.context import CliContext
 from headworks.cli.query.cache import QueryCache
-from headworks.cli.query.chunks import chunks_of
 from headworks.cli.query.conversion import TopicConversion
 from headworks.cli.query.scan import Scan
-from headworks.connectors.table import TARGETS, connectors_of
-from headworks.errors import Corrupt, NotFound, Refused
-from headworks.extras import install_command, is_installed
-from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import Address, StageSpec, group_of
-from headworks.names import short, split_app
+from headworks.errors import Corrupt, NotFound
 from headworks.operations.applied_spec import applied_spec
+from headworks.operations.archives import FILE_KINDS, ParquetArchive, archive_stages
 from headworks.operations.topics.as_read import TopicReader
+from headworks.operations.topics.chunks import chunks_of
 from headworks.operations.topics.connection import connected
 from headworks.operations.topics.records import newest_records
 from headworks.sizes import many
-from headworks.stage.parquet import file_prefix
-from headworks.stage.positions.claims import TAG
 from headworks.streams.client.interface import KafkaClient
 
-FILE_KINDS = ("parquet", "s3")
 Files = list[list[Path]]  # by writer; the columns of one writer only widen
 
 
@@ -73,14 +64,12 @@ class Catalog:
                 if name in topics or name in about["topics"] or schema:
                     return [self._topic(cluster, name, TopicReader(self._cli.client(), name, about), directory)]
         platform = applied_spec(self._cli.client())
-        stages = {
-            short(key): unit for key, unit in platform.units.items() if unit.stage and _targets(unit.stage, schema)
-        }
+        stages = archive_stages(platform, schema)
         if name not in stages:
             hint = f"available tables: {', '.join(sorted({*topics, *stages})) or 'none'}"
             hint += "" if stages else "; query an archive on the node of its stage"
             raise NotFound(f"cannot find the table {name}", hint=hint)
-        return self._archive(platform, stages[name], schema, directory)
+        return self._archive(ParquetArchive(self._cli.home, platform, stages[name], schema), directory)
 
     def _topic(self, cluster: KafkaClient, name: str, reader: TopicReader, directory: Path) -> list[Path]:
         period, rows = self.scan
@@ -101,47 +90,18 @@ class Catalog:
             self.warn(f"{name} has {many(topic.unparsed, 'record')} without a JSON object; see the column `value`")
         return topic.paths
 
-    def _archive(self, platform: PlatformSpec, unit: UnitSpec, kind: str, directory: Path) -> Files:
-        from headworks.system.runs.spawn_request import Installation, expand
-
-        launch = expand(Installation(str(self._cli.home), secret=b""), platform, unit, f"{unit.full_name}#0")
-        stage, name = msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec), short(unit.full_name)
-        targets = _targets(stage, kind)
-        if not targets or TARGETS[targets[0].kind].problem(targets[0]):
-            raise Refused(f"cannot read {name}: its target address is invalid", hint=f"hw why {name}")
-        target = targets[0]
-        if len(targets) > 1:
-            self.warn(f"{name} has several Parquet targets; reading {target.shown}")
-        prefix = file_prefix(group_of(stage.position_name(*split_app(unit.full_name)), target))
-        pattern = re.compile(rf"(?P<date>date=[\d-]+/)?{re.escape(prefix)}(?P<writer>{TAG.pattern})?-\d+\.parquet")
+    def _archive(self, archive: ParquetArchive, directory: Path) -> Files:
+        if archive.warning:
+            self.warn(archive.warning)
         writers = defaultdict[str, list[Path]](list)
-        with chdir(launch.directory):
-            if target.kind == "s3":
-                self._download(target, pattern, directory)
-            else:  # the link keeps DuckDB from expanding wildcards in the path
-                (directory := directory / "files").symlink_to(Path(target.place).resolve(strict=True))
-        for path in sorted([*directory.iterdir(), *directory.glob("date=*/*")]):
-            if match := pattern.fullmatch(str(path.relative_to(directory))):
-                writers[match["writer"]].append(path)
-        if not writers:
-            hint = "the stage writes a file after each `every` interval (default: 1h), and when it stops"
-            raise NotFound(f"cannot read {name}: {target.shown} has no files of this stage", hint=hint)
-        return list(writers.values())
-
-    def _download(self, target: Address, pattern: re.Pattern[str], directory: Path) -> None:
-        if not is_installed("s3"):
-            raise Refused(f"cannot read {target.shown}: the extra `s3` is not installed", hint=install_command("s3"))
-        from headworks.stage.bucket import Bucket
-        from headworks.stage.parquet_s3 import date_directory
-
-        period = self.scan.period
-        bucket, first, last = Bucket(target), date_directory(period[0]), date_directory(period[-1])
-        matches = [match for name in bucket.names() if (match := pattern.fullmatch(name))]
-        selected = [match for match in matches if first <= (match["date"] or first) <= last]
-        for match in selected or matches[-1:]:  # an empty range still needs columns
-            path = directory / match[0]
+        for writer, name, content in archive.files(self.scan.period):
+            writers[writer].append(path := directory / name)
             path.parent.mkdir(exist_ok=True)
-            path.write_bytes(bucket.download(match[0]))
+            if isinstance(content, bytes):
+                path.write_bytes(content)
+            else:  # the link keeps DuckDB from expanding wildcards in the path
+                path.symlink_to(content)
+        return list(writers.values())
 
 
 def column_types(paths: Sequence[Path]) -> dict[str, set[str]]:
@@ -154,7 +114,3 @@ def column_types(paths: Sequence[Path]) -> dict[str, set[str]]:
         except pa.ArrowInvalid as error:
             raise Corrupt(f"cannot read {path.name}: {error}", hint="restore the file, or move it away") from error
     return types
-
-
-def _targets(stage: StageSpec, kind: str) -> list[Address]:
-    return [address for _, address, _ in connectors_of(stage) if address.kind in ((kind,) if kind else FILE_KINDS)]

@@ -68,6 +68,8 @@ export const post = (path, body) => call(`api/${path}`, { method: "POST", body: 
 
 /** The time zones that a user can choose. */
 export const loadZones = () => call("zones");
+/** `request`: JSON, as in `operations/charts/request.py`. */
+export const loadChart = (request) => call(`chart?${new URLSearchParams({ request })}`);
 
 /** Ask who is logged in, and to what. The page may have come with the answer. */
 export async function loadMe(me = null) {

@@ -9,6 +9,7 @@ import { page as schedule } from "./pages/schedule.js";
 import { page as topics } from "./pages/topics.js";
 import { page as groups } from "./pages/groups.js";
 import { page as values } from "./pages/values.js";
+import { page as archives } from "./pages/archives.js";
 import { page as graph } from "./pages/graph.js";
 import { page as apps } from "./pages/apps.js";
 import { page as events } from "./pages/events.js";
@@ -28,6 +29,7 @@ export const PAGES = [
   { name: "topics", title: "Topics", page: topics },
   { name: "groups", within: "topics", page: groups },
   { name: "values", within: "topics", page: values },
+  { name: "archives", within: "topics", page: archives },
   { name: "graph", title: "Graph", page: graph },
   { name: "events", title: "Events", page: events },
   { name: "machines", title: "Machines", page: machines },

@@ -6,11 +6,14 @@ import { h, many, zone } from "./parts.js";
 import { patch } from "./patch.js";
 import { local } from "./zone.js";
 
-export const SERIES_MAX = 8; // the number of colours in console.css
+export const SERIES_MAX = 64; // as on the server
+const COLOURS = 16; // in console.css; further series repeat them with dashes
+const DASHES = [[], [8, 4], [2, 3], [8, 3, 2, 3]];
+const DENSE_POINTS = 500; // a series with more gets a thin line
 const HEIGHT_PX = 280;
 const POLL_MS = 1000;
 const REST_FACTOR = 4; // a slow poll is followed by a longer pause
-const POLL_MS_MAX = 10_000;
+const POLL_MS_MAX = 300_000;
 const SPAN_S_MIN = 0.01;
 const DAY_S = 86400;
 const NULL_EXPAND = 2; // uPlot.join extends a gap over the timestamps of other series
@@ -48,35 +51,37 @@ export function poll(view, load, show) {
 }
 
 export class SeriesChart extends Chart {
-  constructor(view) {
+  /** `onchange` gets the chart after the user has zoomed or hidden a series. */
+  constructor(view, onchange = () => {}) {
     super(view, { title: "Time series", format, height: HEIGHT_PX });
-    Object.assign(this, { series: [], hidden: new Set(), zoom: null });
+    Object.assign(this, { series: [], hidden: new Set(), zoom: null, bounds: null, interval_s: 0, onchange });
     this.caption = h("figcaption", { class: "stack" });
     this.node.replaceChildren(this.area, this.caption);
     this.node.kept = true;
     this.area.addEventListener("dblclick", () => this.setZoom(null));
   }
 
-  /** `series`: [{ name, points }], with points as from `withGaps`. */
+  /** `series`: [{ name, points, colour }], with points as from `withGaps` or `toPoints`. */
   async update(series) {
-    const names = JSON.stringify(series.map(({ name }) => name));
+    const names = JSON.stringify(series.map(({ name, colour, points }) => [name, colour, this.hidden.has(name), points.length > DENSE_POINTS]));
     if (names !== this.names) { this.plot?.destroy(); this.plot = null; }
     Object.assign(this, { series, names });
     const values = series.flatMap(({ points }) => points.map(([, value]) => value)).filter((value) => value !== null);
-    const range = values.length ? ` from ${format(Math.min(...values))} to ${format(Math.max(...values))}` : "";
+    const range = values.length ? ` from ${format(values.reduce((a, b) => Math.min(a, b)))} to ${format(values.reduce((a, b) => Math.max(a, b)))}` : "";
     this.area.setAttribute("aria-label", `${series.length} series, ${many(values.length, "value")}${range}`);
     await this.render();
     this.describe();
   }
 
   data(uPlot) {
+    if (!this.series.length) return [[]];
     return uPlot.join(this.series.map(({ points }) => [points.map(([at]) => at), points.map(([, value]) => value)]), this.series.map(() => [0, NULL_EXPAND]));
   }
 
   range() {
     if (this.zoom) return this.zoom;
-    const first = Math.min(...this.series.map(({ points }) => points[0][0]));
-    const last = Math.max(...this.series.map(({ points }) => points.at(-1)[0]));
+    const first = Math.min(this.bounds?.[0] ?? Infinity, ...this.series.map(({ points }) => points[0][0]));
+    const last = Math.max(this.bounds?.[1] ?? -Infinity, ...this.series.map(({ points }) => points.at(-1)[0]));
     return last - first < SPAN_S_MIN ? [first - 30, last + 30] : [first, last];
   }
 
@@ -84,8 +89,9 @@ export class SeriesChart extends Chart {
   setZoom(range) {
     if (range && range[1] - range[0] < SPAN_S_MIN) return;
     this.zoom = range;
-    this.plot?.setData(this.plot.data);
+    if (range || this.series.length) this.plot?.setData(this.plot.data);
     this.describe();
+    this.onchange(this);
   }
 
   /** Moves the ends of the visible range by fractions of its length. */
@@ -98,20 +104,22 @@ export class SeriesChart extends Chart {
     if (!this.hidden.delete(name)) this.hidden.add(name);
     this.plot?.setSeries(index + 1, { show: !this.hidden.has(name) });
     this.describe();
+    this.onchange(this);
   }
 
   describe() {
-    if (!this.series.length) return;
+    if (!this.series.length && !this.zoom) return;
     const [from, to] = this.range();
-    const entry = ({ name, points }, index) => {
+    const entry = ({ name, points, colour }, index) => {
       const hovered = this.plot?.cursor.left >= 0 ? this.plot.cursor.idxs[index + 1] : null;
-      const [at, value] = hovered == null ? points.findLast(([time]) => time <= to) ?? [] : [this.plot.data[0][hovered], this.plot.data[index + 1][hovered]];
-      return h("label", {}, h("input", { type: "checkbox", "aria-label": `Show ${name}`, checked: !this.hidden.has(name), onchange: () => this.toggle(name, index), style: { "accent-color": `var(--series-${index})` } }),
-        h("span", { class: "mono", title: name }, name), h("b", { class: "num" }, value == null ? "no data" : format(value)), h("span", { class: "soft num" }, at !== undefined && fullTime(at)));
+      const cursor = hovered == null ? to : this.plot.data[0][hovered];
+      const [at, value, extremes] = hovered != null && this.plot.data[index + 1][hovered] == null ? [cursor] : points.findLast(([time]) => time <= cursor) ?? [];
+      return h("label", {}, h("input", { type: "checkbox", "aria-label": `Show ${name}`, checked: !this.hidden.has(name), onchange: () => this.toggle(name, index), style: { "accent-color": `var(--series-${(colour ?? index) % COLOURS})` } }),
+        h("span", { class: "mono", title: name }, name), h("b", { class: "num" }, value == null ? "no data" : (extremes ?? [value]).map(format).join(" to ")), h("span", { class: "soft num" }, at !== undefined && fullTime(at)));
     };
-    const control = (text, onclick, disabled = !this.zoom) => h("button", { type: "button", onclick, disabled }, text);
+    const control = (text, onclick, disabled = false) => h("button", { type: "button", onclick, disabled }, text);
     patch(this.caption, [h("div", { class: "series" }, this.series.map(entry)), h("div", { class: "tools" },
-      control("Zoom in", () => this.move(0.25, -0.25), false), control("Earlier", () => this.move(-0.5, -0.5)), control("Later", () => this.move(0.5, 0.5)), control("Reset", () => this.setZoom(null)),
+      control("Zoom in", () => this.move(0.25, -0.25)), control("Zoom out", () => this.move(-0.5, 0.5)), control("Earlier", () => this.move(-0.5, -0.5)), control("Later", () => this.move(0.5, 0.5)), control("Reset", () => this.setZoom(null), !this.zoom),
       h("span", { class: "soft num" }, `${fullTime(Math.floor(from))} to ${fullTime(Math.ceil(to))} ${zone(to)}`))]);
   }
 
@@ -122,17 +130,17 @@ export class SeriesChart extends Chart {
       plot.setSelect({ width: 0, height: 0 }, false);
       if (width > 0) this.setZoom([plot.posToVal(left, "x"), plot.posToVal(left + width, "x")]);
     };
-    return {
+    return { // the x-axis has room for the intervals at its ends
       ...options,
       padding: [10, 36, 0, 0],
       tzDate: (at) => uPlot.tzDate(new Date(at * 1000), known.zone),
       cursor: { y: false, drag: { x: true, setScale: false, dist: 5 }, hover: { skip: [undefined] } },
-      scales: { x: { range: () => this.range() } },
+      scales: { x: { range: () => this.range().map((at, side) => at + (side ? 1 : -1) * this.interval_s) } },
       axes: [{ ...x, size: 48, space: 80, values: (_plot, ticks, _axis, _space, step_s) => timeLabels(ticks, step_s) },
         { ...y, space: 36, size: (_plot, labels) => 16 + 8 * Math.max(3, ...(labels ?? []).map((label) => label.length)) }],
-      series: [{}, ...this.series.map(({ name }, index) => {
-        const colour = () => this.colour(`series-${index}`);
-        return { stroke: colour, width: 2, show: !this.hidden.has(name), points: { size: 5, fill: colour, filter: (plot, column, all) => (all ? null : isolated(plot.data[column])) } };
+      series: [{}, ...this.series.map(({ name, points, colour: given }, index) => {
+        const number = given ?? index, colour = () => this.colour(`series-${number % COLOURS}`);
+        return { stroke: colour, width: points.length > DENSE_POINTS ? 1 : 2, dash: DASHES[Math.floor(number / COLOURS)], show: !this.hidden.has(name), points: { size: 5, fill: colour, filter: (plot, column, all) => (all ? null : isolated(plot.data[column])) } };
       })],
       hooks: { ...hooks, setSelect: [select] },
     };

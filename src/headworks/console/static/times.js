@@ -4,6 +4,8 @@ import { known } from "./connection.js";
 import { h } from "./parts.js";
 import { local } from "./zone.js";
 
+export const PERIODS = [["60", "Last minute"], ["3600", "Last hour"], ["86400", "Last day"], ["604800", "Last week"], ["2592000", "Last 30 days"], ["between", "Between …"]];
+
 /** Seconds since 1970 as the field has them: `2026-12-24T14:05`. */
 export const typed = (at) => local(at).date.toISOString().slice(0, 16);
 

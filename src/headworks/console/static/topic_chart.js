@@ -1,117 +1,150 @@
-// The chart on a topic's page. It loads the newest records that match the page's filters, and then polls only for new ones.
+// The charts of a topic or an archive, one for each field. The server downsamples, and the URL holds the whole view.
 
-import { now } from "./connection.js";
-import { errorTitle, h, many } from "./parts.js";
+import { loadChart, now } from "./connection.js";
+import { errorTitle, h, many, span } from "./parts.js";
 import { patch } from "./patch.js";
-import { fieldNames, parseFields, toNumber, toSeries, toTime } from "./series.js";
-import { SERIES_MAX, SeriesChart, poll } from "./series_chart.js";
+import { fieldNames, isTime, parseFields, toNumber, toPoints } from "./series.js";
+import { SERIES_MAX, SeriesChart, fullTime, poll } from "./series_chart.js";
 
-const PAGE = 500;
-const PAGES_MAX = 10;
-const RECORDS_MAX = PAGE * PAGES_MAX;
-const PREVIEW_BYTES = 4096;
+const FIELDS_MAX = 8;
+const SAMPLES_MAX = 500;
+const EXACT_S = 0.001;
 
-const parse = ({ key, at, value, size, base64 }) => ({ key, at, fields: size > PREVIEW_BYTES || base64.includes("value") ? new Map() : parseFields(value) });
+const label = (field) => field.replace(/^value\./, "");
+// Lists in the URL are separated by commas, which names may contain too.
+const split = (text) => (text ? text.split(",").map((name) => name.replaceAll("%2C", ",").replaceAll("%25", "%")) : []);
+const join = (names) => [...names].map((name) => name.replaceAll("%", "%25").replaceAll(",", "%2C")).join(",");
 
 export class TopicChart {
-  constructor(view, topic) {
-    Object.assign(this, { view, topic, records: [], listed: [], loaded: null });
-    this.chart = new SeriesChart(view);
+  /** `source`: { topic } or { archive }. */
+  constructor(view, source) {
+    Object.assign(this, { view, source, charts: new Map(), samples: [], listedSamples: [] });
     this.node = h("section", { class: "panel chart", "aria-label": "Chart" });
     this.refresh = poll(view, () => this.load(), (fault) => {
-      const changed = fault !== this.fault || this.records !== this.shown;
+      const changed = fault !== this.fault || this.result !== this.shown;
       this.fault = fault;
       if (changed) this.show();
     });
   }
 
   /** `listed`: the records in the page's table, which supply the field names until a field is selected. */
-  draw(listed) {
-    if (listed !== this.listed) {
-      this.listed = listed;
-      this.show();
-    }
-    if (this.view.query.chart && this.loaded !== this.filters()) this.refresh();
+  draw(listed = []) {
+    this.listedSamples = listed.slice(0, SAMPLES_MAX).map(({ value }) => parseFields(value));
+    this.change({});
     return this.node;
   }
 
-  filters() {
-    const { key = "", where = "", partition, from, since, until } = this.view.query;
-    return JSON.stringify({ key, where, partition, from, ...(from === "between" && { since, until }) });
+  change(query) {
+    this.view.set(query);
+    this.show();
+    if (this.loaded !== this.request()) this.refresh();
   }
 
+  names(accepts) {
+    return fieldNames([...this.listedSamples, ...this.samples], accepts);
+  }
+
+  selection() {
+    this.timeField ??= this.names(isTime).find((name) => /^value\.((value_)?time|timestamp)$/i.test(name));
+    const { chart, by = "key", time = this.timeField ?? "timestamp", key, where } = this.view.query;
+    return { fields: [...new Set(split(chart))], time, by, key, where };
+  }
+
+  zoom() {
+    const range = split(this.view.query.zoom).map(Number);
+    return range.length === 2 && range[0] < range[1] ? range : null;
+  }
+
+  request() {
+    const { partition, from, since, until } = this.view.query;
+    const number = (text) => (text ? Number(text) : undefined);
+    const period = from === "between" ? { since: number(since), until: number(until) } : { last_s: Number(from) || null };
+    return JSON.stringify({ ...this.source, partition: number(partition), selection: this.selection(), ...period, zoom: this.zoom() });
+  }
+
+  /** An archive rarely changes and may have to be downloaded, so it is not polled. */
   async load() {
-    if (!this.view.query.chart) return;
-    const filters = this.filters();
-    const { from, since, ...query } = JSON.parse(filters);
-    const start = Number(from) ? now() - Number(from) : Number(since ?? -Infinity);
-    const get = (more) => this.view.get(`v1/records/${encodeURIComponent(this.topic)}?${new URLSearchParams({ ...query, limit: PAGE, ...more })}`);
-    if (filters !== this.loaded) Object.assign(this, { records: [], loaded: null });
-    if (!this.loaded || !(await this.loadNewer(get))) await this.loadNewest(get, start);
-    this.loaded = filters;
-    this.truncated ||= this.records.length > RECORDS_MAX;
-    const kept = this.records.filter(({ at }) => at >= start).slice(-RECORDS_MAX);
-    if (kept.length < this.records.length) this.records = kept;
-  }
-
-  async loadNewest(get, start) {
-    let page = await get({ limit: 0 }); // its cursor holds the end offsets
-    const { cursor } = page, records = [];
-    const hasMore = () => page.left > 0 && !(records.at(-1)?.at < start);
-    for (let pages = 0; pages < PAGES_MAX && hasMore() && !this.view.over; pages++) {
-      page = await get({ cursor: page.cursor });
-      records.push(...page.records.map(parse));
+    const request = this.request(), at = now();
+    if (this.source.archive ? request === this.loaded : !this.view.query.chart) return;
+    while (!this.view.over && request === this.request()) {
+      const result = await loadChart(request);
+      this.pending = result.pending;
+      if (result.series) {
+        Object.assign(this, { result, loaded: request, loadedAt: at });
+        if (result.samples.length) this.samples = result.samples.map(parseFields);
+        break;
+      }
+      if (request !== this.loaded) this.show();
     }
-    Object.assign(this, { cursor, truncated: hasMore(), records: records.reverse() });
+    if (request !== this.request()) this.refresh();
   }
 
-  /** Returns false if the topic has grown too much to catch up. */
-  async loadNewer(get) {
-    for (let pages = 0; pages < PAGES_MAX; pages++) {
-      const { records, cursor, left } = await get({ from: "start", cursor: this.cursor });
-      this.cursor = cursor;
-      if (records.length) this.records = [...this.records, ...records.map(parse)];
-      if (!left) return true;
-      if (left > RECORDS_MAX) break;
-    }
-    return false;
+  select(title, chosen, fixed, fields, change) {
+    const option = (value) => h("option", { value, "data-key": `=${value}`, selected: value === chosen }, Object.hasOwn(fixed, value) ? fixed[value] : label(value));
+    const onchange = (event) => this.change(change(event.currentTarget.value));
+    return h("label", { class: "small", "data-key": title }, `${title} `, h("select", { "aria-label": title, onchange }, [...new Set([...Object.keys(fixed), ...fields, chosen])].map(option)));
   }
 
-  select(parameter, label, chosen, fixed, fields) {
-    const onchange = (event) => {
-      this.view.set({ [parameter]: event.currentTarget.value });
-      if (parameter === "time") this.chart.zoom = null;
-      this.show();
-      this.refresh();
-    };
-    const option = (value) => h("option", { value, "data-key": `=${value}`, selected: value === chosen }, Object.hasOwn(fixed, value) ? fixed[value] : value.replace(/^value\./, ""));
-    return h("label", { class: "small" }, `${label} `, h("select", { "aria-label": label, onchange }, [...new Set([...Object.keys(fixed), ...fields, chosen])].map(option)));
+  tools({ fields, time, by }) {
+    const numbers = this.names((value) => toNumber(value) !== null);
+    if (!fields.length && !numbers.length) return h("span", { class: "soft small" }, this.source.topic ? "Requires JSON records of up to 4 kB with a numeric field." : this.loaded ? "No numeric columns." : "");
+    const unused = numbers.filter((name) => !fields.includes(name));
+    const slots = unused.length && fields.length < FIELDS_MAX ? [...fields, ""] : fields;
+    return [slots.map((field, index) => this.select(index ? `Field ${index + 1}` : "Field", field, { "": "None" }, numbers, (name) => ({ chart: join(slots.with(index, name).filter(Boolean)) }))),
+      fields.length > 0 && [this.select("Time axis", time, { timestamp: "Record timestamp" }, this.names(isTime), (name) => ({ time: name, zoom: "" })),
+        this.select("Series", by, { key: "Record key", none: "Single series" }, this.names((value) => typeof value === "string" || Number.isInteger(value)), (name) => ({ by: name, hide: "" }))]];
   }
 
   show() {
-    this.shown = this.records;
-    const sample = [...this.listed.slice(0, PAGE).map(parse), ...this.records];
-    const numbers = fieldNames(sample, (value) => toNumber(value) !== null);
-    const times = fieldNames(sample, (value) => toTime(value) !== null);
-    const labels = fieldNames(sample, (value) => typeof value === "string" || Number.isInteger(value));
-    const { chart: field = "", by = "key", time = times.find((name) => /^value\.(time|timestamp)$/i.test(name)) ?? "timestamp" } = this.view.query;
-    const tools = field || numbers.length ? [this.select("chart", "Field", field, { "": "None" }, numbers),
-      field && [this.select("time", "Time axis", time, { timestamp: "Record timestamp" }, times), this.select("by", "Series", by, { key: "Record key", none: "Single series" }, labels)]]
-      : h("span", { class: "soft small" }, "Requires JSON records of up to 4 kB with a numeric field.");
-    patch(this.node, [h("header", {}, h("h2", {}, "Chart"), h("div", { class: "tools" }, tools)), field && this.body({ field, time, by })].filter(Boolean));
+    this.shown = this.result;
+    const selection = this.selection(), isCurrent = this.loaded === this.request();
+    const status = this.fault ? h("p", { class: "warn small" }, `The chart is not updating. ${errorTitle(this.fault.message)}`)
+      : h("p", { class: "soft small" }, isCurrent ? [this.notes(), " ", h("a", { href: this.link(selection) }, "Link to this view")] : `Loading … ${this.pending ? many(this.pending, "point") : ""}`);
+    const body = (selection.fields.length > 0 || this.fault) && h("div", { class: `in stack${isCurrent ? "" : " outdated"}` }, this.result && selection.fields.map((field) => this.figure(field, selection)), status);
+    patch(this.node, [h("header", {}, h("h2", {}, "Chart"), h("div", { class: "tools" }, this.tools(selection))), body].filter(Boolean));
+    for (const option of this.node.querySelectorAll("option[selected]")) if (!option.selected) option.selected = true; // removing a field shifts the others
   }
 
-  body(selection) {
-    const { series, skipped, overlapping } = toSeries(this.records, selection);
-    if (series.length) this.chart.update(series.slice(0, SERIES_MAX));
-    const notes = [
-      this.truncated ? `Limited to the newest ${many(this.records.length, "record")}.` : `${many(this.records.length, "record")}.`,
-      series.length > SERIES_MAX && `Showing ${SERIES_MAX} of ${series.length} series; use the filters to see others.`,
-      skipped && `Skipped ${many(skipped, "record")} (field missing, invalid time, or over 4 kB).`,
-      overlapping && `${many(overlapping, "record is", "records are")} hidden by later ones with the same time; change the time axis or series.`,
+  /** The requested record times; an open end is undefined. */
+  period() {
+    const { last_s, since, until } = JSON.parse(this.loaded);
+    return last_s ? [this.loadedAt - last_s, this.loadedAt] : [since, until];
+  }
+
+  /** The axis spans the requested period even where it has no data. */
+  bounds(time) {
+    const [since, until] = time === "timestamp" ? this.period() : [];
+    const { series, extent: [, last] } = this.result;
+    return [since ?? Math.min(...series.map(({ buckets }) => buckets[0][0])), Math.max(until ?? last, last)];
+  }
+
+  /** Pins a period that would move on. */
+  link({ time }) {
+    const [since, until] = this.period();
+    const end = time === "timestamp" && this.result.count ? Math.max(until ?? 0, this.result.extent[1] + EXACT_S) : until ?? this.loadedAt;
+    const query = { ...this.view.query, time, from: "between", since: since?.toFixed(3) ?? "", until: end.toFixed(3) };
+    return `${location.hash.split("?")[0]}?${new URLSearchParams(Object.entries(query).filter(([, value]) => value !== ""))}`;
+  }
+
+  figure(field, { fields, time }) {
+    const { series: all, interval_s } = this.result;
+    const names = [...new Set(all.map(({ name }) => name))];
+    const series = all.filter((one) => one.field === field).map(({ name, buckets }) => ({ name: name || field, colour: names.indexOf(name), points: toPoints(buckets, interval_s) }));
+    if (!this.charts.has(field)) this.charts.set(field, new SeriesChart(this.view, ({ zoom, hidden }) => this.change({ zoom: zoom?.map((at) => at.toFixed(3)).join(), hide: join(hidden) })));
+    const chart = Object.assign(this.charts.get(field), { interval_s, zoom: this.zoom(), hidden: new Set(split(this.view.query.hide)), bounds: all.length ? this.bounds(time) : null });
+    const isDrawn = series.length > 0 || chart.zoom !== null;
+    if (isDrawn) chart.update(series);
+    return h("div", { "data-key": field }, fields.length > 1 && h("h3", { class: "mono" }, label(field)), isDrawn ? chart.node : h("p", { class: "soft" }, "No data."));
+  }
+
+  notes() {
+    const { count, extent, interval_s, skipped, has_more_series, warning } = this.result;
+    return [
+      `${many(count, "point")}${count ? ` from ${extent.map((at) => fullTime(Math.floor(at))).join(" to ")}` : ""}. `,
+      interval_s > EXACT_S && `Showing the minimum and maximum of every ${interval_s < 1 ? `${interval_s * 1000} ms` : span(interval_s)}; zoom in for detail. `,
+      has_more_series && h("b", { class: "warn" }, `Showing only the first ${SERIES_MAX} series; use the filters to see others. `),
+      skipped > 0 && `Skipped ${many(skipped, "record")} (field missing or invalid time). `,
+      warning && `${warning}.`,
     ];
-    return h("div", { class: "in stack" }, series.length > 0 && this.chart.node,
-      this.fault ? h("p", { class: "warn small" }, `The chart is not updating. ${errorTitle(this.fault.message)}`)
-        : h("p", { class: "soft small" }, this.loaded ? notes.filter(Boolean).join(" ") : "Loading …"));
   }
 }

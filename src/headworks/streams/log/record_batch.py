@@ -369,6 +369,8 @@ def _records(header: BatchHeader, body: bytes, make: Callable[[Fields], T]) -> l
             at_delta, at = low >> 1, start + 2
         elif not low & 1 and (high := body[start + 2]) < 0x80:
             at_delta, at = (low >> 1) - 64 + high * 64, start + 3
+        elif not low & 1 and (top := body[start + 3]) < 0x80:  # three bytes: over eight seconds
+            at_delta, at = (low >> 1) - 64 + (high - 128) * 64 + top * 8192, start + 4
         else:
             at_delta, at = _number(body, start + 1)
         if not (low := body[at]) & 0x81:

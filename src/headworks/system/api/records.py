@@ -14,7 +14,6 @@ import base64
 import heapq
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
-from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Literal, TypeVar
 
 import msgspec
@@ -22,14 +21,12 @@ from msgspec.structs import replace
 from starlette.responses import Response
 
 from headworks.errors import NotFound, Refused, Unavailable
-from headworks.model.predicate import parse
-from headworks.redact import Redactor
 from headworks.streams.broker.journal_topics import is_reserved
-from headworks.streams.record_fields import RecordFields, decoding_fault
+from headworks.streams.record_fields import decoding_fault, record_filter, redacted_record
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.group_readers import Reader, described
-from headworks.system.api.record_search import Found, Search, Test
+from headworks.system.api.record_search import Found, Search
 from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import is_set, number
 
@@ -181,13 +178,13 @@ async def records(context: ApiContext, http: Http) -> RecordPage:
     secrets before filtering.
     """
     topic, limit = http.path_params["topic"], int(number(http, "limit", 50, RECORDS_MAX))
-    test = _test(http.query_params.get("key", ""), http.query_params.get("where", ""))
+    test = record_filter(http.query_params.get("key", ""), http.query_params.get("where", ""))
     redactor = await redactor_for(context, http)
 
     def read_topic(client: KafkaClient) -> RecordPage:
         search = _search(client, topic, http)
         search.test = test
-        search.view = (lambda record: _redacted(record, redactor)) if redactor else None
+        search.view = (lambda record: redacted_record(record, redactor)) if redactor else None
         matches = search.page(client, limit)
         return RecordPage(topic, [_shape(match) for match in matches], search.left, _cursor(search))
 
@@ -213,7 +210,7 @@ async def value(context: ApiContext, http: Http) -> Response:
         raise NotFound(f"cannot find record {offset} of {topic}-{partition}", code="no_such_record")
     name = f"{topic}-{partition}-{offset}"
     headers = {"content-disposition": f'attachment; filename="{name}"'}
-    data = _redacted(record, redactor).value if redactor else record.value
+    data = redacted_record(record, redactor).value if redactor else record.value
     return Response(data or b"", media_type="application/octet-stream", headers=headers)
 
 
@@ -343,38 +340,6 @@ def _places(cursor: str) -> list[tuple[int, int]]:
         return [(int(pair.partition(":")[0]), int(pair.partition(":")[2])) for pair in cursor.split(",") if pair]
     except ValueError as error:
         raise Refused(f"cannot use cursor={cursor[:100]!r}", hint="pass the cursor from a previous response") from error
-
-
-def _test(key: str, where: str) -> Test | None:
-    if not key and not where:
-        return None
-    try:
-        condition = parse(where) if where else None
-    except ValueError as error:
-        raise Refused(
-            f"cannot parse the condition: {error}", hint="use an expression such as `value.celsius > 80`"
-        ) from error
-
-    def test(partition: int, record: Record) -> bool:
-        fields = RecordFields(partition, record)
-        if key and (record.key is None or not fnmatchcase(str(fields.get("key")), key)):
-            return False
-        return condition is None or bool(condition(fields))
-
-    return test
-
-
-def _redacted(record: Record, redactor: Redactor) -> Record:
-    """Redact the known secrets in a record, including its binary parts."""
-    key, value, headers = record.key, record.value, record.headers
-    return record._replace(
-        key=None if key is None else redactor.known_bytes(key),
-        value=None if value is None else redactor.known_bytes(value),
-        headers=tuple(
-            (name, None if header_value is None else redactor.known_bytes(header_value))
-            for name, header_value in headers
-        ),
-    )
 
 
 def _shape(match: Found) -> RecordShape:

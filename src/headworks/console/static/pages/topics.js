@@ -4,10 +4,10 @@ import { quoted } from "../actions.js";
 import { known, now } from "../connection.js";
 import { moveGroup } from "../offsets.js";
 import { bytes, command, count, h, head, linkTo, many, marked, nothing, panel, span, time } from "../parts.js";
-import { timeField, timeWord } from "../times.js";
+import { PERIODS, timeField, timeWord } from "../times.js";
 import { TopicChart } from "../topic_chart.js";
 
-const FROM = [["", "Newest first"], ["start", "Oldest first"], ["60", "Last minute"], ["3600", "Last hour"], ["86400", "Last day"], ["between", "Between …"]];
+const FROM = [["", "Newest first"], ["start", "Oldest first"], ...PERIODS];
 const PAGE = 50;
 const READERS = 10; // of each topic in the list …
 const READERS_MAX = 100; // … and on its own page
@@ -35,7 +35,7 @@ async function list(view) {
   const { topics, count: all } = await view.get(`v1/records?filter=${encodeURIComponent(word)}${order === "lag" ? "&sort=lag" : ""}`);
   const search = view.keep("search", () => h("input", { type: "search", value: word, placeholder: "Name", "aria-label": "Filter topics",
     oninput: (event) => { view.set({ filter: event.currentTarget.value.trim() }); view.soon(); } }));
-  const title = head("Topics", all > topics.length ? `The first ${topics.length} of ${count(all)}. Filter by name to see others.` : "", search, h("a", { class: "button", href: "#/groups" }, "All groups"), h("a", { class: "button", href: "#/values" }, "Live values"), command("hw topic ls"));
+  const title = head("Topics", all > topics.length ? `The first ${topics.length} of ${count(all)}. Filter by name to see others.` : "", search, h("a", { class: "button", href: "#/groups" }, "All groups"), h("a", { class: "button", href: "#/values" }, "Live values"), h("a", { class: "button", href: "#/archives" }, "Archives"), command("hw topic ls"));
   if (!topics.length) {
     return [title, h("section", { class: "panel" }, word ? nothing(`No topic has '${word}' in its name.`) : nothing("No topics.", "Declare them under topics: in platform.yaml. Kafka clients can create them, too."))];
   }
@@ -88,7 +88,7 @@ function record(name, one, key, chosen) {
 }
 
 function equivalent(name, { from = "", key = "", where = "", partition = "", since = "", until = "" }) {
-  const begin = from === "between" ? since && timeWord(Number(since)) : from === "start" ? "earliest" : from && span(Number(from)).replace(" min", "m").replace(" h", "h").replace("1 d", "24h");
+  const begin = from === "between" ? since && timeWord(Number(since)) : from === "start" ? "earliest" : from && span(Number(from)).replace(" min", "m").replace(" h", "h").replace("1 d", "24h").replace(" d", "d");
   const end = from === "between" && until ? ` --until ${timeWord(Number(until))}` : "";
   return `hw topic tail ${name}${begin && ` --from ${begin}`}${end}${partition && ` --partition ${partition}`}${key && ` --key ${quoted(key)}`}${where && ` --where ${quoted(where)}`}`;
 }
@@ -96,7 +96,7 @@ function equivalent(name, { from = "", key = "", where = "", partition = "", sin
 function tools(view, seen, name, partitions) {
   let timer = 0;
   const again = (query) => {
-    view.set({ ...query, at: "" });
+    view.set({ ...query, at: "", ...(["from", "since", "until"].some((name) => name in query) && { zoom: "" }) });
     between.hidden = view.query.from !== "between";
     clearTimeout(timer);
     timer = setTimeout(async () => { await load(view, name, seen, true); view.draw(); }, 300);
@@ -168,7 +168,7 @@ async function one(view, name) {
     h("div", { class: "head" }, h("div", {}, h("p", { class: "small" }, h("a", { href: "#/topics" }, "Topics"), " / Topic"), h("h1", { class: "mono" }, name),
       topic && h("p", {}, `${many(topic.records, "record")} in ${many(topic.partitions, "partition")}, ${rate(topic.rate)} records/s`)), view.keep("tools", () => h("div", { class: "tools" }, tools(view, seen, name, topic?.partitions ?? 1)))),
     topic?.fault && h("p", { class: "bad" }, topic.fault),
-    view.keep("chart", () => new TopicChart(view, name)).draw(seen.records),
+    view.keep("chart", () => new TopicChart(view, { topic: name })).draw(seen.records),
     topic && panel("Consumer groups", command(`hw topic lag --topic ${name}`), topic.readers.length
       ? h("ul", { class: "in plain readers" }, slowest(topic, READERS_MAX).map((each) => h("li", { "data-key": each.group }, h("span", {}, reader(each)), moveGroup(each, name, () => { seen.topicAt = 0; view.draw(); }))))
       : nothing("No group reads this topic."), others(topic, READERS_MAX)),

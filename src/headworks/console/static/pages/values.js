@@ -2,8 +2,9 @@
 
 import { badge, command, errorTitle, h, head, nothing, panel, time } from "../parts.js";
 import { toNumber, withGaps } from "../series.js";
-import { SERIES_MAX, SeriesChart, poll } from "../series_chart.js";
+import { SeriesChart, poll } from "../series_chart.js";
 
+const SERIES_MAX = 8;
 const ROWS_MAX = 200;
 const SAMPLES_MAX = 3600;
 const QUALITIES = { good: "fine", uncertain: "held", bad: "trouble" };

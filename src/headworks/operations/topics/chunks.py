@@ -4,7 +4,7 @@ Every query fetches the records that it needs, so the broker checks permissions 
 cheap; only unpacking and converting are worth caching. Chunks end at fixed offsets, so appends and retention change
 only the first and last chunk of a partition.
 
-Read next: `conversion.py`.
+Read next: `cli/query/conversion.py`, `operations/charts/topic_scan.py`.
 """
 
 from __future__ import annotations
@@ -12,13 +12,15 @@ from __future__ import annotations
 import hashlib
 from collections import deque
 from collections.abc import Iterator
+from operator import itemgetter
+from typing import Any
 
 import msgspec
 
 from headworks.errors import Unavailable
 from headworks.operations.topics.records import partitions_of
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch, TopicPartition
-from headworks.streams.log.record_batch import Record
+from headworks.streams.log.record_batch import Fields, Record, unpack_into
 
 CHUNK_OFFSETS, CHUNK_BYTES_MAX = 32_768, 8 << 20
 CHUNK_RECORDS_MIN = 1024  # a smaller chunk continues, even into the next partition
@@ -61,10 +63,23 @@ class Chunk:
             else:
                 yield from source.records
 
+    def groups(self, records_min: int) -> Iterator[list[Fields]]:
+        """The records as plain tuples, which is faster. A group also ends after `CHUNK_BYTES_MAX` of values."""
+        group, size_bytes = list[Fields](), 0
+        for source, first in self._sources:
+            rows: list[Any] = unpack_into(tuple, source.data) if isinstance(source, StoredBatch) else [source]
+            group += [row for row in rows if row[-1] >= first] if rows and rows[0][-1] < first else rows
+            size_bytes += sum(map(len, filter(None, map(itemgetter(1), rows))))
+            if group and (len(group) >= records_min or size_bytes >= CHUNK_BYTES_MAX):
+                yield group
+                group, size_bytes = [], 0
+        if group:
+            yield group
 
-def chunks_of(cluster: KafkaClient, name: str, since_ms: int) -> Iterator[Chunk]:
+
+def chunks_of(cluster: KafkaClient, name: str, since_ms: int, *, only: int | None = None) -> Iterator[Chunk]:
     """The chunks from a time on. Timestamps can be out of order, so each partition is read to its end."""
-    partitions = partitions_of(cluster, name)
+    partitions = [place for place in partitions_of(cluster, name) if only in (None, place[1])]
     ends, starts = cluster.offsets(partitions, END), cluster.offsets(partitions, since_ms if since_ms > 0 else START)
     chunk, previous = Chunk(), None
     for partition, piece in _pieces(cluster, {place: range(starts[place], ends[place]) for place in partitions}):

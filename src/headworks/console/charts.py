@@ -1,0 +1,63 @@
+"""Passes chart requests to `operations/charts/`. Its own process keeps the console responsive, and ends when idle."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from asyncio.subprocess import PIPE, Process
+from contextlib import suppress
+from pathlib import Path
+
+from headworks.errors import Refused, Unavailable
+
+IDLE_S, RESPONSE_S = 120.0, 90.0
+REQUEST_CHARS_MAX, RESPONSE_BYTES_MAX = 8192, 128 << 20
+
+
+class ChartProcess:
+    """Started on demand. Requests take turns."""
+
+    def __init__(self, home: Path, zone: str) -> None:
+        self._command = (sys.executable, "-X", "utf8", "-P", "-m", "headworks.operations.charts", str(home), zone)
+        self._lock = asyncio.Lock()
+        self._process: Process | None = None
+        self._idle: asyncio.TimerHandle | None = None
+
+    async def ask(self, request: str) -> tuple[int, bytes]:
+        """Return the HTTP status and the body."""
+        if len(request) > REQUEST_CHARS_MAX or "\n" in request:
+            raise Refused(
+                f"cannot draw the chart: the request must be one line of up to {REQUEST_CHARS_MAX} characters"
+            )
+        async with self._lock:
+            if self._idle is not None:
+                self._idle.cancel()
+            line = b""
+            try:
+                with suppress(OSError, ValueError):
+                    async with asyncio.timeout(RESPONSE_S):
+                        line = await self._exchange(request)
+            finally:
+                if not line.endswith(b"\n"):  # a late response would go to the next request
+                    self._stop()
+            if self._process is None:
+                raise Unavailable("cannot draw the chart: its process failed or timed out")
+            self._idle = asyncio.get_running_loop().call_later(IDLE_S, self._stop)
+        status, _, body = line.partition(b" ")
+        return int(status), body
+
+    async def _exchange(self, request: str) -> bytes:
+        if self._process is None or self._process.returncode is not None:
+            self._process = await asyncio.create_subprocess_exec(
+                *self._command, stdin=PIPE, stdout=PIPE, limit=RESPONSE_BYTES_MAX
+            )
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        self._process.stdin.write(request.encode() + b"\n")
+        return await self._process.stdout.readline()
+
+    def _stop(self) -> None:
+        if self._process is not None:
+            with suppress(ProcessLookupError):
+                self._process.kill()
+        self._process = None

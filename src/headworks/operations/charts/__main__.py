@@ -1,0 +1,103 @@
+"""Answers chart requests, one line of JSON each, until stdin closes. Arguments: the home and the platform's zone.
+
+A request runs for one time slice. If it is unfinished, the response has `pending`, and repeating the request continues
+it. A long scan therefore neither times out nor blocks other viewers, and stops when nobody waits for it.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from headworks.client import Client
+from headworks.client.store_file import stored_units
+from headworks.config.known_secrets import KnownSecrets
+from headworks.errors import Error, NotFound, Refused, Unavailable
+from headworks.model.device_values import parse_zone
+from headworks.operations.applied_spec import applied_spec
+from headworks.operations.charts.downsampling import Downsampler
+from headworks.operations.charts.request import ChartRequest
+from headworks.operations.charts.topic_scan import TopicScanner
+
+SLICE_S, ABANDONED_S = 1.0, 20.0
+SCANS_MAX = 8
+Response = dict[str, Any]
+
+
+class Charts:
+    """The unfinished scans, each with the time of its last slice."""
+
+    def __init__(self, home: Path, zone: str) -> None:
+        self._client, self._zone = Client(home).at_once(), parse_zone(zone)
+        self._secrets = KnownSecrets(home, lambda: stored_units(home))
+        self._topics = TopicScanner(self._client, self._zone)
+        self._scans: dict[ChartRequest, tuple[Iterator[Response], float]] = {}
+
+    def respond(self, line: bytes) -> Response:
+        """Start or continue a scan."""
+        try:
+            request = msgspec.json.decode(line, type=ChartRequest)
+        except (ValueError, RecursionError) as error:
+            raise Refused(f"cannot draw the chart: {error}") from error
+        began = time.monotonic()
+        self._scans = {key: scan for key, scan in self._scans.items() if began - scan[1] < ABANDONED_S}
+        steps = self._scans.pop(request)[0] if request in self._scans else self._scan(request)
+        while "pending" in (response := next(steps)):
+            if time.monotonic() - began > SLICE_S:
+                if len(self._scans) >= SCANS_MAX:
+                    raise Unavailable(f"cannot draw the chart: {SCANS_MAX} others are loading", hint="try again later")
+                self._scans[request] = steps, time.monotonic()
+                break
+        return response
+
+    def _scan(self, request: ChartRequest) -> Iterator[Response]:
+        """Without a source, list the archives."""
+        period, redactor, warning = request.period(time.time()), self._secrets.redactor(), ""
+        if not period or not request.visible:
+            raise Refused("cannot draw the chart: the time range is empty", hint="choose a start before the end")
+        if request.topic:
+            extracts = self._topics.scan(request, period, redactor)
+        else:
+            from headworks.operations.archives import ParquetArchive, archive_stages
+
+            stages = archive_stages(platform := applied_spec(self._client))
+            if not request.archive:
+                yield {"archives": sorted(stages)}
+                return
+            if request.archive not in stages:
+                raise NotFound(f"cannot find a stage {request.archive[:200]} with a Parquet target on this node")
+            if request.selection.where or request.partition is not None:
+                raise Refused("cannot filter an archive by expression or partition", hint="use `hw query`")
+            archive = ParquetArchive(self._client.home, platform, stages[request.archive])  # checks the extra
+            from headworks.operations.charts.archive_scan import scan
+
+            extracts, warning = scan(archive, request.selection, period, self._zone, redactor), archive.warning
+        downsampler = Downsampler(request.visible)
+        for extract in extracts:
+            downsampler.add(extract)
+            yield {"pending": downsampler.count}
+        yield downsampler.result() | {"warning": warning}
+
+
+def main() -> None:
+    """Each response is a line with the HTTP status and the body."""
+    gc.set_threshold(500_000)  # records have no cycles, and scanning them is expensive
+    charts = Charts(Path(sys.argv[1]), sys.argv[2])
+    for line in sys.stdin.buffer:
+        try:
+            status, response = 200, charts.respond(line)
+        except (Error, OSError) as cause:
+            error = cause if isinstance(cause, Error) else Unavailable(f"cannot draw the chart: {cause}")
+            status, response = error.http_status, error.to_dict()
+        sys.stdout.buffer.write(b"%d %b\n" % (status, msgspec.json.encode(response)))
+        sys.stdout.buffer.flush()
+
+
+if __name__ == "__main__":
+    main()

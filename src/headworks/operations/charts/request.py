@@ -1,0 +1,48 @@
+"""The parameters of a chart, and their limits. Times are Unix seconds."""
+
+from __future__ import annotations
+
+from math import ceil, floor
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+FIELDS_MAX, SERIES_MAX = 8, 64
+TIME_S_MAX = 10**10
+RECORD_TIME = "timestamp"
+Seconds = Annotated[float, Meta(ge=-TIME_S_MAX, le=TIME_S_MAX)]
+
+
+class Selection(Struct, frozen=True, forbid_unknown_fields=True):
+    """Determines the points of a record. `fields`, `time` and `by` may be paths such as `value.tank.level`."""
+
+    fields: Annotated[tuple[str, ...], Meta(max_length=FIELDS_MAX)] = ()
+    time: str = RECORD_TIME
+    by: str = "key"  # or "none"
+    key: str = ""
+    where: str = ""
+
+
+class ChartRequest(Struct, frozen=True, forbid_unknown_fields=True):
+    """`last_s`, `since` and `until` apply to record timestamps, and `zoom` to the time axis."""
+
+    topic: str = ""
+    archive: str = ""  # a stage
+    partition: int | None = None
+    selection: Selection = Selection()
+    last_s: Seconds | None = None
+    since: Seconds = -TIME_S_MAX
+    until: Seconds = TIME_S_MAX
+    zoom: tuple[Seconds, Seconds] | None = None
+
+    @property
+    def visible(self) -> range:
+        """The milliseconds on the time axis."""
+        start, end = self.zoom or (-TIME_S_MAX, TIME_S_MAX)
+        return range(floor(start * 1000), ceil(end * 1000) + 1)
+
+    def period(self, now: float) -> range:
+        """The record timestamps to read, in milliseconds. A zoom on them replaces the other bounds."""
+        if self.zoom and self.selection.time == RECORD_TIME:
+            return self.visible
+        return range(round(1000 * (now - self.last_s if self.last_s else self.since)), round(1000 * self.until))
