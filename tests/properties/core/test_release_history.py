@@ -15,7 +15,7 @@ from headworks.core.releases.release_history import (
     retained,
     rollback_target,
 )
-from headworks.model.assignments import ClusterApp, ClusterRelease, Ended, PlacedUnit
+from headworks.model.assignments import ClusterApp, ClusterRelease, Ended, PlacedUnit, Wanted
 from support.release_clock import Clock
 from support.releases import deploy, release, return_to, task
 from support.shared_apps import ModelCluster
@@ -92,3 +92,25 @@ def test_a_cluster_app_rolls_back_to_its_single_node_release() -> None:
 def test_a_full_disk_keeps_a_release_that_is_being_deployed() -> None:
     names = {number: f"v{number}" for number in range(1, 5)}
     assert essential(History(3, (1, 2, 3), names, pending=frozenset({4}))) == {2, 3, 4}
+
+
+def test_only_a_failed_release_is_rejected() -> None:
+    app = SingleNode()
+    for verb, number in (("deploy", 2), ("deploy", 3), ("rollback", 1), ("fail", 4)):
+        history = app.change(verb, number)
+    assert (history.active, history.rejected) == ((1,), {4})
+
+
+@pytest.mark.parametrize(
+    ("outcome", "request_id", "kept"), [("", "", {1, 2}), ("", "r", {1}), ("rolled back", "", {1})]
+)
+def test_a_full_disk_keeps_a_release_that_is_only_prepared(outcome: str, request_id: str, kept: set[int]) -> None:
+    state = SingleNode().clock.state
+    state.releases["shop/2"] = replace(state.releases["shop/1"], number=2, outcome=outcome, request=request_id)
+    assert essential(local_history(state, "shop")) == kept
+
+
+@pytest.mark.parametrize(("taken", "kept"), [("r1", {1, 2}), ("r2", {1})])
+def test_a_full_disk_keeps_a_requested_cluster_release(taken: str, kept: set[int]) -> None:
+    releases = {number: ClusterRelease(str(number), "", "n1", {}) for number in (1, 2)}
+    assert essential(cluster_history(ClusterApp(1, taken=taken), releases, Wanted("r2", 2, "", 0.0))) == kept

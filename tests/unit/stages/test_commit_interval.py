@@ -10,7 +10,7 @@ import pytest
 
 from headworks.stage import live_source
 from headworks.stage.interface import Position
-from headworks.stage.live_source import BATCH_RECORDS_MAX, LiveSource
+from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, LiveSource
 from headworks.stage.mqtt_window import InflightWindow
 from headworks.streams.log.record_batch import Record
 from support.routes import route
@@ -138,3 +138,12 @@ def test_after_a_failed_commit_only_stored_records_are_acknowledged(
     assert sender.behind(positions) == {0: bool(repeated)}
     assert [record.value for batch in sender.read(positions, 0.0) for record in batch.records] == repeated
     assert len(sender.commits) == confirmations
+
+
+@pytest.mark.parametrize(("count", "size_bytes"), [(BATCH_RECORDS_MAX, 1), (1, BATCH_BYTES_MAX)])
+def test_a_full_batch_does_not_wait_for_the_interval(count: int, size_bytes: int) -> None:
+    sender = Sender([0.0], "?every=1h", None, 0)
+    sender.receive = lambda wait_s: [Record(None, b"x" * size_bytes)] * count
+    (first,) = sender.read({0: Position(0)}, 0.0)
+    sender.acknowledge({0: first.following})
+    assert [len(batch.records) for batch in sender.read({0: first.following}, 0.0)] == [count]
