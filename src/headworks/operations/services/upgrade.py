@@ -138,7 +138,8 @@ class _Upgrade:
             self._start()
             self._report(f"dumping {self._name}")
             run = next(row["run"] for row in self._instances() if name_of(row) == self._unit.full_name)
-            assert run is not None
+            if run is None:
+                raise Error(f"cannot dump {self._name}: it has stopped", hint=f"see `hw why {self._name}`")
             data.dump(self._platform, run)
         self._request("hold", self._provision.services)
         if data:
