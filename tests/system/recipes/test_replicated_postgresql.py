@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import signal
 import sys
 import time
 from collections.abc import Iterator
@@ -88,11 +89,25 @@ def check_rows(node: Site, log: Path) -> None:
     assert set(acknowledged) <= set(query(node, "TABLE orders"))
 
 
+def outrun_standbys(node: Site) -> None:
+    """Write WAL that no standby receives, as a bulk load does, and wait until Patroni has recorded the lag."""
+    for pid in query(node, "SELECT pid FROM pg_stat_replication"):
+        os.kill(int(pid), signal.SIGSTOP)
+    query(node, "BEGIN; CREATE TABLE bulk AS SELECT generate_series(1, 200000); ROLLBACK")
+
+    def lags_mb() -> list[object]:
+        members = node.hw("service", "exec", "db", "--", "patronictl", "list", "-f", "json").good().json
+        return [member.get("Receive Lag", member.get("Lag in MB")) for member in members if member["Role"] != "Leader"]
+
+    wait_for(lambda: all(isinstance(lag, int) and lag > 1 for lag in lags_mb()), "the lag")
+
+
 def test_acknowledged_rows_survive_the_loss_of_the_primary(cluster: Cluster) -> None:
     apply(cluster["a"], free_ports(9), "nodes: [a, b, c]")
     log = start_writer(cluster["b"])
     await_rows(log)
     assert len(query(cluster["c"], SYNCHRONOUS)) == 1
+    outrun_standbys(cluster["b"])
     power_off(cluster.pop(primary(cluster["b"])))
     lost_at, survivor = time.monotonic(), next(iter(cluster.values()))
     await_rows(log)

@@ -73,6 +73,7 @@ def _shared_settings(options: tuple[str, ...]) -> dict[str, Any]:
         "loop_wait": 2,
         "retry_timeout": 9,
         "primary_start_timeout": 20,
+        "maximum_lag_on_failover": 2**62,  # a synchronous standby lacks only WAL that was never acknowledged
         "synchronous_mode": True,
         "synchronous_mode_strict": True,
         "synchronous_node_count": len(MEMBERS) // 2,
