@@ -1,11 +1,10 @@
-// Buttons that change something. Each asks first: what is done to which unit, on which platform, and which command does
-// the same. Its result is a word at the button, and a message in the corner: done, or failed with the reason; for several
-// units, one result for each.
+// Action buttons. Each opens a confirmation that names the action, the unit, the platform and the equivalent command. The result
+// appears on the button and in a notice, with the reason for a failure, and one entry for each of several units.
 
 import { Fault, exactly, get, isLost, known, nodeOf, on, post, withoutNode } from "./connection.js";
 import { capital, command, count, h, linkTo, many, say, short } from "./parts.js";
 
-// verb: [what it means, how it is told afterwards]
+// verb: [description, past tense]
 const VERBS = {
   start: ["The unit runs until you stop it.", "started"],
   restart: ["The unit stops gracefully and is unavailable until it has started again.", "restarted"],
@@ -19,16 +18,16 @@ const VERBS = {
   cancel: ["Queued runs are cancelled. Active runs continue.", "has no more queued runs"],
   backfill: ["The task runs once for each scheduled time, in order.", "finished"],
 };
-const SETTLE_MS = 400; // the second click of a double click confirms nothing
+const SETTLE_MS = 400; // so that a double click does not confirm the dialog
 const NAMED_MAX = 5;
 const LISTED_MAX = 500;
 const WAIT_S = 20;
-const TRIES = 30; // while the console does not answer
+const TRIES = 30; // while the console is unavailable
 const DONE_MS = 8000;
 const FAILURES = { 403: "not allowed", 408: "timed out", 409: "conflict", 503: "unavailable", 504: "timed out" };
 
-const results = new Map(); // by the command of a button: `{ kind, word, box }` of its last action, while that has a message
-let pressed = ""; // the command of the button that the next question or message belongs to
+const results = new Map(); // by command: `{ kind, word, box }` of a button's last action, while its notice is open
+let pressed = ""; // the command of the button that owns the next dialog or notice
 
 const wordFor = ({ status, code, timedOut }) => (timedOut ? "timed out" : code === "no_answer" ? "no response" : FAILURES[status] ?? (status >= 500 ? "server error" : "refused"));
 
@@ -45,14 +44,14 @@ function setResult(line, result) {
 
 const newId = () => `console-${Array.from(crypto.getRandomValues(new Uint8Array(8)), (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 
-/** Why nothing can be changed now; empty when it can. */
+/** Why actions are currently disabled; empty if they are not. */
 function obstacle() {
   if (isLost()) return "The connection to the console is lost.";
   if (known.away) return "The platform is not responding.";
   return known.me?.role === "operator" ? "" : "You have read-only access. Log in as an operator to make changes.";
 }
 
-/** After a change of the connection: all buttons that change something. */
+/** Update all action buttons after the connection state has changed. */
 export function updateButtons() {
   const common = obstacle();
   for (const button of document.querySelectorAll("button[data-action]")) {
@@ -62,7 +61,7 @@ export function updateButtons() {
   }
 }
 
-/** A button that changes something; `line` is the command that does the same. `refused`: why the platform would not do it. */
+/** An action button. `line` is the equivalent command, and `refused` the reason why the platform would reject it. */
 export function button(label, line, press, { refused = "", ...more } = {}) {
   const reason = obstacle() || refused;
   const { word, kind } = results.get(line) ?? {};
@@ -73,13 +72,13 @@ export function button(label, line, press, { refused = "", ...more } = {}) {
 /** A button for a verb: `action("restart", ["main/web"])`. */
 export const action = (verb, targets, { label = capital(verb), ...more } = {}) => button(label, commandOf(verb, targets), () => ask(verb, targets), { refused: whyLost(targets[0]), ...more });
 
-/** Why nothing can be done with this unit; empty when its node answers. */
+/** Why this unit accepts no actions; empty if its node is reachable. */
 const whyLost = (name = "") => (nodeOf(name)?.lost ? `Node ${nodeOf(name).name} is unreachable.` : "");
 
 export const commandOf = (verb, targets) => `hw ${verb} ${targets.map(exactly).map(short).join(" ")}`;
-/** A word for a shell. */
+/** Quote a shell argument. */
 export const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
-/** Words as one types them: in quotes where a shell needs that. */
+/** Join arguments into a command line, quoting where necessary. */
 export const shellLine = (words) => words.map((word) => (/^[\w./:=@%+,-]+$/.test(word) ? word : word.includes("'") && !/["$`\\!]/.test(word) ? `"${word}"` : quoted(word))).join(" ");
 
 const nameOf = (targets) => (targets.length === 1 ? short(targets[0]) : many(targets.length, "unit"));
@@ -88,20 +87,20 @@ function named(targets) {
   return `${targets.slice(0, NAMED_MAX).map(short).join(", ")} and ${targets.length - NAMED_MAX} more`;
 }
 
-/** Ask whether this is meant, and do it. */
+/** Confirm an action, and perform it. */
 export function ask(verb, names) {
   const targets = names.map(exactly);
   const what = nameOf(targets);
   if (verb === "run" && targets.length === 1) { askToRun(targets[0]); return; }
-  const [title, label] = verb === "cancel" ? [`Cancel queued runs of ${what}`, "Cancel queued runs"] : [`${capital(verb)} ${what}`, capital(verb)]; // beside the button that closes the question
+  const [title, label] = verb === "cancel" ? [`Cancel queued runs of ${what}`, "Cancel queued runs"] : [`${capital(verb)} ${what}`, capital(verb)]; // distinct from the dialog's own Cancel button
   confirm({ title, label, text: VERBS[verb][0], body: targets.length > 1 && h("p", {}, named(targets)), line: command(commandOf(verb, targets)) },
     () => carryOut({ verb, targets }, what));
 }
 
-/** Words as a shell reads them: `--day 'last monday'` are two. */
+/** Split arguments as a shell does: `--day 'last monday'` is two. */
 const wordsOf = (text) => [...text.matchAll(/(?:[^\s'"]+|'[^']*'|"[^"]*")+/g)].map(([word]) => word.replace(/'([^']*)'|"([^"]*)"/g, "$1$2"));
 
-/** A task can get further arguments for one run. */
+/** Confirm a task's run, with optional extra arguments. */
 function askToRun(name) {
   let words = [];
   const line = h("div", {}, command(commandOf("run", [name])));
@@ -112,7 +111,7 @@ function askToRun(name) {
   confirm({ title: `Run ${short(name)}`, label: "Run", text: VERBS.run[0], body: field, line }, () => carryOut({ verb: "run", targets: [name], ...(words.length && { args: { arguments: words } }) }, short(name)));
 }
 
-/** A button that gives the records, files or arguments of a failed run to a new one. */
+/** A button that repeats a failed run with the same records, files or arguments. */
 export function runAgain(unit, failed) {
   const [name, run] = [exactly(unit), withoutNode(failed)];
   const line = `hw run ${short(name)} --again ${short(run)}`;
@@ -120,8 +119,8 @@ export function runAgain(unit, failed) {
     () => carryOut({ verb: "run", targets: [name], args: { again: run } }, short(name))), { class: "small", "aria-label": `Run ${short(run)} again` });
 }
 
-/** A question with what will happen: `body` may hold fields. `then` is called when the user agrees. Returns a
- *  function that says whether anything is still missing. */
+/** Show a confirmation dialog, whose `body` may contain fields, and call `then` on confirmation. Returns a function that sets
+ *  whether the input is incomplete. */
 export function confirm({ title, label, text, body, line }, then) {
   const place = [document.getElementById("platform").textContent, !known.nodes.length && known.host].filter(Boolean).join(" on ");
   const yes = h("button", { class: "first", value: "yes", disabled: true }, label);
@@ -144,10 +143,10 @@ export function confirm({ title, label, text, body, line }, then) {
   return (isMissing) => { missing = isMissing; yes.disabled = missing || !settled; };
 }
 
-/** When a user has logged in again. */
+/** Resolves at the next login. */
 const loggedIn = () => new Promise((done) => { const end = on("state", () => { if (known.me) { end(); done(); } }); });
 
-/** The answer, also when the console is away for a moment, or the session has expired: nothing has to be typed again. */
+/** Retry a request across brief outages and an expired session, so that the user's input is not lost. */
 async function patiently(call, told) {
   for (let tries = 1; ; tries++) {
     try {
@@ -161,11 +160,11 @@ async function patiently(call, told) {
   }
 }
 
-/** Have a request carried out, and tell what became of it: `{ verb, targets, args }`. Without targets it is for all nodes. */
+/** Submit `{ verb, targets, args }` and report the outcome. A request without targets applies to all nodes. */
 export async function carryOut(wanted, what) {
   const title = `${capital(wanted.verb)} ${what}`;
   const told = notice(`${title} …`);
-  const body = { id: newId(), ...wanted }; // sent again with the same id, it is the same request
+  const body = { id: newId(), ...wanted }; // the ID makes retries idempotent
   try {
     let request = await patiently(() => post(`v1/requests${known.nodes.length && !wanted.targets.length ? "?node=every" : ""}`, body), told);
     const missed = (request.unreachable ?? []).map((one) => one.reason).join("; ");
@@ -184,7 +183,7 @@ export async function carryOut(wanted, what) {
   }
 }
 
-/** The request with this id, once it is over. */
+/** Wait for a request to finish, and return it. */
 export async function outcome(id, told) {
   for (;;) {
     const { requests: [request] } = await patiently(() => get(`v1/requests/${id}?wait=${WAIT_S}`), told);
@@ -194,7 +193,7 @@ export async function outcome(id, told) {
 
 const resultsOf = async ({ id }) => (await patiently(() => get(`v1/requests/${id}/targets`))).targets;
 
-/** One result for each unit, the failed ones first. */
+/** Show one result for each unit, failures first. */
 function tellEach(told, verb, title, results, request) {
   const failed = results.filter((one) => one.status === "failed");
   const rows = [...failed, ...results.filter((one) => one.status !== "failed")].slice(0, LISTED_MAX);
@@ -206,12 +205,12 @@ function tellEach(told, verb, title, results, request) {
   else told.done(`${title}: ${text}`, list);
 }
 
-/** A message in the corner, and a word at the button that was pressed. Failures and lists stay until they are closed. */
+/** Show a notice, and a status on the button that was pressed. Failures and lists stay until they are dismissed. */
 export function notice(text) {
   const box = h("div", { class: "notice" });
   const line = pressed;
   pressed = "";
-  const mark = (kind, word) => { if (box.isConnected && results.get(line)?.box === box) setResult(line, { kind, word, box }); }; // a later action has the button
+  const mark = (kind, word) => { if (box.isConnected && results.get(line)?.box === box) setResult(line, { kind, word, box }); }; // a later action may own the button
   const close = () => { box.remove(); if (results.get(line)?.box === box) setResult(line, null); };
   const show = (kind, title, more) => {
     box.className = `notice ${kind}`;

@@ -6,10 +6,10 @@ import { badge, command, h, short, state, time } from "./parts.js";
 
 const NOTE_CHARS_MAX = 500;
 
-/** A sentence in which commands and files stand between backticks. */
+/** Render the parts of a text between backticks as code. */
 export const coded = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part));
 
-/** The state of a problem, and its causes in words. Of a task that hangs or is late it matters little that it runs. */
+/** The state of a problem, and its causes. For a hung or late task, the state `running` is of little interest. */
 export function stateAndCauses({ found, because }) {
   const stopped = because.map((text) => text.match(/^it keeps the previous configuration: its update is stopped, because (.*)/)).find(Boolean);
   if (stopped) return [badge("trouble", "update stopped"), [stopped[1], ...because.slice(1).filter((text) => text !== stopped[0])].map(short)];
@@ -19,10 +19,10 @@ export function stateAndCauses({ found, because }) {
   return [badge("trouble", late === "hangs" ? "hung" : "late"), [reason, ...because.slice(1).filter((text) => text !== reason)].map(short)];
 }
 
-/** An alert in a sentence, with the button that takes it over or gives it back. `done` is called after a change. */
+/** An alert's summary, with a button to acknowledge it or withdraw that. `done` is called after a change. */
 export function care(alert, done) {
   const line = `hw alert ack ${shellLine([short(alert.about)])}`;
-  const node = nodeIn(alert.about); // alerts are taken over on their node
+  const node = nodeIn(alert.about); // alerts are acknowledged on their own node
   if (node) return h("span", {}, alert.taken_by ? ["acknowledged by ", h("b", {}, alert.taken_by)] : ["raised at ", time(alert.raised_at), `; acknowledge it on ${node}`], alert.note && `: ${alert.note}`);
   if (alert.taken_by) {
     return [h("span", {}, "acknowledged by ", h("b", {}, alert.taken_by), " at ", time(alert.taken_at), alert.note && `: ${alert.note}`),

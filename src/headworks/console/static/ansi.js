@@ -1,13 +1,13 @@
-// Colours of terminals as elements. Text stays text: HTML in it is never read, and all other control codes are left out.
+// Converts ANSI colours to elements. HTML in the text is never parsed, and other control codes are dropped.
 
 import { h, marked } from "./parts.js";
 
-// Colours, then what else a terminal understands: other sequences, titles, and single control characters.
+// Matches colours, other escape sequences, window titles and single control characters.
 const CODES = /\x1b\[([\d;:]*)m|\x1b\[[\x20-\x3f]*[\x40-\x7e]|\x1b[\]PX^_][^\x07\x1b]*(?:\x07|\x1b\\)?|\x1b[\x20-\x2f]*[\x30-\x7e]?|[\x00-\x08\x0b-\x1f\x7f-\x9f]/g;
 
-const TEXT_MAX = 64 * 1024; // there the console cuts a line
+const TEXT_MAX = 64 * 1024; // the server truncates lines at this length
 
-/** The nearest of the eight basic colours, for those with 256 and 16 million. */
+/** Map a 256-colour or true-colour value to the nearest of the eight basic colours. */
 function basic([kind, ...rest]) {
   if (kind === 2) return rest.slice(rest.length > 3 ? 1 : 0).slice(0, 3).reduce((sum, part, at) => sum + (part > 110 ? 1 << at : 0), 0);
   const [number] = rest;
@@ -30,7 +30,7 @@ function changed(style, codes) {
     else if (code === 39) next.colour = null;
     else if (code >= 30 && code <= 37) next.colour = code - 30;
     else if (code >= 90 && code <= 97) next.colour = code - 90;
-    else if (code === 38 || code === 48 || code === 58) { // of the text, its background and its underline
+    else if (code === 38 || code === 48 || code === 58) { // foreground, background and underline colours
       const colour = details.length ? details : codes.slice(at + 1, at + (codes[at + 1]?.[0] === 2 ? 5 : 3)).flat();
       if (code === 38) next.colour = basic(colour);
       if (!details.length) at += colour.length;
@@ -39,7 +39,7 @@ function changed(style, codes) {
   return next;
 }
 
-/** Of a progress bar or spinner the last state that has text. `cli/text.py` does the same. */
+/** The last non-empty state of a progress bar or spinner, as in `cli/text.py`. */
 function lastState(line) {
   const state = line.split("\r").findLast((one) => one.replace(CODES, "").trim()) ?? "";
   if (!state.includes("\b")) return state;
@@ -54,7 +54,7 @@ const LEVEL = /(?<![a-z])(?:trace|debug|info|notice|warn(?:ing)?|(err(?:or)?|cri
 /** The CSS classes of a line. Many healthy programs log to stderr, so only the level marks an error. */
 export const lineClass = ({ stream, text }) => [stream === "stderr" && "stderr", text.replace(CODES, "").match(LEVEL)?.[1] && "err"].filter(Boolean).join(" ");
 
-/** A line of output as elements, with the `words` marked that were searched for. */
+/** Render a line of output, highlighting the search term `words`. */
 export function coloured(line, words) {
   const shown = styled(/[\r\b]/.test(line) ? lastState(line) : line, words);
   return line.length < TEXT_MAX ? shown : [shown, h("span", { class: "soft" }, " … (truncated; download the log for the full line)")];

@@ -1,5 +1,5 @@
-// The frame around all pages: menu, clock, login, and what is said when the connection is lost. Start reading here; how
-// to add a page is in `console/__init__.py`.
+// The application shell: menu, clock, login and connection banners. Start reading here; `console/__init__.py` explains how to add
+// a page.
 
 import { connect, isLost, isRefused, known, loadMe, loadZones, logIn, logOut, now, on, setLive } from "./connection.js";
 import { notice, updateButtons } from "./actions.js";
@@ -16,7 +16,7 @@ import { View } from "./view.js";
 const YEAR_S = 365 * 86400;
 const main = document.getElementById("main");
 const byId = (id) => document.getElementById(id);
-const SLOW_MS = 500; // then a page says that it is coming
+const SLOW_MS = 500; // before a loading indicator appears
 const NODES_MAX = 5; // named in a banner
 const NOT_LIVE = "A reverse proxy must forward WebSockets, and `console: {url: …}` must be set to this address. ";
 let view = null;
@@ -42,7 +42,7 @@ async function drawPauses() {
   try {
     await loadPauses();
     drawState();
-  } catch { /* the banner tells why */ }
+  } catch { /* reported by the banner */ }
 }
 
 function drawPlatform() {
@@ -56,7 +56,7 @@ function drawPlatform() {
 
 // --- pages
 
-/** A part of the address; as it is when a link was cut within an escape. */
+/** Decode part of the URL, or return it unchanged if a link was truncated within an escape. */
 function decoded(text) {
   try {
     return decodeURIComponent(text);
@@ -68,7 +68,7 @@ function decoded(text) {
 async function route(event) {
   const [path, words] = location.hash.replace(/^#\/?/, "").split("?");
   const [name, ...args] = path.split("/").map(decoded);
-  if (name === "main") return; // the link that skips the menu
+  if (name === "main") return; // the skip link
   if (name === "login") { await enter(args[0]); return; }
   const page = PAGES.find((one) => one.name === name) ?? PAGES[0];
   const wasScrolled = scrollY > 0;
@@ -78,7 +78,7 @@ async function route(event) {
   view = mine;
   drawMenu();
   if (event) main.focus({ preventScroll: true });
-  main.setAttribute("aria-busy", "true"); // what is still there belongs to the last page, and takes no clicks
+  main.setAttribute("aria-busy", "true"); // the previous page stays visible, but ignores clicks
   setTimeout(() => { if (view === mine && main.hasAttribute("aria-busy")) main.replaceChildren(h("h1", {}, page.title ?? args[0]), h("p", { class: "soft" }, "Loading …")); }, SLOW_MS);
   if (known.me) await mine.draw();
   if (event && wasScrolled) scrollTo(0, 0);
@@ -87,7 +87,7 @@ async function route(event) {
 // --- login
 
 async function enter(secret) {
-  history.replaceState(null, "", "#/"); // the link is used up, and belongs in no history
+  history.replaceState(null, "", "#/"); // keep the spent login link out of the history
   try {
     await logIn(secret);
   } catch (fault) {
@@ -118,7 +118,7 @@ function askToLogIn(message = "", hint = "") {
   dialog.showModal();
 }
 
-// --- the state of the connection
+// --- connection state
 
 function drawState() {
   const banner = byId("banner");
@@ -158,7 +158,7 @@ on("nodes", () => { drawState(); drawPauses(); view?.soon(0); });
 let asking = 0;
 on("events", (events) => {
   const has = (...kinds) => events.some((event) => kinds.includes(event.kind));
-  if (has("ConfigApplied")) loadMe().then(drawPlatform, () => {}); // it may have another name
+  if (has("ConfigApplied")) loadMe().then(drawPlatform, () => {}); // the platform may have been renamed
   else if (has("TriggersPaused", "TriggersResumed")) {
     clearTimeout(asking);
     asking = setTimeout(() => drawPauses().then(() => view?.soon()), 250); // thousands of units may be paused together
@@ -173,7 +173,7 @@ function paint(theme) {
   byId("theme").setAttribute("aria-label", `Use ${theme === "dark" ? "light" : "dark"} colours`);
 }
 const preferred = matchMedia("(prefers-color-scheme: dark)");
-let chosen = document.documentElement.dataset.theme; // the console knows it from the cookie, so that the page begins with it
+let chosen = document.documentElement.dataset.theme; // set by the server from the cookie, so the first paint has the right theme
 const paintPreferred = () => { if (!chosen) paint(preferred.matches ? "dark" : "light"); };
 preferred.addEventListener("change", paintPreferred);
 if (chosen) paint(chosen);
@@ -198,7 +198,7 @@ addEventListener("keydown", (event) => {
   if (search) { event.preventDefault(); search.focus(); }
 });
 
-/** The console reads the choice from the cookie: so the page comes with the clock changes of that zone. */
+/** The choice is stored in a cookie, so that the server sends that zone's transitions with the page. */
 async function chooseZone() {
   const all = await loadZones().catch((fault) => notice("Time zone").fail(fault.message, fault.hint));
   if (!all || document.querySelector("dialog[open]")) return;
@@ -231,7 +231,7 @@ async function open() {
   if (location.hash.startsWith("#/login/")) { await route(); return; }
   const me = byId("me").textContent;
   if (me) loadMe(JSON.parse(me));
-  else await loadMe().catch(() => {}); // the banner tells
+  else await loadMe().catch(() => {}); // reported by the banner
   if (known.me) connect();
   else askToLogIn();
   const shown = route();
@@ -243,7 +243,7 @@ async function open() {
 byId("unloaded").remove();
 addEventListener("hashchange", route);
 await open();
-setTimeout(() => { remembered("log-wrap"); timeField("", null); }); // the first use of each takes long: not when the user opens a unit
+setTimeout(() => { remembered("log-wrap"); timeField("", null); }); // warm up these slow APIs before the user opens a unit
 if (known.me && !wasIn) drawPlatform();
 wasIn = Boolean(known.me);
 drawState();

@@ -1,8 +1,8 @@
-// What this browser remembers for its user. It may be set to store nothing, or its store may be full.
+// User preferences in local storage, which may be disabled or full.
 
 const unstored = new Map();
 
-/** The answer that was given last, else `otherwise`. */
+/** The stored value, or `otherwise`. */
 export function remembered(name, otherwise = false) {
   let word = null;
   try {
@@ -15,6 +15,6 @@ export function remember(name, value) {
   try {
     localStorage.setItem(name, value ? "yes" : "no");
   } catch {
-    unstored.set(name, value); // until the page is loaded again
+    unstored.set(name, value); // lasts until the page is reloaded
   }
 }

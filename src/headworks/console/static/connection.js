@@ -1,10 +1,10 @@
-// The connection to the console: questions and changes with `get` and `post`, live changes over one WebSocket.
-// Everything that pages know of the platform comes from here.
+// The connection to the console server: requests with `get` and `post`, and live updates over one WebSocket. Pages get all their
+// data through this module.
 
-const SILENT_MS = 4500; // the console says something every two seconds
-const DEAD_MS = 15_000; // a connection that was cut on the way, as while a laptop slept, is never closed
+const SILENT_MS = 4500; // the server sends a heartbeat every two seconds
+const DEAD_MS = 15_000; // a half-open connection, as after a laptop's suspend, never closes by itself
 const RETRY_MS = [300, 700, 1500, 3000];
-const ANSWER_MS = 100_000; // behind a cut cable nothing would ever answer
+const ANSWER_MS = 100_000; // without a timeout, a request over a dead link would hang forever
 
 export class Fault extends Error {
   constructor({ message = "Unknown error.", hint = "", code = "", status = 0 }) {
@@ -13,23 +13,22 @@ export class Fault extends Error {
   }
 }
 
-/** What is known now. `counts`: how many units there are of each kind; null until that is known. `names`: of all units, once
- *  a page has asked for them with `loadNames`. `lost`: since when nothing was heard, in ms. `stopped`: since when the user wants
- *  no live updates, in seconds. `paused`: units with paused schedules, with who paused them. `nodes`: all
- *  nodes with `{ name, here, lost, seen_at, units, problems }`; none on a platform of one. */
+/** The client's state. `counts`: units by kind, or null until loaded. `names`: all unit names, after `loadNames`. `lost`: when
+ *  contact was lost, in ms. `stopped`: when the user disabled live updates, in seconds. `paused`: units with paused schedules, and
+ *  who paused them. `nodes`: `{ name, here, lost, seen_at, units, problems }` for each node; empty on a standalone platform. */
 export const known = { counts: null, names: new Set(), me: null, zone: "UTC", away: "", lost: 0, heard: 0, stopped: 0, paused: new Map(), pauses: [], nodes: [] };
 
-/** `edge-1` for `main/web@edge-1`; empty for what is on this node. */
+/** `edge-1` for `main/web@edge-1`; empty for a local name. */
 export const nodeIn = (name) => name.split("@")[1] ?? "";
 export const withoutNode = (name) => name.split("@")[0];
-/** The node of a unit, as in `known.nodes`; undefined on a platform of one node. */
+/** A unit's entry in `known.nodes`; undefined on a standalone platform. */
 export const nodeOf = (name) => known.nodes.find((one) => (nodeIn(name) ? one.name === nodeIn(name) : one.here));
-/** The name that means this one instance. Without its node, that of a deployed app would mean those on all nodes. */
+/** Qualify an instance with its node. In a deployed app, the bare name would match instances on all nodes. */
 export const exactly = (name) => (known.nodes.length && !nodeIn(name) ? `${name}@${nodeOf(name).name}` : name);
 
 const listeners = { units: new Set(), events: new Set(), output: new Set(), state: new Set(), nodes: new Set() };
-/** Calls `listener` after changes of `units` (with their names, or null for many, and whether this is the first that is known), after new `events`, after new `output` of the
- *  unit that is followed, when the `state` of the connection changes, or when `nodes` come, go or are lost. */
+/** Subscribe to changes of `units` (with their names, or null for many, and whether this is the initial update), new `events`, new
+ *  `output` of the followed unit, the connection `state`, or `nodes`. */
 export function on(kind, listener) {
   listeners[kind].add(listener);
   return () => listeners[kind].delete(listener);
@@ -38,7 +37,7 @@ const tell = (kind, ...about) => listeners[kind].forEach((listener) => listener(
 
 let clockAt = Date.now() / 1000;
 let clockSet = performance.now();
-/** Seconds since 1970 on the platform's clock. */
+/** Unix time on the platform's clock. */
 export const now = () => clockAt + (performance.now() - clockSet) / 1000;
 
 async function call(path, options) {
@@ -61,9 +60,9 @@ async function call(path, options) {
   throw fault;
 }
 
-/** An answer of the platform's API: `get("v1/units")`. */
+/** Query the platform's API: `get("v1/units")`. */
 export const get = (path) => call(`api/${path}`);
-/** A change: `post("v1/requests", {…})`. */
+/** Post to the platform's API: `post("v1/requests", {…})`. */
 export const post = (path, body) => call(`api/${path}`, { method: "POST", body: JSON.stringify(body) });
 
 /** The time zones that a user can choose. */
@@ -71,9 +70,9 @@ export const loadZones = () => call("zones");
 /** `request`: JSON, as in `operations/charts/request.py`. */
 export const loadChart = (request) => call(`chart?${new URLSearchParams({ request })}`);
 
-/** Ask who is logged in, and to what. The page may have come with the answer. */
+/** Load the current user and platform, unless the page has embedded them. */
 export async function loadMe(me = null) {
-  known.me = me || await call("session", { signal: AbortSignal.timeout(DEAD_MS) }); // else one call that a proxy swallows would delay the next attempt
+  known.me = me || await call("session", { signal: AbortSignal.timeout(DEAD_MS) }); // a request that a proxy drops must not delay the next attempt
   known.zone = known.me.zone;
   version ||= known.me.version; // the console may be replaced before the page is connected
 }
@@ -93,9 +92,9 @@ let version = "";
 let failures = 0;
 let retry = 0;
 let opened = 0;
-let answered = 0; // how often in a row the console has answered, and then no live connection came about
+let answered = 0; // consecutive attempts in which HTTP worked but the WebSocket failed
 
-/** Take no live updates, to save bandwidth, or take them again. */
+/** Disable live updates to save bandwidth, or enable them again. */
 export function setLive(live) {
   known.stopped = live ? 0 : now();
   known.lost = 0;
@@ -132,7 +131,7 @@ export function connect() {
 const send = (message) => { if (socket?.readyState === WebSocket.OPEN) socket.send(JSON.stringify(message)); };
 
 let followed = "";
-/** Be told of new output of this instance, and of no other. */
+/** Subscribe to this instance's output, replacing any earlier subscription. */
 export function follow(name) {
   followed = name;
   send({ follow: name });
@@ -140,32 +139,32 @@ export function follow(name) {
 
 // --- units
 
-/** The names of all units that fit `{ filter, show, node }`. */
+/** The names of all units that match `{ filter, show, node }`. */
 export const namesOf = async (query) => (await call(`names?${new URLSearchParams(query)}`)).names;
 
 let named = null, roster = 0;
-/** Have the names of all units in `known.names`, for pages that link them. They are asked for again once units came or went. */
+/** Load `known.names`, for pages that link to units. They are reloaded when units are added or removed. */
 export function loadNames() {
   named ??= namesOf({}).then((names) => { known.names = new Set(names); }, (fault) => { named = null; throw fault; });
   return named;
 }
 
 const COUNTS_MS = 2000;
-/** How many units there are of each kind, as soon as that is known. */
+/** Wait for the number of units of each kind. */
 export function loadCounts() {
   if (known.counts) return known.counts;
   return new Promise((done, fail) => {
     const end = on("units", () => { end(); done(known.counts); });
-    setTimeout(() => { if (!known.counts) get("v1/units?limit=0").then(({ counts }) => done(known.counts ??= counts), fail); }, COUNTS_MS); // a proxy without WebSockets
+    setTimeout(() => { if (!known.counts) get("v1/units?limit=0").then(({ counts }) => done(known.counts ??= counts), fail); }, COUNTS_MS); // for proxies without WebSockets
   });
 }
 
 let list = null, turn = 0;
-/** A hidden tab gets no rows, and costs neither the console nor the browser anything for them. */
+/** A hidden tab receives no rows, which saves work on both sides. */
 const askForRows = () => send({ rows: list && !document.hidden ? { ...list.query, turn } : null });
 document.addEventListener("visibilitychange", () => { if (list) askForRows(); });
-/** Show these rows of the list of units: `{ filter, show, sort, offset, limit, node }`. `take` gets them now and after each change:
- *  `{ rows, offset, count, counts }`. Without live updates it gets them once. */
+/** Subscribe to the unit rows `{ filter, show, sort, offset, limit, node }`. `take` receives `{ rows, offset, count, counts }` now
+ *  and, with live updates, after each change. */
 export async function showRows(query, take) {
   list = query && { query, take, rows: list?.rows ?? new Map() };
   const mine = ++turn;
@@ -235,10 +234,10 @@ function take(message) {
   return undefined;
 }
 
-/** Whether values on the page may be old. */
+/** Whether the page may be stale. */
 export const isLost = () => known.lost > 0 && performance.now() - known.lost > 1000;
 
-/** Whether only the live connection fails. */
+/** Whether HTTP works but the WebSocket does not. */
 export const isRefused = () => answered > 2;
 
 let wasLost = false;

@@ -1,7 +1,6 @@
-// The output of a unit: opens at its end, loads older and newer lines while you scroll, and searches all that is stored.
-//
-// It follows new output only while its end is visible. A user who has scrolled up reads in peace: lines are then added
-// below, or counted, but never moved. At most ROWS_MAX rows are in the page, whatever the size of the log.
+// A unit's log viewer. It opens at the end, loads lines on scrolling, and searches all stored output. It follows new output only
+// while the end is visible; otherwise new lines are appended or counted without moving the view. The DOM holds at most ROWS_MAX
+// rows.
 
 import { coloured, lineClass } from "./ansi.js";
 import { remember, remembered } from "./choices.js";
@@ -11,14 +10,14 @@ import { timeField } from "./times.js";
 
 const PART = 300;
 const ROWS_MAX = 1500;
-const FAR = 3000; // so many lines behind, following continues at the end
-const COSTS = 5; // new lines are asked for again after so many times as long as that took
+const FAR = 3000; // when this many lines behind, skip to the end
+const COSTS = 5; // the delay before the next fetch, as a multiple of the last one's duration
 const WAIT_MS_MAX = 2000;
 const NEAR_PX = 400;
 const KINDS = { "": "All output", stderr: "Standard error", warning: "Warnings and errors", error: "Errors" };
 
 export class Log {
-  /** `name`: an instance. The filter and the chosen line are kept in the address of the `view`. */
+  /** `name` is an instance. The filter and the selected line are stored in the URL of `view`. */
   constructor(view, name) {
     Object.assign(this, { view, name, ends: new Map(), begin: 0, end: 0, first: 0, last: 0, following: true, turn: 0, cost: 0, timer: 0 });
     this.box = h("div", { class: "log", tabindex: "0", role: "log", "aria-live": "off", "aria-label": `Output of ${short(name)}`, onscroll: () => this.scrolled(), onkeydown: (event) => this.jump(event) });
@@ -72,7 +71,7 @@ export class Log {
     this.open();
   }
 
-  /** Show the end, the line that the address names, or the lines from a place on: `{ after: 0 }`, `{ since: time }`. */
+  /** Show the end, the line in the URL, or the lines from a position: `{ after: 0 }`, `{ since: time }`. */
   async open(from = null) {
     const turn = ++this.turn;
     this.loaded = false;
@@ -91,11 +90,11 @@ export class Log {
     else this.box.scrollTop = this.box.scrollHeight;
     this.tell();
     if (part.lines.length < PART && !from) await this.loadOlder();
-    if (from && this.below() < NEAR_PX) await this.loadNewer(); // a search stops early when it takes long
-    if (this.following) await this.loadNewer(); // what came meanwhile
+    if (from && this.below() < NEAR_PX) await this.loadNewer(); // a slow search returns partial results
+    if (this.following) await this.loadNewer(); // lines that arrived meanwhile
   }
 
-  /** An answer; null when it is no longer wanted. While the console does not answer, it is asked for again. */
+  /** Retry a request while the console is unavailable. Returns null if it has been superseded. */
   async patiently(ask, turn) {
     while (turn === this.turn) {
       try {
@@ -162,8 +161,7 @@ export class Log {
     return row;
   }
 
-  /** Keep the page small: rows leave it at the far end, and are loaded again when the user scrolls there. What the user reads
-   *  stays in its place. */
+  /** Remove rows at the far end, preserving the scroll position. They are reloaded when the user scrolls back. */
   trim(fromTop) {
     const rows = [...this.box.children];
     const over = rows.length - ROWS_MAX;
@@ -180,7 +178,7 @@ export class Log {
     }
   }
 
-  /** The unit has printed something; `end` is the offset behind it. */
+  /** Handle new output, which ends at the offset `end`. */
   grown(end) {
     this.last = Math.max(this.last, end);
     if (!this.following) { this.tell(); return; }
@@ -207,7 +205,7 @@ export class Log {
     this.tell();
   }
 
-  /** Home and End mean the whole output, not only what is in the page. */
+  /** Home and End apply to the whole log, not only to the loaded rows. */
   jump(event) {
     if (!["Home", "End"].includes(event.key) || event.ctrlKey || event.metaKey || event.altKey || event.shiftKey) return;
     event.preventDefault();
@@ -222,7 +220,7 @@ export class Log {
     this.box.scrollTop = 0;
   }
 
-  /** Show what was printed from then on. */
+  /** Show the output from this time on. */
   async toTime(at) {
     this.view.set({ line: "" });
     await this.open({ since: at });
@@ -239,7 +237,7 @@ export class Log {
     this.box.classList.toggle("wrap", value);
   }
 
-  /** How runs have ended, by their names: shown between the lines of two runs. */
+  /** Set the outcomes of runs, by name. They are shown between runs. */
   setEnds(ends) {
     this.ends = ends;
     for (const row of this.box.querySelectorAll(".run")) row.replaceChildren(...this.between(row.dataset.run));
@@ -274,7 +272,7 @@ export class Log {
       h("code", {}, line.stream === "stderr" && h("span", { class: "hidden" }, "stderr: "), coloured(line.text, this.view.query.find)));
   }
 
-  /** Put the line into the address. Among the hits of a search: show what is around it. */
+  /** Store the selected line in the URL. For a search result, show its context. */
   choose(offset) {
     const searching = Object.keys(this.filters).length > 0;
     this.view.set({ line: offset, ...(searching && { find: "", kind: "" }) });

@@ -1,4 +1,4 @@
-// Has a consumer group read a topic from another place on. The new offsets are shown first, and exactly these are sent.
+// Resets a consumer group's offsets. Exactly the previewed offsets are submitted.
 
 import { button, confirm, notice, shellLine } from "./actions.js";
 import { Fault, get, now, post } from "./connection.js";
@@ -7,7 +7,7 @@ import { instant, timeField, timeWord, typed } from "./times.js";
 
 const PLACES = { start: "Earliest record", end: "Latest (skip existing records)", time: "A point in time", offset: "A specific offset" };
 
-/** A button for a group; it is off while programs read with it, for they would not notice. */
+/** Disabled while the group has members, because they would not notice the change. */
 export function moveGroup({ group, unit, movable, members }, topic, done) {
   const line = shellLine(["hw", "topic", "reset", group, topic]);
   if (group.startsWith("trigger.")) return h("span", { class: "soft small" }, "Read-only position of a data trigger");

@@ -1,4 +1,4 @@
-// All pages, in the order of the menu. `within`: no entry of its own, but that of another page is marked.
+// All pages, in menu order. A page with `within` has no entry, and highlights that of another page.
 
 import { page as overview } from "./pages/overview.js";
 import { page as units } from "./pages/units.js";

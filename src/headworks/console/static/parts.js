@@ -1,4 +1,4 @@
-// Elements of all pages, and numbers in words. Texts are always inserted as text, never as HTML.
+// Shared components and formatting. Strings are always inserted as text, never as HTML.
 
 import { now, withoutNode } from "./connection.js";
 import { dispatch, standIn } from "./patch.js";
@@ -34,18 +34,18 @@ export const s = (tag, attributes, ...children) => fill(document.createElementNS
 
 /** Names and sentences without the app `main`, as `hw` prints them. */
 export const short = (text) => text.replace(/(^|[^\w./-])main\//g, "$1");
-/** What an event says, without the name of the unit that stands before it. */
+/** An event's text without the leading unit name. */
 export function eventText({ about, text }) {
   const name = withoutNode(short(about));
   const rest = short(text).replace(/^([^\s@]+)@[\w-]+/, "$1");
   return rest.startsWith(name) && /[ #:]/.test(rest.charAt(name.length)) ? rest.slice(name.length).replace(/^:/, "").trim() : rest;
 }
-/** Such events are about the id of a request, which tells a reader nothing. */
+/** The subject of these events is a request ID, which is not worth showing. */
 export const isRequest = ({ kind }) => kind.startsWith("Request");
 /** `#17` for `main/web#17@edge-1`. */
 export const runNumber = (run) => `#${withoutNode(run).split("#")[1]}`;
 export const linkTo = (name) => `#/unit/${encodeURIComponent(name)}`;
-/** `Intl.NumberFormat` takes a tenth of a second until it is there. */
+/** Avoids `Intl.NumberFormat`, which takes 100 ms to initialize. */
 export const count = (number) => String(Math.round(number)).replace(/\B(?=(\d{3})+$)/g, ",");
 export const many = (number, word, words = `${word}s`) => `${count(number)} ${number === 1 ? word : words}`;
 /** Capitalises "cannot …" only: other messages may start with a case-sensitive name. */
@@ -98,21 +98,21 @@ const LOOKS = {
 /** fine, held back, idle or trouble. */
 export const look = (found) => LOOKS[found] ?? "trouble";
 const SHAPES = { fine: "M1 5a4 4 0 1 0 8 0a4 4 0 1 0-8 0", held: "M1 1h3v8H1zM6 1h3v8H6z", idle: "M1 4h8v2H1z", trouble: "M5 0L10 9.5H0z" };
-/** A state: a shape and a word, so that no reader needs the colour. */
+/** A state as a shape and a word, so that it does not depend on colour. */
 export const badge = (kind, word) => h("span", { class: `state ${kind}` },
   s("svg", { viewBox: "0 0 10 10", "aria-hidden": "true" }, s("path", { d: SHAPES[kind], fill: "currentColor" })), word);
 export const state = (found) => badge(look(found), found);
 
 // --- components
 
-/** Tells a screen reader what has just happened. */
+/** Announce a text to screen readers. */
 export const say = (text) => { document.getElementById("said").textContent = text; };
 
 async function copy(text) {
   try {
     await navigator.clipboard.writeText(text);
     return true;
-  } catch { // plain HTTP from another machine: browsers have only the old way there
+  } catch { // the Clipboard API is unavailable over plain HTTP
     const area = h("textarea", { class: "hidden", "aria-hidden": "true" }, text);
     (document.querySelector("dialog[open]") ?? document.body).append(area);
     area.select();
@@ -122,10 +122,10 @@ async function copy(text) {
   }
 }
 
-/** A command that does or shows the same, with a button that copies it. */
+/** An equivalent command, with a copy button. */
 export const command = (text) => h("span", { class: "cmd" }, h("code", { tabindex: "0" }, text),
   h("button", { type: "button", class: "quiet", "aria-label": `Copy ${text}`, onclick: async ({ currentTarget: target }) => {
-    target.tells = true; // the page may be drawn again meanwhile
+    target.tells = true; // the page may be redrawn meanwhile
     target.textContent = (await copy(text)) ? "Copied" : "Copy failed";
     say(target.textContent);
     setTimeout(() => { target.tells = false; target.textContent = "Copy"; }, 1500);
@@ -133,20 +133,20 @@ export const command = (text) => h("span", { class: "cmd" }, h("code", { tabinde
 
 export const panel = (title, tools, ...body) => h("section", { class: "panel" }, h("header", {}, h("h2", {}, title), tools), body);
 
-/** In place of an empty list. */
+/** The placeholder for an empty list. */
 export const nothing = (title, text, line) => h("div", { class: "none" }, h("strong", {}, title), text && h("span", {}, text), line && command(line));
 
-/** In place of a page that cannot be shown. */
+/** The placeholder for a page that failed to load. */
 export const faulty = ({ message, hint }) => [h("section", { class: "panel", role: "alert" }, nothing(errorTitle(message), hint))];
 
-/** A title with what belongs beside it. */
+/** A heading with its description and tools. */
 export const head = (title, text, ...tools) => h("div", { class: "head" }, h("div", {}, h("h1", {}, title), text && h("p", {}, text)), h("div", { class: "tools" }, tools));
 
-/** Buttons of which one is chosen: `{ all: "All 9", … }`. */
+/** A single-choice button group: `{ all: "All 9", … }`. */
 export const chips = (label, options, chosen, choose) => h("div", { class: "group", role: "group", "aria-label": label },
   Object.entries(options).map(([key, text]) => h("button", { type: "button", "aria-pressed": key === chosen, onclick: () => choose(key) }, text)));
 
-/** The words of `text`, with what was searched for marked. */
+/** Highlight a search term in `text`. */
 export function marked(text, wanted) {
   const parts = [];
   const below = text.toLowerCase();

@@ -1,4 +1,4 @@
-// Runs a task for past times of its schedule. The exact times are listed first.
+// Backfills a task for past scheduled times, after listing them.
 
 import { button, carryOut, confirm } from "./actions.js";
 import { Fault, exactly, get, now } from "./connection.js";

@@ -1,22 +1,17 @@
-// Draws a page again: compares new elements with those on the screen, and changes only what differs. So focus, scroll
-// positions, selected text and what was typed stay.
-//
-// Elements with the same `data-key` are the same one, wherever they stand. An element that is already on the screen is
-// left alone with everything in it: such parts look after themselves (`view.keep`).
-//
-// Since an element on the screen may be older than the listener that it calls, listeners use `event.currentTarget`, not
-// a variable that holds the new element.
+// Redraws a page by patching only the differences into the DOM, which preserves focus, scroll positions, selections and input.
+// Elements with the same `data-key` are matched regardless of position. An element that is already in the DOM is skipped with its
+// subtree, since it updates itself (`view.keep`). A DOM element may be older than its listener, so listeners must use
+// `event.currentTarget` instead of a captured element.
 
 const keyOf = (node) => node.getAttribute?.("data-key"); // `dataset` is slow
 
-/** This element, or those in this object, look after their own content: other elements never take their place. */
+/** Mark an element, or those in an object, as self-updating, so that patching never replaces it. */
 export function keep(thing) {
   for (const one of thing instanceof Element ? [thing] : Object.values(thing ?? {})) if (one instanceof Element) one.kept = true;
   return thing;
 }
 
-/** What stands for an element on the screen within a new one, which would otherwise take it away: its scroll positions and
- *  the focus would be lost. */
+/** A placeholder for a live element inside a new tree. Moving the element there would lose its focus and scroll position. */
 export function standIn(child) {
   if (!(child instanceof Element) || !child.isConnected) return child;
   const place = document.createElement("template");
@@ -25,7 +20,7 @@ export function standIn(child) {
   return place;
 }
 
-/** A new element as it is inserted, with the real ones in their places. */
+/** Replace the placeholders in a new element with the live ones. */
 function settled(node) {
   for (const place of node.querySelectorAll?.("[data-live]") ?? []) place.replaceWith(place.live);
   return node;
@@ -38,7 +33,7 @@ export function patch(parent, drawn) {
   const wanted = new Set(nodes);
   let at = parent.firstChild;
   for (const node of nodes) {
-    while (at && wanted.has(at) && at !== node) at = at.nextSibling; // it stands further down
+    while (at && wanted.has(at) && at !== node) at = at.nextSibling; // it occurs later
     if (node === at) { at = at.nextSibling; continue; }
     if (node.parentNode === parent) { move(node, at); continue; }
     const key = keyOf(node);
@@ -80,13 +75,13 @@ function update(old, node) {
     old.checked = node.checked;
     return;
   }
-  if (!old.tells) patch(old, [...node.childNodes]); // a button says for a moment what became of a click
+  if (!old.tells) patch(old, [...node.childNodes]); // keep a button's brief feedback
 }
 
-/** What the user changes: whether details are open. Styles are compared as a whole: the policy forbids them as attributes. */
+/** Attributes that are not copied: the user controls `open`, and the Content Security Policy forbids setting `style`. */
 const isOwn = (name) => name === "open" || name === "style";
 
-/** All listeners of an element: a later drawing replaces them. */
+/** Calls an element's current listener, which each redraw replaces. */
 export function dispatch(event) {
   this.handlers?.[event.type]?.call(this, event);
 }

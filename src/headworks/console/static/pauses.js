@@ -1,15 +1,15 @@
-// All schedules at once: paused with a reason that all users see, and resumed.
+// Pauses and resumes all schedules. All users see the reason.
 
 import { button, carryOut, confirm, quoted } from "./actions.js";
 import { get, known, nodeOf } from "./connection.js";
 import { command, h, time } from "./parts.js";
 
 const REASON_CHARS_MAX = 200;
-let everywhere = true; // whether no node has schedules that are not paused
+let everywhere = true; // whether the schedules of all nodes are paused
 
 const forAll = (verb) => `hw ${verb} --all${known.nodes.length ? " --node every" : ""}`;
 
-/** Ask the platform which schedules are paused. */
+/** Load the paused schedules. */
 export async function loadPauses() {
   const { pauses, scheduled } = await get("v1/pauses");
   everywhere = pauses.reduce((sum, pause) => sum + pause.units.length, 0) >= scheduled;
@@ -18,7 +18,7 @@ export async function loadPauses() {
 }
 
 export const pauseOfAll = () => known.pauses.find((pause) => pause.everything);
-/** On which nodes all schedules are paused, unless that is so on all. */
+/** The nodes whose schedules are all paused; empty if that applies to every node. */
 export const pausedOn = () => (everywhere || !known.nodes.length ? "" : ` on ${[...new Set(known.pauses.filter((pause) => pause.everything).map((pause) => nodeOf(pause.units[0])?.name))].join(", ")}`);
 /** The pause of a unit or of one of its instances. */
 export const pauseOf = (name) => known.paused.get(name.replace(/\.\d+(?=@|$)/, ""));
@@ -43,5 +43,5 @@ function askToResume() {
 }
 
 export const resumeAll = () => button("Resume all", forAll("resume"), askToResume);
-/** Missing while they are paused: then the banner has the button that resumes them. */
+/** Hidden during a pause, when the banner has the resume button. */
 export const pauseAll = () => (!pauseOfAll() || pausedOn()) && button("Pause all", forAll("pause"), askToPause);

@@ -1,16 +1,15 @@
-// A table for thousands of rows. Only those that are visible are in the page; all have the same height.
+// A virtualized table for thousands of rows of equal height.
 //
 //     const table = view.keep("table", () => new Table(view, { label: "Units", columns, keyOf: (row) => row.id }));
-//     table.show(rows);                          // the rows that fit the filter
+//     table.show(rows);
 //     return [h("h1", {}, "Units"), table.node];
 //
-// A column: `{ name, title, cell: (row) => …, sort: (row) => value, number: true, wide: true, width: "90px" }`. `wide`
-// columns are left out on phones, where `under(row)` is shown below the first cell. With `select`, rows can be chosen.
-// `changing(row)` is a text with all that changes while the row stays the same object, such as durations: without it, each
-// row is made again each second.
+// A column is `{ name, title, cell: (row) => …, sort: (row) => value, number: true, wide: true, width: "90px" }`. Phones omit
+// `wide` columns, and show `under(row)` below the first cell. `select` makes rows selectable. `changing(row)` returns a string of
+// everything that changes while the row object does not, such as durations; without it, every row is rebuilt each second.
 //
-// Very long lists stay on the server, which filters and sorts them. `table.showPart({ rows, offset, count })` shows a part, and
-// `onrange(offset, limit)` is called when the user scrolls out of it; `keysOfAll()` finds the keys of all rows, to choose them.
+// For a list that the server filters and sorts, `table.showPart({ rows, offset, count })` shows a range, `onrange(offset, limit)`
+// is called when the user scrolls out of it, and `keysOfAll()` supplies the keys for selecting all rows.
 
 import { h } from "./parts.js";
 import { keep, patch } from "./patch.js";
@@ -22,11 +21,11 @@ const rowHeight = () => (narrow.matches ? 58 : 38); // as in console.css
 export class Table {
   constructor(view, { label, columns, keyOf, under, changing, select, sort = columns[0].name, onsort, onrange, keysOfAll }) {
     Object.assign(this, { columns, keyOf, under, changing, select, sort, onsort, onrange, keysOfAll });
-    this.rows = []; // the first of them is number `offset` of `count`
+    this.rows = []; // a range that starts at `offset`, out of `count`
     this.offset = this.count = 0;
     this.chosen = new Set();
-    this.wanted = null; // the row that gets the focus once it is there
-    this.ranks = new Map(); // what each row is sorted by: from when the order was chosen, so that rows stay in their place
+    this.wanted = null; // the row to focus once it is loaded
+    this.ranks = new Map(); // sort keys as of the last sort, so that rows do not jump
     this.body = h("tbody", { onkeydown: (event) => this.move(event), onclick: (event) => this.open(event) });
     this.top = h("thead", {});
     this.table = h("table", { class: "rows", "aria-label": label }, this.top, this.body);
@@ -39,7 +38,7 @@ export class Table {
     view.leave(() => { removeEventListener("scroll", draw); removeEventListener("resize", draw); clearInterval(timer); cancelAnimationFrame(this.frame); });
   }
 
-  /** These rows, in the chosen order. `again`: the user has asked for another order or filter. */
+  /** Show rows in the selected order. `again`: the user has changed the order or filter. */
   show(rows, again = false) {
     if (again) this.ranks.clear();
     const down = this.sort.startsWith("-");
@@ -53,7 +52,7 @@ export class Table {
     this.showPart({ rows: rows.map((row) => [rank(row), row]).sort((a, b) => compare(a[0], b[0])).map(([, row]) => row), offset: 0, count: rows.length });
   }
 
-  /** These rows of a list that the server has filtered and sorted. */
+  /** Show a range of a list that the server has filtered and sorted. */
   showPart({ rows, offset, count }) {
     Object.assign(this, { rows, offset, count });
     this.draw();
@@ -92,12 +91,12 @@ export class Table {
       }));
   }
 
-  /** All that a row shows beside what is in its object. */
+  /** The displayed state that is not part of the row object. */
   textOf(row) {
     return this.changing && `${narrow.matches} ${this.chosen.has(this.keyOf(row))} ${this.changing(row)}`;
   }
 
-  /** Rows that are on the screen as they should be stay as they are: making one costs more than all else. */
+  /** Unchanged rows are reused, because building rows dominates the cost. */
   drawRows(rows, begin) {
     const shown = new Map(Array.from(this.body.children, (node) => [node.row, node]));
     return rows.map((row, at) => {
@@ -122,7 +121,7 @@ export class Table {
   }
 
   async chooseAll(chosen) {
-    this.choosing = chosen; // the box stays as the user has set it until the names are there
+    this.choosing = chosen; // keep the checkbox's state until the keys are loaded
     try {
       this.choose(this.keysOfAll ? await this.keysOfAll() : this.rows.map(this.keyOf), chosen);
     } finally {
@@ -138,7 +137,7 @@ export class Table {
     if (link && event.target.closest("td")?.className !== "pick") link.click();
   }
 
-  /** Arrow keys move from row to row, also to those that are not drawn yet. */
+  /** Arrow keys move between rows, including those not yet drawn. */
   move(event) {
     const step = { ArrowDown: 1, ArrowUp: -1, PageDown: 15, PageUp: -15, Home: -1e9, End: 1e9 }[event.key];
     if (!step || !event.target.matches("a") || event.ctrlKey || event.metaKey || event.altKey) return;

@@ -1,10 +1,10 @@
-// Buttons that give an app another release, or steer an upgrade that is on its way. The plan is shown first.
+// Buttons that deploy a release or control a rollout. The plan is shown first.
 
 import { button, confirm, notice, outcome, shellLine } from "./actions.js";
 import { Fault, post } from "./connection.js";
 import { command, h, short } from "./parts.js";
 
-// word of the command: [what it means, how it is told afterwards]
+// subcommand: [description, past tense]
 const CONTROLS = {
   pause: ["The next wave does not start until you resume the deployment.", "is paused"],
   resume: ["The deployment continues and retries failed steps.", "has resumed"],
@@ -13,7 +13,7 @@ const CONTROLS = {
 
 const call = (app, verb, body) => post(`v1/apps/${encodeURIComponent(app)}/${verb}`, body);
 
-/** Tells what `work` has done, or why it has failed. */
+/** Run `work`, and report its result or error. */
 async function told(title, work) {
   const message = notice(`${title} …`);
   try {
@@ -24,7 +24,7 @@ async function told(title, work) {
   }
 }
 
-/** The buttons of an upgrade that is on its way. */
+/** The controls of a rollout in progress. */
 export function steer({ name, upgrade }) {
   const line = (word) => shellLine(["hw", "upgrade", name, `--${word}`]);
   const ask = (word, label) => () => confirm({ title: `${label} of ${name}`, label, text: CONTROLS[word][0], line: command(line(word)) },
@@ -38,7 +38,7 @@ export function steer({ name, upgrade }) {
   ];
 }
 
-/** The button that gives an app this release. `isBack`: as a rollback, in which no tasks run. */
+/** The button that deploys this release. `isBack`: as a rollback, which runs no tasks. */
 export function goTo(app, release, isBack) {
   const line = shellLine(["hw", isBack ? "rollback" : "upgrade", app, release.name]);
   const [press, to] = [() => askToGo(app, release, isBack, line), h("span", { class: "hidden" }, ` to ${release.name}`)];

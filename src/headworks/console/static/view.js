@@ -1,16 +1,16 @@
-// What a page gets: its address, answers of the platform, and when it is drawn again.
+// A page's context: its URL, API access and redraw schedule.
 
 import { Fault, get, known, on } from "./connection.js";
 import { keep, patch } from "./patch.js";
 import { faulty } from "./parts.js";
 
 const TOGETHER_MS = 250;
-const COSTS = 5; // a page that takes long to draw is drawn again after so many times as long
+const COSTS = 5; // the minimum redraw interval, as a multiple of the last draw's duration
 const WAIT_MS_MAX = 5000;
-const OPENED_MS = 2000; // what has changed while the first page was loaded is shown so much later
+const OPENED_MS = 2000; // the delay before showing changes that occurred during the initial load
 
 export class View {
-  /** `args`: what follows the page's name in the address; `query`: its filters. */
+  /** `args`: the URL's segments after the page name; `query`: its filters. */
   constructor(main, page, args, query) {
     Object.assign(this, { main, page, args, query });
     this.kept = new Map();
@@ -19,15 +19,15 @@ export class View {
     this.get = get;
   }
 
-  /** An element or another value that is made once, and stays as it is when the page is drawn again. */
+  /** Create an element or other value once, and reuse it across redraws. */
   keep(name, make) {
     if (!this.kept.has(name)) this.kept.set(name, keep(make()));
     return this.kept.get(name);
   }
 
-  /** Keep filters in the address, so that a reload and a copied link show the same. Empty ones are left out. */
+  /** Store the non-empty filters in the URL, so that a reload or a copied link reproduces the view. */
   set(query) {
-    if (this.over) return; // the address is that of another page
+    if (this.over) return; // the URL belongs to another page
     Object.assign(this.query, query);
     for (const [name, value] of Object.entries(this.query)) if (value === "" || value == null) delete this.query[name];
     const [path] = location.hash.split("?");
@@ -35,8 +35,7 @@ export class View {
     history.replaceState(null, "", `${path || "#/"}${words ? `?${words}` : ""}`);
   }
 
-  /** Have the page drawn again after changes of `units` (all, or the one with this name), after `events`, and every so many
-   *  seconds. Once is enough. */
+  /** Redraw after changes of `units` (all, or one by name), after `events`, and every `every_s` seconds. One call suffices. */
   refresh({ units = false, events = false, every_s = 0 } = {}) {
     const again = () => { if (!known.stopped) this.soon(Math.min(WAIT_MS_MAX, Math.max(TOGETHER_MS, COSTS * (this.cost ?? 0)))); };
     this.keep("refresh", () => {
@@ -46,7 +45,7 @@ export class View {
       }));
       if (events) this.leave(on("events", again));
       if (every_s) {
-        const look = () => { if (!known.stopped && !this.drawing) this.soon(0); }; // one slow answer must not delay the next ones
+        const look = () => { if (!known.stopped && !this.drawing) this.soon(0); }; // a slow response must not delay later ones
         const timer = setInterval(look, every_s * 1000);
         this.leave(() => clearInterval(timer));
       }
@@ -54,7 +53,7 @@ export class View {
     });
   }
 
-  /** Call this when the page is left. */
+  /** Register a function to call when the user leaves the page. */
   leave(end) {
     if (this.over) end();
     else this.ends.push(end);
@@ -65,7 +64,7 @@ export class View {
     for (const end of this.ends) end();
   }
 
-  /** Draw soon. Changes that follow each other closely are drawn together; a hidden page waits until it is seen. */
+  /** Schedule a redraw. Changes are coalesced, and a hidden page waits until it is visible. */
   soon(wait_ms = TOGETHER_MS) {
     const due = performance.now() + wait_ms;
     if (this.over || (this.timer && this.due <= due)) return;
@@ -78,7 +77,7 @@ export class View {
     }, wait_ms);
   }
 
-  /** Put these elements on the screen: in place of the last page, or only what differs from this one. */
+  /** Replace the previous page with these elements, or patch the current one. */
   show(nodes) {
     if (this.over) return;
     if (this.drawn) patch(this.main, nodes);

@@ -1,8 +1,8 @@
-// The time zone of the page. The console has told its clock changes of some years; `Intl` knows all others, but it is slow.
+// The page's time zone. The server supplies the transitions of a few years; other times fall back to the slower `Intl`.
 
 import { known } from "./connection.js";
 
-const QUARTER_S = 900; // clocks change only there
+const QUARTER_S = 900; // transitions occur only on quarter hours
 const FIELDS = { year: "numeric", month: "numeric", day: "numeric", hour: "numeric", minute: "numeric", hourCycle: "h23", timeZoneName: "short" };
 
 const formats = new Map();
@@ -15,7 +15,7 @@ function ask(at) {
   return [0, (Date.UTC(part.year, part.month - 1, part.day, part.hour, part.minute) - begin_ms) / 1000, part.timeZoneName];
 }
 
-/** This time as a clock in that zone shows it: the UTC fields of `date` are the local ones; `name` is that of the zone. */
+/** Convert to the page's zone: the UTC fields of `date` hold the local time, and `name` is the zone's abbreviation. */
 export function local(at) {
   const { until = 0, periods = [] } = known.me?.clocks ?? {};
   const [, ahead_s, name] = (at < until && periods.findLast(([begin]) => begin <= at)) || ask(at);

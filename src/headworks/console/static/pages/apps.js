@@ -6,7 +6,7 @@ import { Fault, known } from "../connection.js";
 import { badge, command, count, h, head, many, nothing, panel, short, time } from "../parts.js";
 import { goTo, steer } from "../upgrades.js";
 
-const OWN = "headworks", FILES = "main"; // what `hw releases` calls Headworks itself, and the units of platform.yaml
+const OWN = "headworks", FILES = "main"; // the names in `hw releases` for Headworks itself and for platform.yaml
 const LOOKS = { current: "fine", upgrading: "held", "going back": "held", "rolled back": "trouble" };
 const LABELS = { upgrading: "deploying", "going back": "rolling back" };
 const UNITS_MAX = 12;
@@ -29,7 +29,7 @@ function stateOf({ upgrade, rolled_back: failed }) {
   return failed && !ASKED.test(failed) && badge("trouble", "last deployment failed");
 }
 
-/** An upgrade on its way: how far it is, what it waits for, and the buttons that steer it. */
+/** A rollout in progress: its progress, blockers and controls. */
 function rollout(app) {
   const { from, to, wave, waves, units, nodes, goes_back: isBack, reason, paused, waits, queued } = app.upgrade;
   const step = app.several_nodes ? "node" : "wave";
@@ -77,7 +77,7 @@ async function list(view, { apps, candidates }) {
   ];
 }
 
-/** The button that leads to a release. A command names a release by its name, which means the newest one of that name. */
+/** The button that deploys a release. In a command, a name refers to the newest release with that name. */
 function wayTo(release, releases, app) {
   const current = releases.find((one) => one.state === "current");
   const isNamed = releases.findLast((one) => one.name === release.name) === release;

@@ -1,12 +1,12 @@
-// What has happened, and what people and programs have asked for.
+// The history of events and requests.
 
 import { known, loadNames, now } from "../connection.js";
 import { capital, chips, command, count, eventText, h, head, isRequest, linkTo, many, marked, nothing, say, short, span, time } from "../parts.js";
 import { Table } from "../table.js";
 
 const FIRST = 500;
-const MOST = 100_000; // in one answer
-// Kinds of events by what people look for; docs/reference/events.md has all.
+const MOST = 100_000; // per response
+// Filter categories; docs/reference/events.md lists all kinds.
 const KINDS = {
   problems: ["AlertRaised", "AlertRepeated", "RunFailed", "RunDegraded", "WatchdogMissed", "LimitReached", "GaveUp", "StartSkipped", "StartDropped", "StopEscalated", "ScheduleSkipped", "FinishMissed", "DataMissing", "RequestFailed", "BootLost", "HealthFailed", "HealthDegraded", "UpgradeFailed", "RolledBack"],
   changes: ["Requested", "RequestDone", "RequestFailed", "ConfigApplied", "PlatformStarted", "ShutdownBegan", "TriggersPaused", "TriggersResumed", "GroupMoved", "AlertTaken", "UpgradeStarted", "UpgradeDone", "RolledBack"],

@@ -1,4 +1,4 @@
-// What feeds, needs and starts what. Columns by the longest way from a source; on narrow pages rows.
+// The graph of data flow, dependencies and triggers. Levels are columns, or rows on a narrow screen.
 
 import { known, loadNames } from "../connection.js";
 import { command, count, h, head, linkTo, look, nothing, s, short } from "../parts.js";
@@ -10,12 +10,12 @@ function brief(number) {
   return `${Number((number / 1000 ** power).toFixed(1))}${["", "K", "M", "B"][power]}`;
 }
 const LETTERS = 16;
-const PASS = 0.25; // the room of a line between two boxes, in boxes
+const PASS = 0.25; // the space for an edge between two boxes, in boxes
 const cut = (text) => (text.length > LETTERS ? `${text.slice(0, LETTERS - 1)}…` : text);
 
 const nameOf = (id) => id.slice(id.indexOf(":") + 1);
 
-/** A topic says how fast it grows, and how far its slowest reader is behind. */
+/** A topic's box shows its rate and the lag of its slowest reader. */
 function nodeOf(id, { states, rates, edges }) {
   const name = nameOf(id);
   if (id.startsWith("topic:")) {
@@ -29,11 +29,11 @@ function nodeOf(id, { states, rates, edges }) {
   return { id, kind: "unit", name: short(name), text: found, look: found && look(found), href: linkTo(name) };
 }
 
-/** Nodes get a `level`: the longest way from a source, or later if that makes their lines no longer. */
+/** Set each node's `level`: its longest path from a source, or higher if that does not lengthen its edges. */
 function setLevels(nodes, links) {
   const open = new Set();
   const level = (node) => {
-    if (node.level !== undefined || open.has(node)) return node.level ?? -1; // a circle ends here
+    if (node.level !== undefined || open.has(node)) return node.level ?? -1; // breaks cycles
     open.add(node);
     node.level = Math.max(-1, ...links.filter(({ to }) => to === node).map(({ from }) => level(from))) + 1;
     return node.level;
@@ -45,12 +45,12 @@ function setLevels(nodes, links) {
   }
 }
 
-/** Nodes get a `place` in their level, near what they come from. A line that passes a level gets a place there, too (`via`), so that it
- *  runs behind no box. Returns all that has a place. */
+/** Give each node a `place` in its level, near its predecessors. An edge that crosses a level gets one too (`via`), so that it
+ *  passes behind no box. Returns everything that was placed. */
 function arrange(nodes, links) {
   setLevels(nodes, links);
   const spots = nodes.map((node) => Object.assign(node, { before: [], size: 1 }));
-  const passes = new Map(); // lines from one node share their way
+  const passes = new Map(); // edges from one node are bundled
   for (const link of links) {
     link.via = [];
     for (let level = link.from.level + 1; level < link.to.level; level++) {
@@ -109,7 +109,7 @@ function draw(nodes, edges, room) {
     }));
 }
 
-/** Show as a list, for those who do not see the picture. */
+/** Labels for the text alternative to the picture. */
 const WORDS = { needs: "depends on", after: "runs after", starts: "is triggered by records in", reads: "reads", writes: "is written by" };
 const sentence = (edge) => `${short(nameOf(edge.to))} ${WORDS[edge.kind]} ${short(nameOf(edge.from))}${edge.condition ? ` (${edge.condition})` : ""}${edge.lag ? `, ${count(edge.lag)} records behind` : ""}`;
 

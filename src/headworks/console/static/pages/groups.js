@@ -1,4 +1,4 @@
-// All consumer groups, a page at a time. Only for the order by lag must the broker be asked for those of other pages.
+// All consumer groups, paginated. Only sorting by lag requires the offsets of groups on other pages.
 
 import { command, count, h, head, marked, nothing } from "../parts.js";
 

@@ -1,4 +1,4 @@
-// How well the machine and the platform work, now or at any minute of the last day.
+// The health of the machine and the platform, now or at any minute of the last day.
 
 import { Fault, known, now, withoutNode } from "../connection.js";
 import { badge, bytes, capital, clock, command, count, errorTitle, h, head, linkTo, many, nothing, panel, short, span, time } from "../parts.js";
@@ -10,9 +10,9 @@ const TITLES = { compute: "CPU and memory", storage: "Disks", volumes: "Volumes"
 const DAY_MIN = 24 * 60;
 const shape = (state) => badge(LOOKS[state] ?? "trouble", state);
 
-const SAID = new Set(["up", "read_only", "found", "usage_ratio", "processors"]); // the reason says the same
+const SAID = new Set(["up", "read_only", "found", "usage_ratio", "processors"]); // already part of the reason
 
-/** A measured value; its unit is the end of its name. */
+/** Format a measurement. The suffix of its name gives the unit. */
 function valued(name, value) {
   const [, word, unit] = name.match(/^(.*?)_?(ratio|bytes|seconds|per_second)?$/);
   const title = capital((word || name).replaceAll("_", " "));
@@ -33,7 +33,7 @@ function part(one) {
     one.parts.length > 0 && h("ul", { class: "plain parts" }, one.parts.map(part)), others(one));
 }
 
-/** Parts that are left out of the answer: the worst are listed. */
+/** The number of omitted parts; the response lists only the worst. */
 const others = ({ id, more, parts }) => more > 0 && parts.length > 0 && h("p", { class: "soft small others" }, withoutNode(id) === "units" ? ["and ", h("a", { href: "#/units" }, many(more, "other unit"))] : `and ${count(more)} more`);
 
 const titleOf = (one) => TITLES[withoutNode(one.id)] ?? one.name;
@@ -44,7 +44,7 @@ function group(one) {
     h("div", { class: "in" }, !one.parts.length && h("p", {}, short(one.reason)), one.parts.length > 0 && h("ul", { class: "plain parts" }, one.parts.map(part)), others(one)));
 }
 
-/** Chooses a minute of the last day; at its right end it is now. */
+/** Selects a minute of the last day. The right end is the present. */
 function slider(view) {
   const told = h("output", { class: "num" }, "now");
   const ago = view.query.at ? Math.min(DAY_MIN, Math.max(0, Math.round((now() - Number(view.query.at)) / 60))) : 0;
@@ -57,8 +57,8 @@ function slider(view) {
 }
 
 export async function page(view) {
-  view.refresh({ every_s: 1.2 }); // a fault is on its row within 5 s, also one that takes two seconds to measure
-  const { at = "", node = "" } = view.query; // without a node: this one, which is known also while the platform does not answer
+  view.refresh({ every_s: 1.2 }); // shows a fault within 5 s, even if measuring takes two
+  const { at = "", node = "" } = view.query; // defaults to this node, which works even while the platform is unavailable
   const here = known.nodes.find((one) => one.here)?.name ?? "";
   const choose = [nodeChoice(node || here, (name) => { view.set({ node: name === here ? "" : name }); view.draw(); }), view.keep("time", () => slider(view))];
   const line = `hw health${(node || here) && ` --node ${node || here}`}${at && ` --at ${timeWord(Number(at))}`}`;

@@ -1,5 +1,4 @@
-// The output of all units: the newest lines, or a search through everything that is stored. Each line leads to its place
-// in the output of its unit.
+// The newest output of all units, or a search of all stored output. Each line links to its position in the unit's log.
 
 import { Fault, known, loadCounts } from "../connection.js";
 import { coloured, lineClass } from "../ansi.js";
@@ -7,8 +6,8 @@ import { quoted } from "../actions.js";
 import { command, count, h, head, linkTo, many, nothing, say, short, time } from "../parts.js";
 
 const NEWEST = 200;
-const HITS = 5; // shown of each unit
-const UNITS_MAX = 100; // with hits that are shown
+const HITS = 5; // per unit
+const UNITS_MAX = 100; // whose matches are shown
 const TYPING_MS = 400;
 const AGAIN_MS = 1000;
 const KINDS = { "": "All output", stderr: "Standard error", warning: "Warnings and errors", error: "Errors" };
@@ -16,11 +15,11 @@ const KINDS = { "": "All output", stderr: "Standard error", warning: "Warnings a
 const instanceOf = (run) => run.replace(/#\d+/, "");
 const filters = ({ find = "", kind = "" }) => ({ find, ...(kind === "stderr" ? { stream: kind } : kind && { level: kind }) });
 
-/** Search everything that is stored. The server answers in parts, so that a long search can be seen and ended. */
+/** The server returns results in pages, so a long search shows progress and can be cancelled. */
 async function search(view, seen) {
   const turn = ++seen.turn;
   Object.assign(seen, { found: new Map(), searched: 0, count: 0, over: false, fault: null, missing: [] });
-  await Promise.resolve(loadCounts()).catch(() => {}); // the nodes come with them
+  await Promise.resolve(loadCounts()).catch(() => {}); // also loads the nodes
   await Promise.all(["", ...known.nodes.filter((one) => !one.here).map((one) => one.name)].map((node) => searchNode(view, seen, turn, node)));
   if (turn !== seen.turn || view.over) return;
   seen.over = true;
@@ -37,7 +36,7 @@ async function searchNode(view, seen, turn, node) {
       const part = await view.get(`v1/search?${new URLSearchParams(query)}`);
       if (turn !== seen.turn || view.over) return;
       for (const one of part.hits) {
-        const newer = seen.found.get(one.name); // of a large log, whose older parts follow
+        const newer = seen.found.get(one.name); // a large log spans several responses
         const lines = [...one.lines, ...(newer?.lines ?? [])];
         seen.found.set(one.name, { name: one.name, lines: lines.slice(-HITS), more: one.more || lines.length > HITS });
       }
@@ -48,7 +47,7 @@ async function searchNode(view, seen, turn, node) {
       if (!(fault instanceof Fault)) throw fault;
       if (turn !== seen.turn || view.over) return;
       over = fault.code !== "no_answer";
-      if (!over) await new Promise((done) => setTimeout(done, AGAIN_MS)); // the banner tells why
+      if (!over) await new Promise((done) => setTimeout(done, AGAIN_MS)); // reported by the banner
       else if (node) seen.missing.push(node);
       else seen.fault = fault;
     }
@@ -74,7 +73,7 @@ function tools(view, seen) {
     h("select", { "aria-label": "Output filter", onchange: (event) => again({ kind: event.currentTarget.value }) }, Object.entries(KINDS).map(([value, text]) => h("option", { value, selected: value === (view.query.kind ?? "") }, text)))];
 }
 
-/** What was found, unit by unit. */
+/** The matches, grouped by unit. */
 function hits({ found, searched, count: all, over, fault, missing }, { find = "", kind = "" }) {
   if (fault) return h("section", { class: "panel", role: "alert" }, nothing(fault.message, fault.hint));
   const more = new URLSearchParams({ ...(find && { find }), ...(kind && { kind }) });

@@ -1,4 +1,4 @@
-// Overview: what is wrong, why, and the command that helps. Then what happened, and what comes.
+// The overview: current problems with their causes and remedies, followed by recent events and upcoming runs.
 
 import { action } from "../actions.js";
 import { Fault, known, loadCounts, now, on } from "../connection.js";
@@ -8,21 +8,21 @@ import { pauseOfAll } from "../pauses.js";
 import { care, coded, stateAndCauses } from "../alerts.js";
 
 const EVENTS = 10;
-const GLANCE = 3; // so many problems fit on the screen
-const LAG_FIRST_MS = 2000; // when the page is complete
+const GLANCE = 3; // problems that fit on the screen
+const LAG_FIRST_MS = 2000; // after the page has loaded
 const LAG_MS = 15_000;
 const SIDE_MS = 15_000;
 const BEHIND_MAX = 5;
 
 const reasonOf = (one, text) => text.replace(`${short(one.instance)} is ${one.found}: `, "");
 
-/** What may help: a task that still runs is late or hangs. */
+/** The suggested action. A task that is still running is late or hung. */
 function verbFor({ kind, wanted, found }) {
   if (kind === "task") return found === "ready" ? "stop" : "run";
   return wanted === "up" ? "restart" : "start";
 }
 
-/** Many problems at one glance: what is wrong, and why. */
+/** A compact list of many problems and their causes. */
 const glance = (problems) => h("ol", { class: "panel glance", "aria-label": "All problems" }, problems.map((one) => {
   const [shape, [first]] = stateAndCauses(one);
   const said = !one.because.some((text) => /^it (hangs|is late):/.test(text)) && one.output.at(-1)?.trim();
@@ -50,10 +50,10 @@ function problem(one) {
     one.waiting_count > one.waiting.length && h("li", {}, h("a", { href: "#/units?show=waiting" }, `and ${count(one.waiting_count - one.waiting.length)} more`))));
 }
 
-/** The last line usually says why. */
+/** The last line usually has the cause. */
 const words = (output) => h("pre", { class: "words", tabindex: "0" }, output.slice(0, -1).map((line) => `${line}\n`), h("b", {}, output.at(-1)));
 
-/** Consumers that run and fall behind. The page does not wait for the broker. */
+/** Running consumers that lag. The page does not wait for the broker. */
 const behind = (view) => view.keep("behind", () => {
   const seen = { found: [] };
   const ask = async () => {
@@ -64,7 +64,7 @@ const behind = (view) => view.keep("behind", () => {
       seen.found = topics.flatMap((topic) => topic.readers.filter((one) => one.reads && one.late).map((one) => ({ ...one, topic: topic.name, rate: topic.rate }))).slice(0, BEHIND_MAX);
       if (before || seen.found.length) view.soon();
     } catch (fault) {
-      if (!(fault instanceof Fault)) throw fault; // the page of topics tells why
+      if (!(fault instanceof Fault)) throw fault; // reported on the topics page
     }
   };
   const timers = [setTimeout(ask, LAG_FIRST_MS), setInterval(ask, LAG_MS)];
@@ -88,14 +88,14 @@ function title({ problems, platform, unmet }, counts) {
   return counts.all === 1 ? "1 unit is healthy" : `All ${count(counts.all)} units are healthy`;
 }
 
-/** What an app has, gets, or waits for. */
+/** An app's current release, or the state of its rollout. */
 function appState({ release, upgrade, rolled_back: failed }) {
   if (!upgrade) return failed ? h("span", { class: !/: (asked|cancelled) by /.test(failed) && "bad" }, `${release}; rolled back ${short(failed)}`) : release;
   if (upgrade.paused) return h("span", { class: "bad" }, `deployment of ${upgrade.to} paused: ${short(upgrade.paused)}`);
   return `${upgrade.goes_back ? `rolling back${upgrade.from ? ` to ${upgrade.from}` : ""}` : `deploying ${upgrade.to}`}, step ${upgrade.wave} of ${upgrade.waves}`;
 }
 
-/** Deployed apps, and archives that can become some. */
+/** Deployed apps, and archives that await deployment. */
 function appsPanel({ apps, candidates }) {
   const deployed = apps.filter((one) => one.source === "deployment");
   if (!deployed.length && !candidates.length) return false;
@@ -130,7 +130,7 @@ async function sidePanels(view) {
 }
 
 export async function page(view) {
-  view.refresh({ units: true, events: true, every_s: 4 }); // a fault of the machine is there within 5 s
+  view.refresh({ units: true, events: true, every_s: 4 }); // shows a machine fault within 5 s
   const [found, [{ events }, { firings }, apps]] = await Promise.all([view.get("v1/problems"), sidePanels(view), loadCounts()]);
   const { counts } = known;
   found.platform = found.platform.filter((problem) => !problem.id?.startsWith("node:")); // shown with the nodes

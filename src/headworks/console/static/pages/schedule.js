@@ -1,4 +1,4 @@
-// What ran, what did not and why, and what comes: one row for each unit on a common time axis.
+// Past, skipped and upcoming runs, with one row for each unit on a common time axis.
 
 import { exactly, now } from "../connection.js";
 import { chips, command, count, h, head, linkTo, many, nothing, panel, short, span, time, when, zone } from "../parts.js";
@@ -20,14 +20,14 @@ function sentence(unit, one) {
   return short(one.result === "plan" ? `${unit}: scheduled for ${when(one.at)}, in ${span(one.at - now())} (${one.trigger})` : `${unit} ${WORDS[one.result]} ${times}${one.count > 1 && one.result === "done" ? "" : rest[one.result]}`);
 }
 
-/** All marks of a row, in the order of their times. Planned runs closer than `step_s` would cover each other. */
+/** The marks of a row in time order. Scheduled runs less than `step_s` apart would overlap. */
 function marksOf(row, step_s) {
   const planned = [];
   for (const one of row.planned) if (!planned.length || one.at - planned.at(-1).at > step_s) planned.push(one);
   return [...row.past, ...planned.map((one) => ({ ...one, until: one.at, count: 1, result: one.suppressed ? "skipped" : "plan", text: one.suppressed }))];
 }
 
-/** Arrow keys move between the runs of a unit; only one of them is in the order of the Tab key. */
+/** Arrow keys move between a unit's runs; only one of them is in the tab order. */
 function move(event) {
   const marks = [...event.currentTarget.querySelectorAll(".mark")];
   const step = { ArrowRight: 1, ArrowLeft: -1, Home: -1e9, End: 1e9 }[event.key];
@@ -43,7 +43,7 @@ function axis({ since, until, units }, ticks, tell) {
   const mark = (unit, one, first) => {
     const text = sentence(unit, one);
     const show = () => tell(text, unit);
-    const open = () => { if (hovers.matches) location.hash = linkTo(unit); else show(); }; // a finger has not read it yet
+    const open = () => { if (hovers.matches) location.hash = linkTo(unit); else show(); }; // on a touch screen, a tap shows the details
     const wide = ["done", "running", "stopped"].includes(one.result) ? Math.min(until, one.until) - Math.max(since, one.at) : 0;
     return h("button", { type: "button", "data-key": `${one.result} ${Math.round(one.at)}`, class: `mark ${one.result}`, tabindex: first ? "0" : "-1", "aria-label": text, onfocus: show, onclick: open, onmouseenter: show,
       style: { ...left(one.at), ...(wide > 0 ? { width: `${(wide / length) * 100}%` } : {}) } });
@@ -56,7 +56,7 @@ function axis({ since, until, units }, ticks, tell) {
         row.more_at && h("span", { class: "more", style: left(row.more_at) })))));
 }
 
-/** Planned times that follow each other and were left out for one reason are one line. */
+/** Merge consecutive scheduled times that were skipped for the same reason. */
 function together(runs) {
   const found = [];
   for (const one of runs) {
@@ -67,7 +67,7 @@ function together(runs) {
   return found;
 }
 
-/** What did not run as planned, the newest first. */
+/** Runs that did not happen as scheduled, newest first. */
 function missed(units) {
   const found = units.flatMap((row) => together(row.past.filter((one) => ["failed", "skipped"].includes(one.result))).map((one) => ({ ...one, unit: row.unit })));
   found.sort((a, b) => b.until - a.until);

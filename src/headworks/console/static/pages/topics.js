@@ -9,22 +9,22 @@ import { TopicChart } from "../topic_chart.js";
 
 const FROM = [["", "Newest first"], ["start", "Oldest first"], ...PERIODS];
 const PAGE = 50;
-const READERS = 10; // of each topic in the list …
+const READERS = 10; // per topic in the list …
 const READERS_MAX = 100; // … and on its own page
 const FOLLOW_MS = 1000;
-const TOPIC_MS = 5000; // rates and readers are asked for so often
+const TOPIC_MS = 5000; // the refresh interval of rates and readers
 
 const rate = (number) => (number >= 10 ? count(number) : String(Number(number.toFixed(2))));
 const behind = (topic) => Math.max(0, ...topic.readers.map((one) => one.lag));
 
-/** Some lag is usual: only that of a reader that is late or does not run is coloured. */
+/** Some lag is normal, so only late or stopped readers are highlighted. */
 function reader({ group, unit, lag, reads, late }) {
   return [unit ? h("a", { href: linkTo(unit) }, group) : group,
     lag && (late || !reads) ? h("b", { class: reads ? "warn" : "bad" }, ` ${many(lag, "record")} behind`) : h("span", { class: "soft" }, lag ? ` ${many(lag, "record")} behind` : " is caught up"),
     !reads && lag > 0 && h("span", { class: "soft" }, ", not running")];
 }
 
-/** So many readers of a topic, those that are furthest behind, and how many others there are. */
+/** The readers with the most lag, and the number of the others. */
 const slowest = ({ readers }, most) => (readers.length > most ? [...readers].sort((a, b) => b.lag - a.lag).slice(0, most) : readers);
 const others = ({ groups = 0 }, most) => groups > most && h("p", { class: "soft small" }, `and ${many(groups - most, "other group")}`);
 
@@ -50,7 +50,7 @@ async function list(view) {
       h("td", { class: "names" }, one.readers.length ? slowest(one, READERS).map((each) => h("div", {}, reader(each))) : h("span", { class: "soft" }, "none"), others(one, READERS)))))))];
 }
 
-/** The records that the filters choose, page after page. `again`: from the beginning. */
+/** Load the next page of matching records, or the first with `again`. */
 async function load(view, name, seen, again) {
   const number = seen.number = (seen.number ?? 0) + 1;
   const { from = "", key = "", where = "", partition = "", since = "", until = "" } = view.query;
@@ -63,7 +63,7 @@ async function load(view, name, seen, again) {
   } else if (from) parameters.set("since", seen.since = again ? now() - Number(from) : seen.since);
   try {
     const found = await view.get(`v1/records/${encodeURIComponent(name)}?${parameters}`);
-    if (number !== seen.number) return; // other filters were chosen meanwhile
+    if (number !== seen.number) return; // the filters have changed meanwhile
     const total = found.left + found.records.length; // offsets in the topic, unless there is a filter
     const passed_s = (performance.now() - seen.at) / 1000;
     Object.assign(seen, { records: again ? found.records : [...seen.records, ...found.records], cursor: found.cursor, left: found.left, fault: null });
@@ -114,7 +114,7 @@ function tools(view, seen, name, partitions) {
   ];
 }
 
-/** New records as they come: the newest ones, again and again. */
+/** Poll for the newest records. */
 function follow(view, name, seen) {
   const timer = setInterval(async () => {
     if (!seen.following || seen.busy || known.stopped || document.hidden) return;
@@ -127,7 +127,7 @@ function follow(view, name, seen) {
   return timer;
 }
 
-/** The topic itself; while its records are followed it is not asked for each time. */
+/** The topic's metadata, cached while its records are followed. */
 async function about(view, name, seen) {
   if (!(performance.now() - seen.topicAt < TOPIC_MS)) {
     const { topics } = await view.get(`v1/records?filter=${encodeURIComponent(name)}`);
@@ -154,7 +154,7 @@ async function one(view, name) {
   view.keep("follow", () => ({ timer: follow(view, name, seen) }));
   const more = async (event) => {
     const button = event.currentTarget;
-    button.disabled = seen.continues = true; // also when the page is drawn meanwhile: a second click would discard this answer
+    button.disabled = seen.continues = true; // survives a redraw, because a second click would discard this response
     await load(view, name, seen, false);
     button.disabled = seen.continues = false;
     view.draw();

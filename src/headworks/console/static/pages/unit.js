@@ -1,4 +1,4 @@
-// One unit: why it is as it is, its output, its runs and its settings.
+// One unit: the explanation of its state, its output, runs and settings.
 
 import { action, runAgain, shellLine } from "../actions.js";
 import { care, coded } from "../alerts.js";
@@ -16,15 +16,15 @@ const ENDS = ["RunEnded", "RunFailed", "RunStopped"];
 const KINDS = [...ENDS, "RunStarted"].map((kind) => `kind=${kind}`).join("&");
 const RUNS = 12;
 const INSTANCES_MAX = 100;
-const BY_HAND = new Set(["manual", "on-start"]); // triggers that a pause does not hold back
+const BY_HAND = new Set(["manual", "on-start"]); // triggers that a pause does not affect
 
-/** The name of the unit of an instance; `number`: that of the instance itself. */
+/** The name of an instance's unit, or with `number` of the instance itself. */
 const nameOf = (unit, node, number = false) => `${unit.app}/${unit.name}${number && unit.instance ? `.${unit.instance}` : ""}${node ? `@${node}` : ""}`;
 
 function buttons({ unit }, { spec }, name) {
   const verbs = unit.kind === "task" ? ["run", ...(unit.pid ? ["stop"] : [])] : unit.wanted === "up" ? ["restart", ...(spec?.reload_signal ? ["reload"] : []), "stop"] : ["start"];
   const triggers = (spec?.triggers ?? []).filter((trigger) => !BY_HAND.has(trigger.type));
-  const fitting = unit.wanted === "held" ? ["unhold"] : [...verbs, "hold"]; // a held unit takes no others
+  const fitting = unit.wanted === "held" ? ["unhold"] : [...verbs, "hold"]; // a held unit accepts no other verbs
   return [...[...fitting, ...(triggers.length ? [pauseOf(name) ? "resume" : "pause"] : [])].map((verb) => action(verb, [name])),
     unit.kind === "task" && triggers.some((trigger) => ["cron", "every"].includes(trigger.type)) && runForPast(name)];
 }
@@ -41,7 +41,7 @@ async function instances(view, name) {
   }));
 }
 
-/** While the user reads in the output below it, this panel keeps its height: else the lines would move with each restart. */
+/** Fix this panel's height while the user reads the output below it, which would otherwise shift with each restart. */
 function steady(node, view, log) {
   const height = view.drawn && !log.following && view.main.querySelector(".why")?.getBoundingClientRect().height;
   node.classList.add("why");
@@ -65,11 +65,11 @@ function reasons(view, why, unit) {
 /** The release that a run belongs to, and why it was started. */
 const startReason = ({ text, data }) => [data.release && `release ${data.release}`, short(text.replace(/^.*? with pid \d+: /i, ""))].filter(Boolean).join(" · ");
 
-/** The newest runs, each with who or what started it. */
+/** The newest runs, each with its cause. */
 function runs({ unit, run, waiting }, events, node) {
   const causes = new Map(events.filter((event) => event.kind === "RunStarted").map((event) => [event.data.run, startReason(event)]));
   const ended = events.filter((event) => ENDS.includes(event.kind) && event.data.run).reverse().slice(0, RUNS);
-  const repeated = new Set(events.map((event) => event.data.again)); // another run has done their work
+  const repeated = new Set(events.map((event) => event.data.again)); // runs that were already repeated
   const again = ({ data }) => data.input && !repeated.has(data.run) && runAgain(nameOf(unit, node), data.run);
   const cause = (id) => causes.has(id) && h("div", { class: "soft" }, causes.get(id));
   const waits = waiting.length > 0 && h("footer", { class: "head" }, h("span", { class: "small" }, waiting.length === 1 ? `Queued: ${short(waiting[0])}` : `${many(waiting.length, "run")} queued`),
@@ -94,7 +94,7 @@ function settings({ name, spec, needs, next }, { version }) {
     .map(([name, value]) => [h("dt", {}, name), h("dd", { class: "mono" }, value)])));
 }
 
-/** In place of the page, while the node of the unit gives no answer. */
+/** Replaces the page while the unit's node is unreachable. */
 const unknown = (name, node, reason) => [
   h("div", {}, h("p", { class: "small" }, h("a", { href: "#/units" }, "Units")), h("h1", {}, short(name))),
   panel("Status", command("hw node ls"), h("dl", { class: "in pairs" }, h("dt", {}, "state"), h("dd", {}, state(node.edge && node.lost ? "offline" : "unknown"), lastSeen(node)), h("dt", {}, "reason"), h("dd", {}, reason))),
@@ -124,7 +124,7 @@ export async function page(view) {
     patch(side, [runs(shown, events, node), usage.node, settings(detail, shown.unit)].filter(Boolean));
     usage.refresh();
   });
-  if (view.drawn) await history; // the first time the page does not wait: the last run of a quiet unit is far back in the history
+  if (view.drawn) await history; // the first draw does not wait, because a quiet unit's last run may be far back in the history
   else history.catch((fault) => { if (!(fault instanceof Fault)) throw fault; view.soon(); });
   return [
     h("div", { class: "head" },

@@ -1,5 +1,5 @@
-// All units: filter, sort, and act on one or many. The server filters and sorts; the page has the rows that are visible, and
-// some more.
+// The unit list, with filters, sorting and bulk actions. The server filters and sorts, and the page holds only the visible rows
+// plus a margin.
 
 import { action } from "../actions.js";
 import { Fault, exactly, known, loadNames, namesOf, nodeOf, now, on, showRows } from "../connection.js";
@@ -9,15 +9,15 @@ import { pauseOf } from "../pauses.js";
 import { patch } from "../patch.js";
 import { Table } from "../table.js";
 
-const FIRST = 60; // rows that are asked for at once …
-const SPARE = 40; // … and beyond those that are visible after scrolling
+const FIRST = 60; // rows in the first request …
+const SPARE = 40; // … and the margin after scrolling
 const FILTER_CHARS_MAX = 200;
-const RUNS_MS = 30_000; // upcoming runs are asked for so often
-const HELD_MS = 250; // after a change, until it is asked which of the chosen units are held
+const RUNS_MS = 30_000; // the refresh interval of upcoming runs
+const HELD_MS = 250; // the delay before checking which selected units are held
 const SHOWN = { all: "All", problems: "Problems", ok: "Healthy", running: "Running", services: "Services", tasks: "Tasks", restarted: "Restarted", waiting: "Waiting", held: "Held" };
-const RARE = new Set(["restarted", "waiting", "held"]); // only links lead there
+const RARE = new Set(["restarted", "waiting", "held"]); // filters that only links select
 
-/** What there is to say about a unit, as `hw ps` does, and when it runs next. */
+/** A unit's details, as in `hw ps`, and its next run. */
 function info(unit, next) {
   if (["unknown", "offline"].includes(unit.found) && nodeOf(unit.id)?.lost) return `last seen ${when(unit.since_at)}: ${unit.reason}`;
   const reason = unit.found === "ready" || unit.found === "done" ? "" : unit.reason;
@@ -47,7 +47,7 @@ const columns = (words, next) => [
 const shownIn = ({ query }) => (SHOWN[query.show] ? query.show : "all");
 const wantedIn = (view) => ({ filter: view.query.filter ?? "", show: shownIn(view), ...(view.query.node && { node: view.query.node }) });
 
-/** Ask for these rows in the order and with the filter that the address has. `again`: these have changed. */
+/** Request these rows with the URL's filter and order. `again`: either has changed. */
 function ask(view, one, offset = 0, limit = FIRST, again = true) {
   if (!again && one.offset === offset && one.limit === limit) return;
   Object.assign(one, { offset, limit, again: one.again || again });
@@ -58,7 +58,7 @@ function ask(view, one, offset = 0, limit = FIRST, again = true) {
     one.again = false;
     lookAtSchedules(view, one);
     view.draw();
-  }).catch((fault) => { if (!(fault instanceof Fault)) throw fault; }); // the banner tells why
+  }).catch((fault) => { if (!(fault instanceof Fault)) throw fault; }); // reported by the banner
 }
 
 function prepare(view) {
@@ -86,17 +86,17 @@ function prepare(view) {
   return one;
 }
 
-/** The names of all units that fit, also of those that are not in the page. */
+/** The names of all matching units, including those that are not loaded. */
 async function namesThatFit(view) {
   try {
     return await namesOf(wantedIn(view));
   } catch (fault) {
     if (!(fault instanceof Fault)) throw fault;
-    return []; // the banner tells why
+    return []; // reported by the banner
   }
 }
 
-/** Find out which of the chosen units are held or gone: most of them may be outside of the page. */
+/** Check which selected units are held or removed. Most may not be loaded. */
 async function lookAtChosen(one) {
   const turn = ++one.turn;
   const { chosen } = one.table;
@@ -108,12 +108,12 @@ async function lookAtChosen(one) {
     one.held = new Set(held);
     if (!known.stopped) for (const name of chosen) if (!known.names.has(name) && !one.list.rows.some((unit) => unit.id === name)) chosen.delete(name);
   } catch (fault) {
-    if (!(fault instanceof Fault)) throw fault; // the banner tells why
+    if (!(fault instanceof Fault)) throw fault; // reported by the banner
   }
   drawBulk(one);
 }
 
-/** Each button is for those of the chosen units that take its verb, and says how many these are unless they are all. */
+/** Each button applies to the selected units that accept its verb, and shows their number unless all do. */
 function drawBulk(one) {
   const { bulk, table } = one;
   const chosen = [...table.chosen];
@@ -128,7 +128,7 @@ function drawBulk(one) {
     h("button", { type: "button", class: "quiet", onclick: () => { table.chosen.clear(); table.draw(); lookAtChosen(one); } }, "Clear")]);
 }
 
-/** When those that are shown and do not run start next. */
+/** Load the next start times of the visible units that are not running. */
 async function lookAtSchedules(view, one) {
   const names = one.list.rows.filter((unit) => unit.ok && !unit.pid).map((unit) => unit.id);
   const asked = names.join();
@@ -140,7 +140,7 @@ async function lookAtSchedules(view, one) {
     for (const firing of firings) one.next.set(firing.unit, firing.at);
     one.table.draw();
   } catch (fault) {
-    if (!(fault instanceof Fault)) throw fault; // a unit has just gone, or the banner tells why
+    if (!(fault instanceof Fault)) throw fault; // a unit was just removed, or the banner reports the error
   }
 }
 
