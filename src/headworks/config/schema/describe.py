@@ -355,38 +355,39 @@ def page() -> str:
     """The reference page of the documentation."""
     parts = [_HEAD]
     sections: tuple[tuple[str, type[Section], type[Section] | None], ...] = (
-        ("Top-level keys", Platform, None), ("App files", Application, Platform), ("Engines", Engines, None),
-        ("`streams:` of a Kafka cluster", Streams, None), ("`tls:`", Tls, None), ("`sasl:`", Sasl, None),
-        ("`broker:`", Broker, None), ("`tls:` of the broker", ListenerTls, None),
-        ("`users:` of the broker", BrokerUser, None),
-        ("`health:` of the machine", MachineHealth, None), ("`alerts:`", Alerts, None),
-        ("`rules:` of alerts", AlertRule, None), ("`backup:`", Backup, None),
-        ("`console:`", Console, None), ("`proxy:` of the console", Proxy, None),
-        ("`topics:`", Topic, None), ("`retention:` of a topic", Retention, None),
-        ("`schema:` of a topic", RecordSchema, None), ("`volumes:`", Volume, None),
+        ("Top-level keys", Platform, None),
+        ("`engines`", Engines, None), ("`engines.streams`", Streams, None),
+        ("`engines.streams.tls`", Tls, None), ("`engines.streams.sasl`", Sasl, None),
+        ("`broker`", Broker, None), ("`broker.tls`", ListenerTls, None), ("`broker.users.*`", BrokerUser, None),
+        ("`health`", MachineHealth, None), ("`alerts`", Alerts, None), ("`alerts.rules.*`", AlertRule, None),
+        ("`backup`", Backup, None), ("`console`", Console, None), ("`console.proxy`", Proxy, None),
+        ("`topics.*`", Topic, None), ("`topics.*.retention`", Retention, None),
+        ("`topics.*.schema`", RecordSchema, None), ("`volumes.*`", Volume, None),
+        ("`calendars.*`", Calendar, None), ("`blackouts.*`", Blackout, None),
+        ("App files", Application, Platform),
         ("Services and tasks", Unit, None),
-        ("Service keys", Service, Unit), ("Task keys", Task, Unit),
-        ("Stage keys", Stage, Service), ("`state:` of a stage", StageState, None),
-        ("`env_file:`", EnvFile, None), ("`trigger:`", Trigger, None),
-        ("`data:` of a trigger", DataTrigger, None), ("`file:` of a trigger", FileTrigger, None),
-        ("`depends_on:`", Dependency, None),
-        ("`calendar:`", Hours, None), ("`clock:`", Clock, None), ("`calendars:`", Calendar, None),
-        ("`blackouts:`", Blackout, None),
-        ("`ready:`", Ready, None), ("`health:` of a unit", Health, None),
-        ("`restart:`", Restart, None), ("`stop:`", Stop, None), ("`finish_by:`", FinishBy, None),
-        ("`watch:`", Watch, None), ("`logs:`", Logs, None), ("`needs:`", Needs, None), ("`access:`", Access, None),
-        ("`publish:`", Publish, None), ("`data:` of a unit", Data, None),
-        ("`snapshot:` of data", DataSnapshot, None), ("`bind:`", Bind, None),
-        ("`limits:`", UnitLimits, None), ("`mounts:`", ContainerMount, None),
-        ("`proxy:`", HttpProxy, None), ("`acme:` of a proxy", AcmeSettings, None),
-        ("`upgrade:`", Upgrade, None), ("`smoke:` of an upgrade", SmokeTest, None),
+        ("`env_file`", EnvFile, None), ("`trigger`", Trigger, None), ("`trigger.data`", DataTrigger, None),
+        ("`trigger.file`", FileTrigger, None), ("`trigger.clock`", Clock, None),
+        ("`depends_on.*`", Dependency, None),
+        ("`calendar`", Hours, None), ("`ready`", Ready, None), ("`health`", Health, None),
+        ("`restart`", Restart, None), ("`stop`", Stop, None), ("`logs`", Logs, None),
+        ("`needs`", Needs, None), ("`access`", Access, None),
+        ("`data`", Data, None), ("`data.snapshot`", DataSnapshot, None), ("`bind.*`", Bind, None),
+        ("`limits`", UnitLimits, None), ("`mounts.*`", ContainerMount, None),
+        ("`upgrade`", Upgrade, None), ("`upgrade.smoke`", SmokeTest, None),
+        ("Service keys", Service, Unit),
+        ("`watch`", Watch, None), ("`publish`", Publish, None),
+        ("`proxy`", HttpProxy, None), ("`proxy.acme`", AcmeSettings, None),
+        ("Task keys", Task, Unit), ("`finish_by`", FinishBy, None),
+        ("Stage keys", Stage, Service), ("`state`", StageState, None),
     )  # fmt: skip
     for title, section, without in sections:
         known = fields_of(without) if without else {}
         inherited = {_row(name, field) for name, field in known.items()}
         rows = [row for name, field in fields_of(section).items() if (row := _row(name, field)) not in inherited]
+        level = "###" if title.startswith("`") else "##"
         parts.append(
-            f"## {title}\n\n{cleandoc(section.__doc__ or '')}\n\n"
+            f"{level} {title}\n\n{cleandoc(section.__doc__ or '')}\n\n"
             "| Key | Type | Default | Description |\n|---|---|---|---|\n" + "\n".join(rows)
         )
     deprecated = dict.fromkeys(
