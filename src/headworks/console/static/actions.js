@@ -35,10 +35,10 @@ function setResult(line, result) {
   if (!line) return;
   if (result) results.set(line, result);
   else results.delete(line);
-  for (const one of document.querySelectorAll("button[data-action]")) {
-    if (one.dataset.action !== line) continue;
-    if (result) Object.assign(one.dataset, { result: result.word, kind: result.kind });
-    else for (const name of ["result", "kind"]) delete one.dataset[name];
+  for (const element of document.querySelectorAll("button[data-action]")) {
+    if (element.dataset.action !== line) continue;
+    if (result) Object.assign(element.dataset, { result: result.word, kind: result.kind });
+    else for (const name of ["result", "kind"]) delete element.dataset[name];
   }
 }
 
@@ -90,11 +90,11 @@ function named(targets) {
 /** Confirm an action, and perform it. */
 export function ask(verb, names) {
   const targets = names.map(exactly);
-  const what = nameOf(targets);
+  const subject = nameOf(targets);
   if (verb === "run" && targets.length === 1) { askToRun(targets[0]); return; }
-  const [title, label] = verb === "cancel" ? [`Cancel queued runs of ${what}`, "Cancel queued runs"] : [`${capital(verb)} ${what}`, capital(verb)]; // distinct from the dialog's own Cancel button
+  const [title, label] = verb === "cancel" ? [`Cancel queued runs of ${subject}`, "Cancel queued runs"] : [`${capital(verb)} ${subject}`, capital(verb)]; // distinct from the dialog's own Cancel button
   confirm({ title, label, text: VERBS[verb][0], body: targets.length > 1 && h("p", {}, named(targets)), line: command(commandOf(verb, targets)) },
-    () => carryOut({ verb, targets }, what));
+    () => carryOut({ verb, targets }, subject));
 }
 
 /** Split arguments as a shell does: `--day 'last monday'` is two. */
@@ -137,7 +137,7 @@ export function confirm({ title, label, text, body, line }, then) {
     h("div", { class: "tools end" }, h("button", { type: "button", onclick: () => dialog.close("no") }, "Cancel"), yes)));
   document.body.append(dialog);
   dialog.showModal();
-  const field = [...dialog.querySelectorAll("input, select")].find((one) => one.checkVisibility());
+  const field = [...dialog.querySelectorAll("input, select")].find((input) => input.checkVisibility());
   field?.focus();
   setTimeout(() => { settled = true; yes.disabled = missing; if (!field) yes.focus(); }, SETTLE_MS);
   return (isMissing) => { missing = isMissing; yes.disabled = missing || !settled; };
@@ -147,46 +147,46 @@ export function confirm({ title, label, text, body, line }, then) {
 const loggedIn = () => new Promise((done) => { const end = on("state", () => { if (known.me) { end(); done(); } }); });
 
 /** Retry a request across brief outages and an expired session, so that the user's input is not lost. */
-async function patiently(call, told) {
+async function patiently(call, progress) {
   for (let tries = 1; ; tries++) {
     try {
       return await call();
     } catch (fault) {
       if (fault.status === 401) { await loggedIn(); continue; }
       if (fault.code !== "no_answer" || tries >= TRIES) throw fault;
-      told?.retries(fault);
+      progress?.retries(fault);
       await new Promise((done) => setTimeout(done, 1000));
     }
   }
 }
 
 /** Submit `{ verb, targets, args }` and report the outcome. A request without targets applies to all nodes. */
-export async function carryOut(wanted, what) {
-  const title = `${capital(wanted.verb)} ${what}`;
-  const told = notice(`${title} …`);
+export async function carryOut(wanted, subject) {
+  const title = `${capital(wanted.verb)} ${subject}`;
+  const progress = notice(`${title} …`);
   const body = { id: newId(), ...wanted }; // the ID makes retries idempotent
   try {
-    let request = await patiently(() => post(`v1/requests${known.nodes.length && !wanted.targets.length ? "?node=every" : ""}`, body), told);
-    const missed = (request.unreachable ?? []).map((one) => one.reason).join("; ");
+    let request = await patiently(() => post(`v1/requests${known.nodes.length && !wanted.targets.length ? "?node=every" : ""}`, body), progress);
+    const missed = (request.unreachable ?? []).map((node) => node.reason).join("; ");
     const several = request.targets.length > 1;
     while (request.status === "open") {
-      [request] = (await patiently(() => get(`v1/requests/${request.id}?wait=${several ? 2 : WAIT_S}`), told)).requests;
-      if (several && request.status === "open") told.busy(`${title}: ${count((await resultsOf(request)).filter((one) => one.status !== "open").length)} done …`);
+      [request] = (await patiently(() => get(`v1/requests/${request.id}?wait=${several ? 2 : WAIT_S}`), progress)).requests;
+      if (several && request.status === "open") progress.busy(`${title}: ${count((await resultsOf(request)).filter((result) => result.status !== "open").length)} done …`);
     }
-    if (missed) told.fail(`${title}: some nodes were unreachable`, missed);
-    else if (several) tellEach(told, wanted.verb, title, await resultsOf(request), request);
-    else if (request.status === "failed") told.fail(`${title}: failed`, short(request.result));
-    else told.done(`${wanted.targets.length ? what : capital(what)} ${VERBS[wanted.verb][1]}`, short(request.result));
+    if (missed) progress.fail(`${title}: some nodes were unreachable`, missed);
+    else if (several) tellEach(progress, wanted.verb, title, await resultsOf(request), request);
+    else if (request.status === "failed") progress.fail(`${title}: failed`, short(request.result));
+    else progress.done(`${wanted.targets.length ? subject : capital(subject)} ${VERBS[wanted.verb][1]}`, short(request.result));
   } catch (fault) {
     if (!(fault instanceof Fault)) throw fault;
-    told.fail(`${title}: ${fault.message}`, fault.hint, fault);
+    progress.fail(`${title}: ${fault.message}`, fault.hint, fault);
   }
 }
 
 /** Wait for a request to finish, and return it. */
-export async function outcome(id, told) {
+export async function outcome(id, progress) {
   for (;;) {
-    const { requests: [request] } = await patiently(() => get(`v1/requests/${id}?wait=${WAIT_S}`), told);
+    const { requests: [request] } = await patiently(() => get(`v1/requests/${id}?wait=${WAIT_S}`), progress);
     if (request.status !== "open") return request;
   }
 }
@@ -194,15 +194,15 @@ export async function outcome(id, told) {
 const resultsOf = async ({ id }) => (await patiently(() => get(`v1/requests/${id}/targets`))).targets;
 
 /** Show one result for each unit, failures first. */
-function tellEach(told, verb, title, results, request) {
-  const failed = results.filter((one) => one.status === "failed");
-  const rows = [...failed, ...results.filter((one) => one.status !== "failed")].slice(0, LISTED_MAX);
-  const list = h("details", { open: failed.length > 0 }, h("summary", {}, "Results by unit"), h("ul", { class: "plain results" }, rows.map((one) =>
-    h("li", {}, h("a", { href: linkTo(one.instance) }, short(one.instance)), h("span", { class: one.status === "failed" && "bad" }, short(one.text).replace(`${short(one.instance)} `, ""))))));
-  const again = failed.length > 0 && button("Try again", commandOf(verb, failed.map((one) => one.instance)), () => ask(verb, failed.map((one) => one.instance)), { class: "small" });
+function tellEach(progress, verb, title, results, request) {
+  const failed = results.filter((result) => result.status === "failed");
+  const rows = [...failed, ...results.filter((result) => result.status !== "failed")].slice(0, LISTED_MAX);
+  const list = h("details", { open: failed.length > 0 }, h("summary", {}, "Results by unit"), h("ul", { class: "plain results" }, rows.map((result) =>
+    h("li", {}, h("a", { href: linkTo(result.instance) }, short(result.instance)), h("span", { class: result.status === "failed" && "bad" }, short(result.text).replace(`${short(result.instance)} `, ""))))));
+  const again = failed.length > 0 && button("Try again", commandOf(verb, failed.map((result) => result.instance)), () => ask(verb, failed.map((result) => result.instance)), { class: "small" });
   const text = failed.length ? `${count(results.length - failed.length)} done, ${count(failed.length)} failed` : `all ${count(results.length)} done`;
-  if (failed.length || request.status === "failed") told.fail(`${title}: ${text}`, [list, again]);
-  else told.done(`${title}: ${text}`, list);
+  if (failed.length || request.status === "failed") progress.fail(`${title}: ${text}`, [list, again]);
+  else progress.done(`${title}: ${text}`, list);
 }
 
 /** Show a notice, and a status on the button that was pressed. Failures and lists stay until they are dismissed. */

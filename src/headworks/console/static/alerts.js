@@ -43,13 +43,13 @@ function ask(alert, line, done) {
 
 async function send(alert, body, done) {
   const name = short(alert.about);
-  const told = notice(`${name} …`);
+  const progress = notice(`${name} …`);
   try {
-    const found = await post(`v1/alerts/${encodeURIComponent(alert.about)}`, body);
-    told.done(found.taken_by ? `Acknowledged the alert for ${name}` : `The alert for ${name} is no longer acknowledged`);
+    const response = await post(`v1/alerts/${encodeURIComponent(alert.about)}`, body);
+    progress.done(response.taken_by ? `Acknowledged the alert for ${name}` : `The alert for ${name} is no longer acknowledged`);
   } catch (fault) {
     if (!(fault instanceof Fault)) throw fault;
-    told.fail(`${name}: ${fault.message}`, fault.hint, fault);
+    progress.fail(`${name}: ${fault.message}`, fault.hint, fault);
   }
   done();
 }

@@ -41,7 +41,7 @@ function changed(style, codes) {
 
 /** The last non-empty state of a progress bar or spinner, as in `cli/text.py`. */
 function lastState(line) {
-  const state = line.split("\r").findLast((one) => one.replace(CODES, "").trim()) ?? "";
+  const state = line.split("\r").findLast((frame) => frame.replace(CODES, "").trim()) ?? "";
   if (!state.includes("\b")) return state;
   const kept = [];
   for (const sign of state) if (sign === "\b") kept.pop(); else kept.push(sign);
@@ -70,10 +70,10 @@ function styled(text, words) {
     const names = [style.colour != null && `c${style.colour}`, style.bold && "b", style.dim && "soft", style.underline && "u"].filter(Boolean).join(" ");
     parts.push(names ? h("span", { class: names }, marked(piece, words)) : marked(piece, words));
   };
-  for (const found of text.matchAll(CODES)) {
-    put(text.slice(from, found.index));
-    from = found.index + found[0].length;
-    if (found[1] !== undefined) style = changed(style, found[1].split(";").map((code) => code.split(":").map(Number)));
+  for (const match of text.matchAll(CODES)) {
+    put(text.slice(from, match.index));
+    from = match.index + match[0].length;
+    if (match[1] !== undefined) style = changed(style, match[1].split(";").map((code) => code.split(":").map(Number)));
   }
   put(text.slice(from));
   return parts;

@@ -26,7 +26,7 @@ let platform = "Headworks";
 
 function drawMenu() {
   const current = view && (view.name.within ?? view.name.name);
-  const wrong = known.counts && known.counts.problems + lostNodes().filter((one) => !one.units).length;
+  const wrong = known.counts && known.counts.problems + lostNodes().filter((node) => !node.units).length;
   const counts = { overview: wrong, units: known.counts?.all };
   patch(byId("nav"), PAGES.filter((page) => page.title).map(({ name, title }) =>
     h("a", { "data-key": name, href: `#/${name}`, "aria-current": name === current && "page" }, title,
@@ -70,7 +70,7 @@ async function route(event) {
   const [name, ...args] = path.split("/").map(decoded);
   if (name === "main") return; // the skip link
   if (name === "login") { await enter(args[0]); return; }
-  const page = PAGES.find((one) => one.name === name) ?? PAGES[0];
+  const page = PAGES.find((entry) => entry.name === name) ?? PAGES[0];
   const wasScrolled = scrollY > 0;
   view?.end();
   const mine = new View(main, page.page, args, Object.fromEntries(new URLSearchParams(words)));
@@ -135,7 +135,7 @@ function drawState() {
   patch(byId("notes"), [
     known.stopped && h("div", { class: "banner note", "data-key": "stopped" }, h("strong", {}, "Live updates are paused. "), "Last updated at ", time(known.stopped), ". ", h("button", { type: "button", class: "small", onclick: () => setLive(true) }, "Resume")),
     lost.length > 0 && h("div", { class: "banner note", "data-key": "nodes" }, h("strong", {}, lost.length > 1 ? `${lost.length} nodes are unreachable` : `${lost[0].name} is unreachable`),
-      lost.length > 1 ? `: ${lost.slice(0, NODES_MAX).map((one) => one.name).join(", ")}${lost.length > NODES_MAX ? " …" : ""}` : lastSeen(lost[0]), ". Data from unreachable nodes is missing."),
+      lost.length > 1 ? `: ${lost.slice(0, NODES_MAX).map((node) => node.name).join(", ")}${lost.length > NODES_MAX ? " …" : ""}` : lastSeen(lost[0]), ". Data from unreachable nodes is missing."),
     all && h("div", { class: "banner note", "data-key": "paused" }, h("strong", {}, `All schedules are paused${pausedOn()}`), about(all), " ", resumeAll()),
   ].filter(Boolean));
   byId("live").replaceChildren(known.stopped ? "Resume" : "Pause", h("span", { class: "long" }, " updates"));

@@ -22,7 +22,7 @@ export const known = { counts: null, names: new Set(), me: null, zone: "UTC", aw
 export const nodeIn = (name) => name.split("@")[1] ?? "";
 export const withoutNode = (name) => name.split("@")[0];
 /** A unit's entry in `known.nodes`; undefined on a standalone platform. */
-export const nodeOf = (name) => known.nodes.find((one) => (nodeIn(name) ? one.name === nodeIn(name) : one.here));
+export const nodeOf = (name) => known.nodes.find((node) => (nodeIn(name) ? node.name === nodeIn(name) : node.here));
 /** Qualify an instance with its node. In a deployed app, the bare name would match instances on all nodes. */
 export const exactly = (name) => (known.nodes.length && !nodeIn(name) ? `${name}@${nodeOf(name).name}` : name);
 
@@ -211,7 +211,7 @@ function take(message) {
     known.counts = message.counts;
     if (roster !== message.roster) named = null;
     roster = message.roster;
-    const states = () => known.nodes.map((one) => `${one.name} ${Boolean(one.lost)}`).join();
+    const states = () => known.nodes.map((node) => `${node.name} ${Boolean(node.lost)}`).join();
     const before = states();
     known.nodes = message.nodes;
     tell("units", message.names ?? null, isFirst);

@@ -10,7 +10,7 @@ const KEYS = [
 export function showKeys() {
   if (document.querySelector("dialog[open]")) return;
   const dialog = h("dialog", { "aria-label": "Keyboard", onclose: () => dialog.remove() }, h("form", { method: "dialog" }, h("h2", {}, "Keyboard"),
-    h("dl", { class: "pairs" }, KEYS.map(([key, text]) => [h("dt", {}, key.split(" ").map((one) => h("kbd", {}, one))), h("dd", {}, text)])),
+    h("dl", { class: "pairs" }, KEYS.map(([key, text]) => [h("dt", {}, key.split(" ").map((name) => h("kbd", {}, name))), h("dd", {}, text)])),
     h("div", { class: "tools end" }, h("button", { class: "first" }, "Close"))));
   document.body.append(dialog);
   dialog.showModal();

@@ -3,9 +3,9 @@
 import { known } from "./connection.js";
 import { badge, command, h, many, panel, time } from "./parts.js";
 
-export const lostNodes = () => known.nodes.filter((one) => one.lost && !one.edge);
+export const lostNodes = () => known.nodes.filter((node) => node.lost && !node.edge);
 /** Edge nodes are expected to go offline, so they do not count as problems. */
-export const offlineNodes = () => known.nodes.filter((one) => one.lost && one.edge);
+export const offlineNodes = () => known.nodes.filter((node) => node.lost && node.edge);
 /** When a lost node was last seen, as text and elements. */
 export const lastSeen = ({ seen_at: at }) => (at ? [", last seen ", time(at)] : []);
 
@@ -14,8 +14,8 @@ export const nodeChoice = (chosen, choose, all = "") => known.nodes.length > 0 &
   all && h("option", { value: "", "data-key": "*" }, all), known.nodes.map(({ name }) => h("option", { value: name, "data-key": name, selected: name === chosen }, name)));
 
 /** Each node with its state. The counts link to the units. */
-export const nodesPanel = () => known.nodes.length > 0 && panel("Nodes", command("hw node ls"), h("ul", { class: "list nodes" }, known.nodes.map((one) =>
-  h("li", { "data-key": one.name }, h("b", {}, one.name), h("span", {},
-    one.lost ? [one.edge ? badge("idle", "offline") : badge("trouble", "unknown"), lastSeen(one)] : badge(one.draining ? "held" : "fine", one.draining ? "draining" : "up"),
-    (one.units > 0 || !one.lost) && [", ", h("a", { href: `#/units?node=${one.name}` }, many(one.units, "unit"))],
-    !one.lost && one.problems > 0 && [", ", h("a", { href: `#/units?node=${one.name}&show=problems` }, many(one.problems, "with a problem", "with problems"))])))));
+export const nodesPanel = () => known.nodes.length > 0 && panel("Nodes", command("hw node ls"), h("ul", { class: "list nodes" }, known.nodes.map((node) =>
+  h("li", { "data-key": node.name }, h("b", {}, node.name), h("span", {},
+    node.lost ? [node.edge ? badge("idle", "offline") : badge("trouble", "unknown"), lastSeen(node)] : badge(node.draining ? "held" : "fine", node.draining ? "draining" : "up"),
+    (node.units > 0 || !node.lost) && [", ", h("a", { href: `#/units?node=${node.name}` }, many(node.units, "unit"))],
+    !node.lost && node.problems > 0 && [", ", h("a", { href: `#/units?node=${node.name}&show=problems` }, many(node.problems, "with a problem", "with problems"))])))));

@@ -19,19 +19,19 @@ export function moveGroup({ group, unit, movable, members }, topic, done) {
 }
 
 async function nameMembers(group, topic) {
-  const told = notice(`Loading the members of ${group} …`);
+  const progress = notice(`Loading the members of ${group} …`);
   try {
     const { members } = await get(`v1/groups/${encodeURIComponent(group)}/offsets?${new URLSearchParams({ topic })}`);
-    told.done(`Members of ${group}`, h("span", {}, members || "No active members."));
+    progress.done(`Members of ${group}`, h("span", {}, members || "No active members."));
   } catch (fault) {
     if (!(fault instanceof Fault)) throw fault;
-    told.fail(fault.message, fault.hint);
+    progress.fail(fault.message, fault.hint);
   }
 }
 
 function ask(group, topic, done) {
   const asked = { place: "start", at: instant(typed(now() - 3600)), offset: "" };
-  let found = null, turn = 0;
+  let plan = null, turn = 0;
   const preview = h("div", { role: "status" });
   const line = h("div", {});
   const field = h("div", { hidden: true }, timeField("Time", asked.at, (at) => { asked.at = at; look(); }));
@@ -39,11 +39,11 @@ function ask(group, topic, done) {
   const choice = h("label", {}, "Reset to", h("select", { onchange: (event) => { asked.place = event.currentTarget.value; field.hidden = asked.place !== "time"; number.hidden = asked.place !== "offset"; look(); } },
     Object.entries(PLACES).map(([value, text]) => h("option", { value }, text))));
   const setMissing = confirm({ title: `Reset offsets of ${group}`, label: "Reset", text: `The group resumes reading ${topic} at the new offsets. No records are deleted.`, body: [choice, field, number, preview], line },
-    () => move(group, topic, found, done));
+    () => move(group, topic, plan, done));
 
   async function look() {
     const mine = ++turn;
-    found = null;
+    plan = null;
     setMissing(true);
     if (asked.place === "time" && asked.at === null) { preview.replaceChildren("Choose a time."); return; }
     if (asked.place === "offset" && !/^\d{1,15}$/.test(asked.offset)) { preview.replaceChildren("Enter an offset, such as 1200."); return; }
@@ -53,7 +53,7 @@ function ask(group, topic, done) {
     try {
       const answer = await get(`v1/groups/${encodeURIComponent(group)}/offsets?${query}`);
       if (mine !== turn) return;
-      found = answer;
+      plan = answer;
       preview.replaceChildren(table(answer));
       setMissing(false);
     } catch (fault) {
@@ -65,23 +65,23 @@ function ask(group, topic, done) {
 }
 
 function table({ partitions }) {
-  const told = ({ from, to }) => (from === null || from === to ? "" : from > to ? `${many(from - to, "record")} replayed` : `${many(to - from, "record")} skipped`);
+  const describe = ({ from, to }) => (from === null || from === to ? "" : from > to ? `${many(from - to, "record")} replayed` : `${many(to - from, "record")} skipped`);
   return h("div", { class: "wide preview", tabindex: "0" }, h("table", { class: "small", "aria-label": "New offsets" },
     h("thead", {}, h("tr", {}, h("th", { class: "n" }, "Partition"), h("th", { class: "n" }, "Current offset"), h("th", { class: "n" }, "New offset"), h("th", {}, "Effect"))),
-    h("tbody", {}, partitions.map((one) => h("tr", {}, h("td", { class: "n" }, one.partition), h("td", { class: "n" }, one.from === null ? "none" : count(one.from)), h("td", { class: "n" }, count(one.to)), h("td", {}, told(one)))))));
+    h("tbody", {}, partitions.map((partition) => h("tr", {}, h("td", { class: "n" }, partition.partition), h("td", { class: "n" }, partition.from === null ? "none" : count(partition.from)), h("td", { class: "n" }, count(partition.to)), h("td", {}, describe(partition)))))));
 }
 
 async function move(group, topic, { partitions }, done) {
-  const told = notice(`Reset offsets of ${group} …`);
+  const progress = notice(`Reset offsets of ${group} …`);
   try {
-    const offsets = Object.fromEntries(partitions.map((one) => [one.partition, one.to]));
+    const offsets = Object.fromEntries(partitions.map((partition) => [partition.partition, partition.to]));
     const answer = await post(`v1/groups/${encodeURIComponent(group)}/offsets`, { topic, offsets });
-    const wrong = answer.partitions.filter((one) => one.to !== offsets[one.partition]);
-    if (wrong.length) told.fail(`Reset offsets of ${group}: ${many(wrong.length, "partition")} not at the requested offset`, `Partition ${wrong[0].partition} resumes at offset ${wrong[0].to}.`);
-    else told.done(`Offsets of ${group} were reset`, `The group resumes at the new offsets in ${many(partitions.length, "partition")} of ${topic}.`);
+    const wrong = answer.partitions.filter((partition) => partition.to !== offsets[partition.partition]);
+    if (wrong.length) progress.fail(`Reset offsets of ${group}: ${many(wrong.length, "partition")} not at the requested offset`, `Partition ${wrong[0].partition} resumes at offset ${wrong[0].to}.`);
+    else progress.done(`Offsets of ${group} were reset`, `The group resumes at the new offsets in ${many(partitions.length, "partition")} of ${topic}.`);
   } catch (fault) {
     if (!(fault instanceof Fault)) throw fault;
-    told.fail(`Reset offsets of ${group}: ${fault.message}`, fault.hint, fault);
+    progress.fail(`Reset offsets of ${group}: ${fault.message}`, fault.hint, fault);
   }
   done();
 }

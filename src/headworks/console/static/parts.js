@@ -11,7 +11,7 @@ function fill(node, attributes, children) {
     if (name.startsWith("on")) {
       (node.handlers ??= {})[name.slice(2)] = value;
       node.addEventListener(name.slice(2), dispatch);
-    } else if (name === "style") for (const [property, one] of Object.entries(value)) node.style.setProperty(property, one);
+    } else if (name === "style") for (const [property, setting] of Object.entries(value)) node.style.setProperty(property, setting);
     else if (name === "checked" || name === "value" || name === "indeterminate") node[name] = value;
     else if (name === "aria-pressed" || name === "aria-checked") node.setAttribute(name, String(value));
     else if (value !== false && value != null) node.setAttribute(name, value === true ? "" : value);
@@ -96,12 +96,12 @@ const LOOKS = {
   ready: "fine", done: "fine", reloading: "fine", inactive: "idle", offline: "idle", starting: "held", stopping: "held", waiting: "held", skipped: "held",
 };
 /** fine, held back, idle or trouble. */
-export const look = (found) => LOOKS[found] ?? "trouble";
+export const look = (status) => LOOKS[status] ?? "trouble";
 const SHAPES = { fine: "M1 5a4 4 0 1 0 8 0a4 4 0 1 0-8 0", held: "M1 1h3v8H1zM6 1h3v8H6z", idle: "M1 4h8v2H1z", trouble: "M5 0L10 9.5H0z" };
 /** A state as a shape and a word, so that it does not depend on colour. */
 export const badge = (kind, word) => h("span", { class: `state ${kind}` },
   s("svg", { viewBox: "0 0 10 10", "aria-hidden": "true" }, s("path", { d: SHAPES[kind], fill: "currentColor" })), word);
-export const state = (found) => badge(look(found), found);
+export const state = (status) => badge(look(status), status);
 
 // --- components
 

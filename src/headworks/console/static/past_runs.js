@@ -28,7 +28,7 @@ function ask(name) {
     try {
       const { firings } = await get(`v1/next?${new URLSearchParams({ name, since: range.first, until: Math.min(range.last, now()), count: MOST + 1, suppressed: 1 })}`);
       if (mine !== turn) return;
-      const times = [...new Set(firings.map((one) => one.at))];
+      const times = [...new Set(firings.map((firing) => firing.at))];
       preview.replaceChildren(listed(times));
       setMissing(!times.length || times.length > MOST);
     } catch (fault) {

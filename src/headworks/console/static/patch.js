@@ -7,7 +7,7 @@ const keyOf = (node) => node.getAttribute?.("data-key"); // `dataset` is slow
 
 /** Mark an element, or those in an object, as self-updating, so that patching never replaces it. */
 export function keep(thing) {
-  for (const one of thing instanceof Element ? [thing] : Object.values(thing ?? {})) if (one instanceof Element) one.kept = true;
+  for (const element of thing instanceof Element ? [thing] : Object.values(thing ?? {})) if (element instanceof Element) element.kept = true;
   return thing;
 }
 

@@ -42,7 +42,7 @@ export class Table {
   show(rows, again = false) {
     if (again) this.ranks.clear();
     const down = this.sort.startsWith("-");
-    const column = this.columns.find((one) => one.name === this.sort.replace("-", "")) ?? this.columns[0];
+    const column = this.columns.find((candidate) => candidate.name === this.sort.replace("-", "")) ?? this.columns[0];
     const rank = (row) => {
       const key = this.keyOf(row);
       if (!this.ranks.has(key)) this.ranks.set(key, [column.sort(row), key]);

@@ -13,7 +13,7 @@ export const typed = (at) => local(at).date.toISOString().slice(0, 16);
 export function timeWord(at) {
   const here = typed(at);
   const ahead = Math.round((Date.parse(`${here}Z`) / 1000 - at) / 900) * 15; // in minutes; all offsets are multiples of 15
-  const [hours, minutes] = [Math.floor(Math.abs(ahead) / 60), Math.abs(ahead) % 60].map((one) => String(one).padStart(2, "0"));
+  const [hours, minutes] = [Math.floor(Math.abs(ahead) / 60), Math.abs(ahead) % 60].map((number) => String(number).padStart(2, "0"));
   return `'${here.replace("T", " ")}${ahead < 0 ? "-" : "+"}${hours}:${minutes}'`;
 }
 

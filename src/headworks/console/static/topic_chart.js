@@ -129,7 +129,7 @@ export class TopicChart {
   figure(field, { fields, time }) {
     const { series: all, interval_s } = this.result;
     const names = [...new Set(all.map(({ name }) => name))];
-    const series = all.filter((one) => one.field === field).map(({ name, buckets }) => ({ name: name || field, colour: names.indexOf(name), points: toPoints(buckets, interval_s) }));
+    const series = all.filter((line) => line.field === field).map(({ name, buckets }) => ({ name: name || field, colour: names.indexOf(name), points: toPoints(buckets, interval_s) }));
     if (!this.charts.has(field)) this.charts.set(field, new SeriesChart(this.view, ({ zoom, hidden }) => this.change({ zoom: zoom?.map((at) => at.toFixed(3)).join(), hide: join(hidden) })));
     const chart = Object.assign(this.charts.get(field), { interval_s, zoom: this.zoom(), hidden: new Set(split(this.view.query.hide)), bounds: all.length ? this.bounds(time) : null });
     const isDrawn = series.length > 0 || chart.zoom !== null;

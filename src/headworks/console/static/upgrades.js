@@ -14,7 +14,7 @@ const CONTROLS = {
 const call = (app, verb, body) => post(`v1/apps/${encodeURIComponent(app)}/${verb}`, body);
 
 /** Run `work`, and report its result or error. */
-async function told(title, work) {
+async function withNotice(title, work) {
   const message = notice(`${title} …`);
   try {
     await work(message);
@@ -28,7 +28,7 @@ async function told(title, work) {
 export function steer({ name, upgrade }) {
   const line = (word) => shellLine(["hw", "upgrade", name, `--${word}`]);
   const ask = (word, label) => () => confirm({ title: `${label} of ${name}`, label, text: CONTROLS[word][0], line: command(line(word)) },
-    () => told(`${label} of ${name}`, async (message) => {
+    () => withNotice(`${label} of ${name}`, async (message) => {
       await call(name, "upgrade", { control: word });
       message.done(`The deployment of ${name} ${CONTROLS[word][1]}`);
     }));
@@ -51,7 +51,7 @@ async function askToGo(app, release, isBack, line) {
   const title = `${label} ${app} to ${release.name}`;
   const text = isBack ? "Release tasks do not run, so this release must be compatible with the migrations already applied." : "If the release fails, the app is rolled back.";
   const preview = h("div", { role: "status" }, "Planning …");
-  const setMissing = confirm({ title, label, text, body: preview, line: command(line) }, () => told(title, async (message) => {
+  const setMissing = confirm({ title, label, text, body: preview, line: command(line) }, () => withNotice(title, async (message) => {
     const { request } = await call(app, verb, { release: release.number });
     const { status, result } = await outcome(request, message);
     if (status === "failed") message.fail(`${title}: failed`, short(result));
@@ -71,6 +71,6 @@ function plan({ waves }) {
   if (!waves.length) return h("p", {}, "No unit changes.");
   return h("div", { class: "wide preview", tabindex: "0" }, h("table", { class: "small", "aria-label": "Plan" },
     h("thead", {}, h("tr", {}, h("th", { class: "n" }, "Wave"), h("th", {}, "Unit"), h("th", {}, "Change"))),
-    h("tbody", {}, waves.map((wave, at) => wave.changes.map((one) =>
-      h("tr", {}, h("td", { class: "n" }, at + 1), h("td", { class: "names" }, short(one.unit)), h("td", { class: "names" }, one.step, h("p", { class: "soft" }, one.why.join(", ")))))))));
+    h("tbody", {}, waves.map((wave, at) => wave.changes.map((change) =>
+      h("tr", {}, h("td", { class: "n" }, at + 1), h("td", { class: "names" }, short(change.unit)), h("td", { class: "names" }, change.step, h("p", { class: "soft" }, change.why.join(", ")))))))));
 }

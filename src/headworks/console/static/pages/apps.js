@@ -57,13 +57,13 @@ function appRow(app, instances) {
 function candidate({ path, app, trouble }, apps) {
   const file = path.split("/").pop();
   return h("li", { "data-key": path }, h("span", {}, h("b", {}, file), trouble && h("span", { class: "bad" }, ` ${trouble}`)),
-    !trouble && command(`hw app start ${apps.some((one) => one.name === app) ? file : app}`));
+    !trouble && command(`hw app start ${apps.some((deployed) => deployed.name === app) ? file : app}`));
 }
 
 async function list(view, { apps, candidates }) {
   const checked = apps.filter((app) => app.source === "deployment").slice(0, CHECKED_MAX);
   const instances = new Map(await Promise.all(checked.map(async ({ name }) => [name, await instancesOf(view, name)])));
-  const moving = apps.filter((one) => one.upgrade);
+  const moving = apps.filter((deployed) => deployed.upgrade);
   return [
     head("Apps", moving.length ? `${many(moving.length, "deployment")} in progress.` : "No deployment in progress.", command("hw app ls")),
     moving.map(rollout),
@@ -71,32 +71,32 @@ async function list(view, { apps, candidates }) {
       h("thead", {}, h("tr", {}, h("th", {}, "App"), h("th", {}, "Release"), h("th", {}, "State"), h("th", { class: "off" }, "Address"), h("th", { class: "off" }, "Last 5 minutes"), h("th", { class: "off" }, "Details"))),
       h("tbody", {}, apps.map((app) => appRow(app, instances.get(app.name))),
         h("tr", { "data-key": "-own" }, h("td", {}, linkToApp(OWN)), h("td", {}, known.me?.version.split(" ")[0]), h("td", {}), h("td", { class: "off" }), h("td", { class: "off" }), h("td", { class: "soft off" }, "the platform itself"))))),
-    candidates.length > 0 && panel("Archives ready to deploy", command("hw app ls"), h("ul", { class: "in readers" }, candidates.map((one) => candidate(one, apps)))),
-    !apps.some((one) => one.source === "deployment") && h("section", { class: "panel" },
+    candidates.length > 0 && panel("Archives ready to deploy", command("hw app ls"), h("ul", { class: "in readers" }, candidates.map((archive) => candidate(archive, apps)))),
+    !apps.some((deployed) => deployed.source === "deployment") && h("section", { class: "panel" },
       nothing("No app is deployed.", "Deploy an app to get releases, rolling updates and automatic rollback.", "hw deploy --help")),
   ];
 }
 
 /** The button that deploys a release. In a command, a name refers to the newest release with that name. */
 function wayTo(release, releases, app) {
-  const current = releases.find((one) => one.state === "current");
-  const isNamed = releases.findLast((one) => one.name === release.name) === release;
+  const current = releases.find((other) => other.state === "current");
+  const isNamed = releases.findLast((other) => other.name === release.name) === release;
   if (!app || app.upgrade || !isNamed || !release.name || release.removed || release === current) return null;
   if (app.source === "file") return app.name === FILES && goTo(app.name, release, true);
   return goTo(app.name, release, Boolean(current) && release.number < current.number);
 }
 
 async function history(view, name, { apps }) {
-  const app = apps.find((one) => one.name === name);
+  const app = apps.find((deployed) => deployed.name === name);
   const { releases } = await view.get(`v1/apps/${encodeURIComponent(name)}/releases`).catch((fault) => {
     if (name === OWN && fault instanceof Fault && fault.status === 404) return { releases: [] }; // it was never upgraded
     throw fault;
   });
   const instances = app?.source === "deployment" ? await instancesOf(view, name) : [];
-  const row = (one) => h("tr", { "data-key": one.number }, h("td", { class: "n off" }, one.number),
-    h("td", { class: "names" }, h("b", {}, one.name || "removed"), one.kept && h("span", { class: "soft" }, " kept"), one.removed && h("span", { class: "soft" }, " deleted"), h("span", { class: "under" }, time(one.at), one.reason && `: ${short(one.reason)}`)),
-    h("td", {}, badge(LOOKS[one.state] ?? "idle", LABELS[one.state] ?? one.state)), h("td", { class: "num off" }, time(one.at)), h("td", { class: "off" }, one.by),
-    h("td", { class: "soft off names" }, [short(one.reason ?? ""), one.source && `source: ${one.source}`].filter(Boolean).join("; ")), h("td", { class: "n" }, wayTo(one, releases, app)));
+  const row = (release) => h("tr", { "data-key": release.number }, h("td", { class: "n off" }, release.number),
+    h("td", { class: "names" }, h("b", {}, release.name || "removed"), release.kept && h("span", { class: "soft" }, " kept"), release.removed && h("span", { class: "soft" }, " deleted"), h("span", { class: "under" }, time(release.at), release.reason && `: ${short(release.reason)}`)),
+    h("td", {}, badge(LOOKS[release.state] ?? "idle", LABELS[release.state] ?? release.state)), h("td", { class: "num off" }, time(release.at)), h("td", { class: "off" }, release.by),
+    h("td", { class: "soft off names" }, [short(release.reason ?? ""), release.source && `source: ${release.source}`].filter(Boolean).join("; ")), h("td", { class: "n" }, wayTo(release, releases, app)));
   return [
     h("div", { class: "head" }, h("div", {}, h("p", { class: "small" }, h("a", { href: "#/apps" }, "Apps")), h("h1", {}, name),
       app && h("p", {}, h("a", { href: name === FILES ? "#/units" : `#/units?filter=${encodeURIComponent(`${name}/`)}` }, many(app.units, "unit")), app.source === "file" && " from platform.yaml")),

@@ -59,13 +59,13 @@ export async function page(view) {
     : view.keep("events", () => table(view, "Events", EVENT_COLUMNS(words), (event) => `${String(event.seq).padStart(12, "0")}${event.node ?? ""}`, eventText));
   const [[rows, line, more]] = await Promise.all([load(view, shown), loadNames()]);
   const word = words().trim().toLowerCase();
-  const found = rows.filter((row) => !word || [row.about, row.kind, row.text, row.by, row.verb, row.result, ...(row.targets ?? [])].some((text) => text?.toLowerCase().includes(word)));
-  list.show(found);
-  if (word) say(many(found.length, "line"));
+  const matching = rows.filter((row) => !word || [row.about, row.kind, row.text, row.by, row.verb, row.result, ...(row.targets ?? [])].some((text) => text?.toLowerCase().includes(word)));
+  list.show(matching);
+  if (word) say(many(matching.length, "line"));
   return [
     head("Events", "", command(line)),
     h("div", { class: "tools" }, search, chips("Show", SHOWN, shown, (show) => { view.set({ show: show === "all" ? "" : show }); view.draw(); })),
-    found.length ? list.node : h("section", { class: "panel" }, nothing(word ? "No matches." : "No events yet.", word && `Searched the latest ${many(rows.length, "entry", "entries")}.`)),
+    matching.length ? list.node : h("section", { class: "panel" }, nothing(word ? "No matches." : "No events yet.", word && `Searched the latest ${many(rows.length, "entry", "entries")}.`)),
     more && h("div", {}, h("button", { type: "button", onclick: () => { view.limit = (view.limit ?? FIRST) * 4; view.draw(); } }, `Load older events (${count(rows.length)} loaded)`)),
   ];
 }

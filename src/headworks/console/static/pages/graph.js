@@ -25,8 +25,8 @@ function nodeOf(id, { states, rates, edges }) {
     const text = [rate !== undefined && `${rate}/s`, lag > 0 && `${brief(lag)} behind`].filter(Boolean).join(", ") || "topic";
     return { id, kind: "topic", name, text, look: read.some((edge) => edge.late) ? "trouble" : "", href: `#/topics/${encodeURIComponent(name)}` };
   }
-  const found = states[name] ?? "";
-  return { id, kind: "unit", name: short(name), text: found, look: found && look(found), href: linkTo(name) };
+  const status = states[name] ?? "";
+  return { id, kind: "unit", name: short(name), text: status, look: status && look(status), href: linkTo(name) };
 }
 
 /** Set each node's `level`: its longest path from a source, or higher if that does not lengthen its edges. */
@@ -122,15 +122,15 @@ export async function page(view) {
     return true;
   });
   const { around = "" } = view.query;
-  const [found] = await Promise.all([view.get(`v1/graph?around=${encodeURIComponent(around)}`), loadNames()]);
+  const [graph] = await Promise.all([view.get(`v1/graph?around=${encodeURIComponent(around)}`), loadNames()]);
   const choose = view.keep("choose", () => h("select", { "aria-label": "Focus on", onchange: (event) => { view.set({ around: event.currentTarget.value }); view.draw(); } },
     h("option", { value: "" }, "Everything"), [...new Set([...known.names].map((id) => id.replace(/\.\d+$/, "")))].sort().map((id) => h("option", { value: id, selected: id === around }, short(id)))));
-  const title = head("Graph", found.around ? `Around ${short(nameOf(found.around))}: ${found.nodes.length} of ${count(found.count)} units and topics` : known.nodes.length ? `Units on ${known.nodes.find((one) => one.here).name}` : "", choose, command("hw graph"));
-  if (!found.nodes.length) return [title, h("section", { class: "panel" }, nothing("No dependencies.", "Units appear here when they depend on or trigger each other, or share a topic."))];
-  const nodes = found.nodes.map((id) => nodeOf(id, found));
+  const title = head("Graph", graph.around ? `Around ${short(nameOf(graph.around))}: ${graph.nodes.length} of ${count(graph.count)} units and topics` : known.nodes.length ? `Units on ${known.nodes.find((node) => node.here).name}` : "", choose, command("hw graph"));
+  if (!graph.nodes.length) return [title, h("section", { class: "panel" }, nothing("No dependencies.", "Units appear here when they depend on or trigger each other, or share a topic."))];
+  const nodes = graph.nodes.map((id) => nodeOf(id, graph));
   return [title,
-    h("section", { class: "panel" }, h("div", { class: "in wide" }, draw(nodes, found.edges, view.main.clientWidth - 98)),
+    h("section", { class: "panel" }, h("div", { class: "in wide" }, draw(nodes, graph.edges, view.main.clientWidth - 98)),
       h("footer", { class: "head" }, h("div", { class: "legend" }, h("span", {}, "round: unit"), h("span", {}, "square: topic, with records per second"), h("span", {}, "dashed: depends on or runs after"), h("span", {}, "thick line: lagging consumer")))),
-    found.alone.length > 0 && h("p", { class: "small soft" }, "Not connected: ", found.alone.map((id, at) => [at > 0 && ", ", h("a", { href: linkTo(id) }, short(id))])),
-    h("details", { class: "small" }, h("summary", {}, "Show as a list"), h("ul", { class: "plain" }, found.edges.map((edge) => h("li", {}, sentence(edge)))))];
+    graph.alone.length > 0 && h("p", { class: "small soft" }, "Not connected: ", graph.alone.map((id, at) => [at > 0 && ", ", h("a", { href: linkTo(id) }, short(id))])),
+    h("details", { class: "small" }, h("summary", {}, "Show as a list"), h("ul", { class: "plain" }, graph.edges.map((edge) => h("li", {}, sentence(edge)))))];
 }

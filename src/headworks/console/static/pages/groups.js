@@ -14,8 +14,8 @@ export async function page(view) {
     oninput: (event) => { view.set({ filter: event.currentTarget.value.trim(), offset: "" }); view.soon(); } }));
   const column = (name, text, order) => h("th", { class: name && "n", "aria-sort": sort === name && order },
     h("button", { type: "button", class: "plain", onclick: go({ sort: name, offset: "" }) }, text, sort === name && (name === "lag" ? " ↓" : " ↑")));
-  const row = (one) => h("tr", { "data-key": one.group }, h("td", { class: "mono names" }, marked(one.group, filter)), h("td", { class: "n" }, count(one.lag)), h("td", { class: "n off" }, count(one.members)),
-    h("td", { class: "names" }, one.topics.map((name) => h("div", {}, h("a", { class: "mono", href: `#/topics/${encodeURIComponent(name)}` }, name)))));
+  const row = (group) => h("tr", { "data-key": group.group }, h("td", { class: "mono names" }, marked(group.group, filter)), h("td", { class: "n" }, count(group.lag)), h("td", { class: "n off" }, count(group.members)),
+    h("td", { class: "names" }, group.topics.map((name) => h("div", {}, h("a", { class: "mono", href: `#/topics/${encodeURIComponent(name)}` }, name)))));
   return [head("Consumer groups", "", search, command("hw topic lag")), h("section", { class: "panel wide" },
     groups.length ? h("table", { "aria-label": "Consumer groups" },
       h("thead", {}, h("tr", {}, column("", "Name", "ascending"), column("lag", "Lag", "descending"), h("th", { class: "n off" }, "Members"), h("th", {}, "Topics"))), h("tbody", {}, groups.map(row)))

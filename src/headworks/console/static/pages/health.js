@@ -20,46 +20,46 @@ function valued(name, value) {
   return [title, text ?? count(value)];
 }
 
-function part(one) {
-  const values = Object.entries(one.values).filter(([name]) => one.state !== "ok" && !SAID.has(name)).map(([name, value]) => valued(name, value));
-  const [name, reason] = [short(one.name), short(one.reason)];
-  const share = one.values.usage_ratio ?? one.values.used_ratio;
-  return h("li", { "data-key": one.id }, h("div", { class: "name" }, shape(one.state), h("b", {}, one.id.startsWith("units:") ? h("a", { href: linkTo(one.name) }, name) : name),
+function part(check) {
+  const values = Object.entries(check.values).filter(([name]) => check.state !== "ok" && !SAID.has(name)).map(([name, value]) => valued(name, value));
+  const [name, reason] = [short(check.name), short(check.reason)];
+  const share = check.values.usage_ratio ?? check.values.used_ratio;
+  return h("li", { "data-key": check.id }, h("div", { class: "name" }, shape(check.state), h("b", {}, check.id.startsWith("units:") ? h("a", { href: linkTo(check.name) }, name) : name),
     h("div", { class: "told" },
-      h("p", {}, reason.startsWith(`${name} `) ? reason.slice(name.length + 1) : reason, one.state !== "ok" && one.since_at && h("span", { class: "soft small" }, " since ", time(one.since_at))),
-      share !== undefined && !one.parts.length && h("div", { class: `meter ${one.state}`, "aria-hidden": "true" }, h("i", { style: { width: `${Math.round(100 * share)}%` } })),
+      h("p", {}, reason.startsWith(`${name} `) ? reason.slice(name.length + 1) : reason, check.state !== "ok" && check.since_at && h("span", { class: "soft small" }, " since ", time(check.since_at))),
+      share !== undefined && !check.parts.length && h("div", { class: `meter ${check.state}`, "aria-hidden": "true" }, h("i", { style: { width: `${Math.round(100 * share)}%` } })),
       values.length > 0 && h("dl", { class: "values small soft" }, values.map(([title, text]) => h("div", {}, h("dt", {}, title), h("dd", { class: "num" }, text)))),
-      one.try && one.state !== "ok" && command(short(one.try)))),
-    one.parts.length > 0 && h("ul", { class: "plain parts" }, one.parts.map(part)), others(one));
+      check.try && check.state !== "ok" && command(short(check.try)))),
+    check.parts.length > 0 && h("ul", { class: "plain parts" }, check.parts.map(part)), others(check));
 }
 
 /** The number of omitted parts; the response lists only the worst. */
 const others = ({ id, more, parts }) => more > 0 && parts.length > 0 && h("p", { class: "soft small others" }, withoutNode(id) === "units" ? ["and ", h("a", { href: "#/units" }, many(more, "other unit"))] : `and ${count(more)} more`);
 
-const titleOf = (one) => TITLES[withoutNode(one.id)] ?? one.name;
+const titleOf = (check) => TITLES[withoutNode(check.id)] ?? check.name;
 
-function group(one) {
-  return h("section", { class: "panel health", "data-key": one.id, "aria-label": titleOf(one) },
-    h("header", {}, h("h2", {}, titleOf(one)), shape(one.state)),
-    h("div", { class: "in" }, !one.parts.length && h("p", {}, short(one.reason)), one.parts.length > 0 && h("ul", { class: "plain parts" }, one.parts.map(part)), others(one)));
+function group(check) {
+  return h("section", { class: "panel health", "data-key": check.id, "aria-label": titleOf(check) },
+    h("header", {}, h("h2", {}, titleOf(check)), shape(check.state)),
+    h("div", { class: "in" }, !check.parts.length && h("p", {}, short(check.reason)), check.parts.length > 0 && h("ul", { class: "plain parts" }, check.parts.map(part)), others(check)));
 }
 
 /** Selects a minute of the last day. The right end is the present. */
 function slider(view) {
-  const told = h("output", { class: "num" }, "now");
+  const caption = h("output", { class: "num" }, "now");
   const ago = view.query.at ? Math.min(DAY_MIN, Math.max(0, Math.round((now() - Number(view.query.at)) / 60))) : 0;
-  const tell = (value) => { told.textContent = value < DAY_MIN ? clock(now() - (DAY_MIN - value) * 60).slice(0, 5) : "now"; };
+  const tell = (value) => { caption.textContent = value < DAY_MIN ? clock(now() - (DAY_MIN - value) * 60).slice(0, 5) : "now"; };
   const input = h("input", { type: "range", min: 0, max: DAY_MIN, value: DAY_MIN - ago, "aria-label": "Time in the last 24 hours",
     oninput: (event) => tell(Number(event.currentTarget.value)),
     onchange: (event) => { const value = Number(event.currentTarget.value); view.set({ at: value < DAY_MIN ? Math.round(now() - (DAY_MIN - value) * 60) : "" }); view.draw(); } });
   tell(DAY_MIN - ago);
-  return h("label", { class: "slider small" }, "24 h ago", input, told);
+  return h("label", { class: "slider small" }, "24 h ago", input, caption);
 }
 
 export async function page(view) {
   view.refresh({ every_s: 1.2 }); // shows a fault within 5 s, even if measuring takes two
   const { at = "", node = "" } = view.query; // defaults to this node, which works even while the platform is unavailable
-  const here = known.nodes.find((one) => one.here)?.name ?? "";
+  const here = known.nodes.find((node) => node.here)?.name ?? "";
   const choose = [nodeChoice(node || here, (name) => { view.set({ node: name === here ? "" : name }); view.draw(); }), view.keep("time", () => slider(view))];
   const line = `hw health${(node || here) && ` --node ${node || here}`}${at && ` --at ${timeWord(Number(at))}`}`;
   const query = String(new URLSearchParams({ ...(at && { at }), ...(node && { node }) }));
@@ -68,9 +68,9 @@ export async function page(view) {
   const { found } = seen;
   if (found instanceof Fault) return [head("Health", "", choose, command(line)), h("section", { class: "panel" }, nothing(errorTitle(found.message), found.hint))];
   if (!found.enabled) return [head("Health", "", choose[0]), h("section", { class: "panel" }, nothing("Health monitoring is disabled.", "Remove health: off from platform.yaml to enable it.", "hw apply"))];
-  const wrong = found.parts.filter((one) => !["ok", "unknown"].includes(one.state) && !one.transient).map(titleOf);
+  const wrong = found.parts.filter((check) => !["ok", "unknown"].includes(check.state) && !check.transient).map(titleOf);
   return [
-    head("Health", [at && ["As of ", time(found.at), ". "], wrong.length ? `Problems: ${wrong.join(", ")}` : found.parts.some((one) => one.transient) ? "No problems, but the machine is under high load." : "No problems."], h("a", { href: "#/volumes" }, "Volumes"), choose, command(line)),
+    head("Health", [at && ["As of ", time(found.at), ". "], wrong.length ? `Problems: ${wrong.join(", ")}` : found.parts.some((check) => check.transient) ? "No problems, but the machine is under high load." : "No problems."], h("a", { href: "#/volumes" }, "Volumes"), choose, command(line)),
     h("div", { class: "groups" }, found.parts.map(group)),
   ];
 }

@@ -20,7 +20,7 @@ async function search(view, seen) {
   const turn = ++seen.turn;
   Object.assign(seen, { found: new Map(), searched: 0, count: 0, over: false, fault: null, missing: [] });
   await Promise.resolve(loadCounts()).catch(() => {}); // also loads the nodes
-  await Promise.all(["", ...known.nodes.filter((one) => !one.here).map((one) => one.name)].map((node) => searchNode(view, seen, turn, node)));
+  await Promise.all(["", ...known.nodes.filter((node) => !node.here).map((node) => node.name)].map((node) => searchNode(view, seen, turn, node)));
   if (turn !== seen.turn || view.over) return;
   seen.over = true;
   view.soon();
@@ -35,10 +35,10 @@ async function searchNode(view, seen, turn, node) {
     try {
       const part = await view.get(`v1/search?${new URLSearchParams(query)}`);
       if (turn !== seen.turn || view.over) return;
-      for (const one of part.hits) {
-        const newer = seen.found.get(one.name); // a large log spans several responses
-        const lines = [...one.lines, ...(newer?.lines ?? [])];
-        seen.found.set(one.name, { name: one.name, lines: lines.slice(-HITS), more: one.more || lines.length > HITS });
+      for (const hit of part.hits) {
+        const newer = seen.found.get(hit.name); // a large log spans several responses
+        const lines = [...hit.lines, ...(newer?.lines ?? [])];
+        seen.found.set(hit.name, { name: hit.name, lines: lines.slice(-HITS), more: hit.more || lines.length > HITS });
       }
       seen.searched += part.searched - last.searched;
       seen.count += part.count - last.count;
@@ -77,13 +77,13 @@ function tools(view, seen) {
 function hits({ found, searched, count: all, over, fault, missing }, { find = "", kind = "" }) {
   if (fault) return h("section", { class: "panel", role: "alert" }, nothing(fault.message, fault.hint));
   const more = new URLSearchParams({ ...(find && { find }), ...(kind && { kind }) });
-  const told = over ? `Searched ${many(all, "unit")}: ${found.size ? `matches in ${count(found.size)}` : "no matches"}` : all ? `Searched ${count(searched)} of ${many(all, "unit")} …` : "Searching …";
+  const progress = over ? `Searched ${many(all, "unit")}: ${found.size ? `matches in ${count(found.size)}` : "no matches"}` : all ? `Searched ${count(searched)} of ${many(all, "unit")} …` : "Searching …";
   const newest = [...found.values()].sort((a, b) => b.lines.at(-1).at - a.lines.at(-1).at);
   return [
-    h("p", { class: "small soft", role: "status" }, told, missing.length > 0 && `. Not searched: ${missing.join(", ")}`, found.size > UNITS_MAX && `. Showing the ${UNITS_MAX} units with the latest matches.`),
-    newest.slice(0, UNITS_MAX).map((one) => h("section", { class: "panel", "data-key": one.name, "aria-label": `Matches in ${short(one.name)}` },
-      h("header", {}, h("h2", {}, h("a", { href: linkTo(one.name) }, short(one.name))), one.more && h("a", { class: "small", href: `${linkTo(one.name)}?${more}` }, "All matches")),
-      h("div", { class: "lines wrap" }, one.lines.map((line) => row(one.name, line, find))))),
+    h("p", { class: "small soft", role: "status" }, progress, missing.length > 0 && `. Not searched: ${missing.join(", ")}`, found.size > UNITS_MAX && `. Showing the ${UNITS_MAX} units with the latest matches.`),
+    newest.slice(0, UNITS_MAX).map((hit) => h("section", { class: "panel", "data-key": hit.name, "aria-label": `Matches in ${short(hit.name)}` },
+      h("header", {}, h("h2", {}, h("a", { href: linkTo(hit.name) }, short(hit.name))), hit.more && h("a", { class: "small", href: `${linkTo(hit.name)}?${more}` }, "All matches")),
+      h("div", { class: "lines wrap" }, hit.lines.map((line) => row(hit.name, line, find))))),
     !found.size && over && h("section", { class: "panel" }, nothing("No matching lines.", missing.length ? "" : "All stored output was searched.")),
   ];
 }

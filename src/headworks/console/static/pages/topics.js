@@ -15,7 +15,7 @@ const FOLLOW_MS = 1000;
 const TOPIC_MS = 5000; // the refresh interval of rates and readers
 
 const rate = (number) => (number >= 10 ? count(number) : String(Number(number.toFixed(2))));
-const behind = (topic) => Math.max(0, ...topic.readers.map((one) => one.lag));
+const behind = (topic) => Math.max(0, ...topic.readers.map((entry) => entry.lag));
 
 /** Some lag is normal, so only late or stopped readers are highlighted. */
 function reader({ group, unit, lag, reads, late }) {
@@ -45,9 +45,9 @@ async function list(view) {
   return [title, h("section", { class: "panel wide" }, h("table", { "aria-label": "Topics" },
     h("thead", {}, h("tr", {}, h("th", { "aria-sort": sorts("") }, sort("", "Name")), h("th", { class: "n", "aria-sort": sorts("rate") }, sort("rate", "Records/s")), h("th", { class: "n off" }, "Records"), h("th", { class: "n off" }, "Partitions"),
       h("th", { "aria-sort": sorts("lag") }, sort("lag", "Consumer groups")))),
-    h("tbody", {}, sorted.map((one) => h("tr", { "data-key": one.name }, h("td", {}, h("a", { class: "mono", href: `#/topics/${encodeURIComponent(one.name)}` }, marked(one.name, word)), one.fault && h("p", { class: "bad small" }, one.fault)),
-      h("td", { class: "n" }, rate(one.rate)), h("td", { class: "n off" }, count(one.records)), h("td", { class: "n off" }, count(one.partitions)),
-      h("td", { class: "names" }, one.readers.length ? slowest(one, READERS).map((each) => h("div", {}, reader(each))) : h("span", { class: "soft" }, "none"), others(one, READERS)))))))];
+    h("tbody", {}, sorted.map((topic) => h("tr", { "data-key": topic.name }, h("td", {}, h("a", { class: "mono", href: `#/topics/${encodeURIComponent(topic.name)}` }, marked(topic.name, word)), topic.fault && h("p", { class: "bad small" }, topic.fault)),
+      h("td", { class: "n" }, rate(topic.rate)), h("td", { class: "n off" }, count(topic.records)), h("td", { class: "n off" }, count(topic.partitions)),
+      h("td", { class: "names" }, topic.readers.length ? slowest(topic, READERS).map((each) => h("div", {}, reader(each))) : h("span", { class: "soft" }, "none"), others(topic, READERS)))))))];
 }
 
 /** Load the next page of matching records, or the first with `again`. */
@@ -62,29 +62,29 @@ async function load(view, name, seen, again) {
     if (until) parameters.set("until", until);
   } else if (from) parameters.set("since", seen.since = again ? now() - Number(from) : seen.since);
   try {
-    const found = await view.get(`v1/records/${encodeURIComponent(name)}?${parameters}`);
+    const response = await view.get(`v1/records/${encodeURIComponent(name)}?${parameters}`);
     if (number !== seen.number) return; // the filters have changed meanwhile
-    const total = found.left + found.records.length; // offsets in the topic, unless there is a filter
+    const total = response.left + response.records.length; // offsets in the topic, unless there is a filter
     const passed_s = (performance.now() - seen.at) / 1000;
-    Object.assign(seen, { records: again ? found.records : [...seen.records, ...found.records], cursor: found.cursor, left: found.left, fault: null });
+    Object.assign(seen, { records: again ? response.records : [...seen.records, ...response.records], cursor: response.cursor, left: response.left, fault: null });
     if (again) Object.assign(seen, { rate: passed_s < 10 ? Math.max(0, total - seen.total) / passed_s : null, total, at: performance.now() });
   } catch (fault) {
     if (number === seen.number) seen.fault = fault;
   }
 }
 
-const idOf = (one) => `${one.partition}:${one.offset}`;
+const idOf = (message) => `${message.partition}:${message.offset}`;
 
-function record(name, one, key, chosen) {
-  const cut = one.value !== null && one.size > 4096;
-  const href = `api/v1/records/${encodeURIComponent(name)}/${one.partition}/${one.offset}`;
-  const text = one.value === null ? h("span", { class: "soft" }, "null (tombstone)") : one.base64.includes("value") ? h("span", {}, h("span", { class: "soft" }, "binary "), one.value) : one.value;
-  const binary = one.base64.includes("key");
-  return h("tr", { "data-key": idOf(one), class: chosen === idOf(one) && "chosen" }, h("td", { class: "n off" }, one.partition), h("td", { class: "n off" }, count(one.offset)), h("td", { class: "num" }, time(one.at)),
-    h("td", { class: "mono" }, one.key === null ? h("span", { class: "soft" }, "none") : binary ? `binary ${one.key}` : marked(one.key, key.replaceAll("*", ""))),
-    h("td", { class: "mono value" }, h("details", {}, h("summary", {}, text), one.headers.length > 0 && h("dl", { class: "pairs" }, one.headers.map(([header, value]) => [h("dt", {}, header), h("dd", {}, value)])),
-      h("p", { class: "soft" }, `Partition ${one.partition}, offset ${count(one.offset)}. `, cut && `The first 4 kB of ${bytes(one.size)}. `, h("a", { href, download: "" }, "Download"), " ", h("a", { href: `#/topics/${encodeURIComponent(name)}?at=${idOf(one)}` }, "Link to this record"))),
-      (one.fault || cut) && h("p", { class: "raw soft" }, one.fault ? `Cannot be decoded: ${one.fault}.` : `Truncated; the full value is ${bytes(one.size)}.`, h("a", { class: "button", href, download: "" }, "Raw bytes"))));
+function record(name, message, key, chosen) {
+  const cut = message.value !== null && message.size > 4096;
+  const href = `api/v1/records/${encodeURIComponent(name)}/${message.partition}/${message.offset}`;
+  const text = message.value === null ? h("span", { class: "soft" }, "null (tombstone)") : message.base64.includes("value") ? h("span", {}, h("span", { class: "soft" }, "binary "), message.value) : message.value;
+  const binary = message.base64.includes("key");
+  return h("tr", { "data-key": idOf(message), class: chosen === idOf(message) && "chosen" }, h("td", { class: "n off" }, message.partition), h("td", { class: "n off" }, count(message.offset)), h("td", { class: "num" }, time(message.at)),
+    h("td", { class: "mono" }, message.key === null ? h("span", { class: "soft" }, "none") : binary ? `binary ${message.key}` : marked(message.key, key.replaceAll("*", ""))),
+    h("td", { class: "mono value" }, h("details", {}, h("summary", {}, text), message.headers.length > 0 && h("dl", { class: "pairs" }, message.headers.map(([header, value]) => [h("dt", {}, header), h("dd", {}, value)])),
+      h("p", { class: "soft" }, `Partition ${message.partition}, offset ${count(message.offset)}. `, cut && `The first 4 kB of ${bytes(message.size)}. `, h("a", { href, download: "" }, "Download"), " ", h("a", { href: `#/topics/${encodeURIComponent(name)}?at=${idOf(message)}` }, "Link to this record"))),
+      (message.fault || cut) && h("p", { class: "raw soft" }, message.fault ? `Cannot be decoded: ${message.fault}.` : `Truncated; the full value is ${bytes(message.size)}.`, h("a", { class: "button", href, download: "" }, "Raw bytes"))));
 }
 
 function equivalent(name, { from = "", key = "", where = "", partition = "", since = "", until = "" }) {
@@ -142,7 +142,7 @@ function followed(seen, filtered) {
   return seen.rate > PAGE ? `Showing the latest ${PAGE} of about ${count(seen.rate)} records/s.` : `${rate(seen.rate)} records/s.`;
 }
 
-async function one(view, name) {
+async function topicPage(view, name) {
   view.refresh({ every_s: 10 });
   const seen = view.keep("seen", () => ({ records: [] }));
   const topic = await about(view, name, seen);
@@ -186,5 +186,5 @@ async function around(view, name) {
 }
 
 export function page(view) {
-  return view.args[0] ? one(view, view.args[0]) : list(view);
+  return view.args[0] ? topicPage(view, view.args[0]) : list(view);
 }

@@ -35,9 +35,9 @@ async function instances(view, name) {
   if (!unit) return null;
   const node = unit.startsWith("main/") ? nodeIn(name) : "every";
   const { units } = await view.get(`v1/units?name=${encodeURIComponent(unit)}&brief=1&limit=${INSTANCES_MAX}${node && `&node=${node}`}`);
-  return units.length > 1 && h("nav", { class: "instances", "aria-label": "Instances" }, units.map((one) => {
-    const id = nameOf(one, one.here === false && one.node, true);
-    return h("a", { "data-key": id, href: linkTo(id), title: short(id), "aria-current": id === name && "page", class: look(one.found) }, `.${one.instance}`);
+  return units.length > 1 && h("nav", { class: "instances", "aria-label": "Instances" }, units.map((instance) => {
+    const id = nameOf(instance, instance.here === false && instance.node, true);
+    return h("a", { "data-key": id, href: linkTo(id), title: short(id), "aria-current": id === name && "page", class: look(instance.found) }, `.${instance.instance}`);
   }));
 }
 
@@ -110,12 +110,12 @@ export async function page(view) {
     [detail, why] = await Promise.all([view.get(`v1/units/${at}?brief=1`), view.get(`v1/why/${at}?brief=1`)]);
   } catch (fault) {
     if (fault.code === "node_away") return unknown(name, {}, fault.message);
-    const moved = fault.code === "no_such_unit" && known.nodes.length > 0 && (await namesOf({ filter: withoutNode(name) })).find((one) => one !== name && withoutNode(one) === withoutNode(name));
+    const moved = fault.code === "no_such_unit" && known.nodes.length > 0 && (await namesOf({ filter: withoutNode(name) })).find((other) => other !== name && withoutNode(other) === withoutNode(name));
     if (!moved) throw fault;
     return [h("h1", {}, short(name)), h("section", { class: "panel" }, nothing("This unit is on another node.", h("a", { href: linkTo(moved) }, short(moved))))];
   }
   const node = nodeIn(why.instance);
-  const shown = detail.instances.find((one) => nameOf(one.unit, node, true) === why.instance) ?? detail.instances[0];
+  const shown = detail.instances.find((instance) => nameOf(instance.unit, node, true) === why.instance) ?? detail.instances[0];
   const log = view.keep(`log ${why.instance}`, () => new Log(view, why.instance));
   const side = view.keep("side", () => h("div", { class: "stack" }));
   const usage = view.keep(`usage ${why.instance}`, () => new UsagePanel(view, why.instance));
