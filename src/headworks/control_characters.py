@@ -64,6 +64,6 @@ def json_text(value: object, indent: int | None = None) -> str:
     return spelled_json(json.dumps(value, ensure_ascii=False, indent=indent))
 
 
-def spelled_json(told: str) -> str:
+def spelled_json(encoded: str) -> str:
     """Escape the control characters that remain in encoded JSON."""
-    return _NOT_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", told)
+    return _NOT_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", encoded)

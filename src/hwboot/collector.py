@@ -61,7 +61,7 @@ class Collector:
         self._copies = os.pipe2(os.O_CLOEXEC), os.pipe2(os.O_CLOEXEC)  # for peeking into FIFOs with `tee`
         self._copy_bytes = self._enlarge_copies()
         self._boot_lives = True
-        self._said = b""
+        self._control_input = b""
         self._stuck: set[Pair] = set()
         self._queue = LookQueue(LOOKS_PER_S, WAIT_S_MAX)
         self._written: set[int] = set()  # descriptors with new marks; epoll does not report a blocked write
@@ -185,7 +185,7 @@ class Collector:
                     os.close(os.open(f"/proc/self/fd/{fd}", os.O_WRONLY | os.O_NONBLOCK))
             if self._further:
                 self._further.leave()
-        *lines, self._said = (self._said + data).split(b"\n")
+        *lines, self._control_input = (self._control_input + data).split(b"\n")
         opened, ended = [], []
         for name in map(bytes.decode, lines):
             if name.startswith(ENDED):

@@ -37,7 +37,7 @@ class CollectorClient:
         self._socket: socket.socket | None = None
         self._group = 0  # the process group of the collector and its standby
         self.successor = 0  # the PID of a standby that took over; reparented to boot
-        self._unsaid = self._heard = b""
+        self._unsent = self._received = b""
         self._opened: set[str] = set()  # pairs reported as open that boot has not waited for yet
         self._started_at = 0.0
         self._failures = 0  # consecutive failed starts
@@ -56,7 +56,7 @@ class CollectorClient:
             return
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
-        self._unsaid = self._heard = b""  # it scans the directory at startup
+        self._unsent = self._received = b""  # it scans the directory at startup
         self._started_at = time.monotonic()
         script = os.path.dirname(os.path.abspath(__file__)) + "/collector.py"
         try:
@@ -88,7 +88,7 @@ class CollectorClient:
 
     def announce(self, names: list[str]) -> None:
         """Announce new pairs to the collector."""
-        self._unsaid += b"".join(name.encode() + b"\n" for name in names)
+        self._unsent += b"".join(name.encode() + b"\n" for name in names)
         self._talk()
 
     def hurry(self, name: str) -> None:
@@ -99,10 +99,10 @@ class CollectorClient:
         if not self._socket:
             return
         with suppress(OSError):  # it is busy or has ended
-            if self._unsaid:
-                self._unsaid = self._unsaid[self._socket.send(self._unsaid) :]
+            if self._unsent:
+                self._unsent = self._unsent[self._socket.send(self._unsent) :]
         self._receive()
-        if self._socket and self._waits != bool(self._unsaid):
+        if self._socket and self._waits != bool(self._unsent):
             self._waits = not self._waits
             self._loop.listen(self._socket, self._talk, write=self._waits)
 
@@ -119,7 +119,7 @@ class CollectorClient:
             self._ended(self._socket)
             return
         self._silent = False
-        *lines, self._heard = (self._heard + data).split(b"\n")
+        *lines, self._received = (self._received + data).split(b"\n")
         for name in (line.decode() for line in lines):
             if name.startswith("up "):
                 self._failures = 0

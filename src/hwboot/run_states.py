@@ -65,9 +65,9 @@ class Run:
         self.timer: list[Any] | None = None
         self.ears: dict[str, Any] = {}  # files held open for this run: sockets, pipes, its pidfd
 
-    def step(self, what: str) -> str:
+    def step(self, event: str) -> str:
         """Apply one input, and return the name of the action to perform."""
-        self.state, action = WAY[self.state][INPUTS.index(what)]
+        self.state, action = WAY[self.state][INPUTS.index(event)]
         return action
 
     @property

@@ -255,11 +255,11 @@ class Runs:
         for info in others:
             self._commands.ended(info)
 
-    def feed(self, run: Run, what: str) -> None:
-        if what == "gone" and not self.pipes.taken(run):  # wait until its output has reached the files
-            self.later(run, self.pipes.wait_s(run), self.feed, what)
+    def feed(self, run: Run, event: str) -> None:
+        if event == "gone" and not self.pipes.taken(run):  # wait until its output has reached the files
+            self.later(run, self.pipes.wait_s(run), self.feed, event)
             return
-        if action := run.step(what):
+        if action := run.step(event):
             getattr(self, "_" + action)(run)
 
     def later(self, run: Run, wait_s: float, do: Callable[..., None], *args: Any) -> None:

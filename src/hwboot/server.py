@@ -58,8 +58,8 @@ class Server:
     Two fields are special: `then` lists messages to send after the reply, and `socket` is passed as a descriptor.
     """
 
-    def __init__(self, path: str, loop: Loop, answer: Callable[[Client, dict[str, Any]], dict[str, Any]]) -> None:
-        self._loop, self._answer = loop, answer
+    def __init__(self, path: str, loop: Loop, handler: Callable[[Client, dict[str, Any]], dict[str, Any]]) -> None:
+        self._loop, self._answer = loop, handler
         self._clients: set[Client] = set()
         remove(path)
         self._path, self._socket = path, _listen(path)

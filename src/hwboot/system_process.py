@@ -28,7 +28,7 @@ STEADY_S = 10.0  # a run that became ready and lasted this long resets the failu
 ABORT_S = 2.0  # time for a hung process to dump its stack
 LOG_BYTES_MAX = 1 << 20
 WHY_BYTES = 2000
-SAID_MAX = 10  # consecutive failures that are logged
+LOGGED_MAX = 10  # consecutive failures that are logged
 BACKLOG_S = 1.0
 SYSTEM_SETTINGS: dict[str, Any] = {
     "argv": [], "env": {}, "cwd": "", "grace_s": 10.0,
@@ -120,7 +120,7 @@ class System:
             self.run, self._next = self._next, None
             self._restarts += 1
         elif run is self.run and not self.held:
-            if self._failures < SAID_MAX:
+            if self._failures < LOGGED_MAX:
                 log(f"system process exited: code {run.code}, signal {run.signal}")
             self._restarts += 1
             self._why = self._last_words() or f"exited with code {run.code}, signal {run.signal}"

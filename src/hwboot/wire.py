@@ -68,14 +68,14 @@ def encode(message: dict[str, Any]) -> bytes:
     return _to_json(message).encode() + b"\n"
 
 
-def checked(fields: dict[str, Any], given: Any, what: str) -> dict[str, Any]:
+def checked(fields: dict[str, Any], given: Any, description: str) -> dict[str, Any]:
     """Return the known fields, with defaults for absent or null ones. Wrong types are rejected."""
     if not isinstance(given, dict):
-        raise refused(f"cannot use {what}: expected an object")
+        raise refused(f"cannot use {description}: expected an object")
     values = {name: default if given.get(name) is None else given[name] for name, default in fields.items()}
     for name, default in fields.items():
         if type(values[name]) is not type(default) and not (type(default) is float and type(values[name]) is int):
-            raise refused(f"cannot use {what}: '{name}' must be of type {type(default).__name__}")
+            raise refused(f"cannot use {description}: '{name}' must be of type {type(default).__name__}")
     return values
 
 

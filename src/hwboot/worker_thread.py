@@ -17,11 +17,11 @@ from hwboot.type_hints import Any
 
 class Thread:
     def __init__(self) -> None:
-        self._asked, self._done = _thread.allocate_lock(), _thread.allocate_lock()
-        self._asked.acquire()
+        self._requested, self._done = _thread.allocate_lock(), _thread.allocate_lock()
+        self._requested.acquire()
         self._done.acquire()
         self._goes_on = True
-        self._found: Any = None
+        self._result: Any = None
         _thread.start_new_thread(self._serve, ())
 
     def call(self, do: Callable[..., Any], *args: Any) -> Any:
@@ -32,10 +32,10 @@ class Thread:
         """
         self._do, self._args = do, args
         gc.disable()
-        self._asked.release()
+        self._requested.release()
         self._done.acquire()
         gc.enable()
-        result, self._found = self._found, None
+        result, self._result = self._result, None
         if isinstance(result, Exception):
             raise result
         return result
@@ -50,14 +50,14 @@ class Thread:
     def end(self) -> None:
         """End the thread, which closes the descriptors that only it held."""
         self._goes_on = False
-        self._asked.release()
+        self._requested.release()
 
     def _serve(self) -> None:
-        while self._asked.acquire() and self._goes_on:
+        while self._requested.acquire() and self._goes_on:
             try:
-                self._found = self._do(*self._args)
+                self._result = self._do(*self._args)
             except Exception as error:
-                self._found = error
+                self._result = error
             self._done.release()
 
 

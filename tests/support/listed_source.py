@@ -29,7 +29,7 @@ class ListedDeadLetters(dict[int, str]):
 class ListedSource:
     """`Source` with one partition, of which it gives `at_once` records at a time. It sets `over` after the last."""
 
-    name, lost, doubt = "listed", 0, ""
+    name, lost, warning = "listed", 0, ""
 
     def __init__(self, values: Sequence[Any], at_once: int = 1000) -> None:
         self.records = [_record(value)._replace(offset=offset) for offset, value in enumerate(values)]

@@ -83,13 +83,15 @@ class Client:
         node: str | None = None,
     ) -> None:
         self.home, self.node = Path(home), node
-        self._read_s, self._away_s, self._tell = read_s, away_s, tell
+        self._read_s, self._outage_s, self._notify = read_s, away_s, tell
 
     def with_nodes_of(self, names: Iterable[str]) -> Client:
         """Return a client that also covers the nodes of these instances."""
         nodes = {split_node(name)[1] for name in names} - {""}
         return (
-            Client(self.home, read_s=self._read_s, away_s=self._away_s, tell=self._tell, node=EVERY) if nodes else self
+            Client(self.home, read_s=self._read_s, away_s=self._outage_s, tell=self._notify, node=EVERY)
+            if nodes
+            else self
         )
 
     def at_once(self) -> Client:
@@ -126,7 +128,7 @@ class Client:
         self, method: str, target: str, body: bytes | None = None, *, timeout_s: float | None = None
     ) -> tuple[int, bytes]:
         """Return the status and body of a request. If it may have taken effect, it is retried only if idempotent."""
-        patience, path = SystemWait(self.home, self._away_s, self._tell), str(self.home / Layout.SYSTEM_SOCKET)
+        patience, path = SystemWait(self.home, self._outage_s, self._notify), str(self.home / Layout.SYSTEM_SOCKET)
         read_s = timeout_s or self._read_s
         while True:
             try:
@@ -180,7 +182,7 @@ class Client:
         try:
             response = self.fetch(Units, "GET", "/v1/units", names=1)
         except Unavailable:
-            if self._away_s:
+            if self._outage_s:
                 raise
             response = self.units()
         return response.get("names") or [name_of(unit) for unit in response["units"]]
@@ -416,7 +418,7 @@ class SystemWait:
     """Waits up to `away_s` for an unavailable system process, and calls `tell` once if the wait is long."""
 
     def __init__(self, home: Path, away_s: float, tell: Callable[[Unavailable], object]) -> None:
-        self._home, self._away_s, self._tell = home, away_s, tell
+        self._home, self._outage_s, self._notify = home, away_s, tell
         self._began = time.monotonic()
         self._has_reported = False
         self.over = False  # the wait has ended with an error
@@ -439,11 +441,11 @@ class SystemWait:
         return True
 
     def _wait(self, reason: Unavailable, may_recover: bool) -> None:
-        wait_s = max(self._away_s, SHORT_S if reason.detail.get("soon") else 0.0)
+        wait_s = max(self._outage_s, SHORT_S if reason.detail.get("soon") else 0.0)
         waited_s = time.monotonic() - self._began
         if not may_recover or waited_s >= wait_s:
             self.over = True
             raise reason from None
         if waited_s >= TELL_S and not self._has_reported:
             self._has_reported = True
-            self._tell(reason)
+            self._notify(reason)

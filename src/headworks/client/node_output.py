@@ -185,10 +185,10 @@ class AllFollower:
     def __init__(
         self, own: Follower | None, identity: Identity, sources: Sequence[Source], filters: Wanted, tell: Tell
     ) -> None:
-        self._own, self._identity, self._wanted, self._tell = own, identity, {**filters, "follow": True}, tell
+        self._own, self._identity, self._wanted, self._notify = own, identity, {**filters, "follow": True}, tell
         self._newest = dict[str, int]()  # by instance: the offset of its last line
         self._last_at = dict[str, float]()  # by node: the time of its last line
-        self._found = SimpleQueue[NodeOutput]()  # reconnected nodes
+        self._reconnected = SimpleQueue[NodeOutput]()  # reconnected nodes
         self._is_closed = False
         self._ready = select.epoll()  # covers all streams
         self._opened, failed = open_all(identity, sources, self._wanted)
@@ -206,11 +206,11 @@ class AllFollower:
     def lines(self) -> list[Line]:
         """The lines received since the last call."""
         received = [] if self._own is None else self._own.lines()
-        while not self._found.empty():
-            output = self._found.get()
+        while not self._reconnected.empty():
+            output = self._reconnected.get()
             self._opened.append(output)
             self._ready.register(output.fileno(), select.EPOLLIN)
-            self._tell(f"{output.source.node.name} is reachable again")
+            self._notify(f"{output.source.node.name} is reachable again")
         for output in list(self._opened):
             try:
                 received += filter(self._is_new, output.lines())
@@ -241,7 +241,7 @@ class AllFollower:
             self._lose(output.source, error)
 
     def _lose(self, source: Source, error: Error) -> None:
-        self._tell(f"{error.message}; its logs will resume when it is reachable")
+        self._notify(f"{error.message}; its logs will resume when it is reachable")
         Thread(target=self._find_again, args=(source,), daemon=True).start()
 
     def _find_again(self, source: Source) -> None:
@@ -251,7 +251,7 @@ class AllFollower:
             since = self._last_at.get(source.node.name)
             resume = {"tail": 0} if since is None else {"tail": None, "since": since}
             with suppress(Error):
-                self._found.put(NodeOutput(self._identity, source, {**self._wanted, **resume}))
+                self._reconnected.put(NodeOutput(self._identity, source, {**self._wanted, **resume}))
                 return
 
     def wait(self, timeout_s: float) -> None:

@@ -287,14 +287,14 @@ class ProgramFinder:
     """A caching `find_program` for a batch of units: it searches each PATH once per program."""
 
     def __init__(self) -> None:
-        self._found: dict[tuple[str, str], str] = {}
+        self._resolved: dict[tuple[str, str], str] = {}
 
     def __call__(self, name: str, directory: str, path: str) -> str:
         if "/" in name:
             return find_program(name, directory, path)
-        if (name, path) not in self._found:
-            self._found[name, path] = find_program(name, directory, path)
-        return self._found[name, path]
+        if (name, path) not in self._resolved:
+            self._resolved[name, path] = find_program(name, directory, path)
+        return self._resolved[name, path]
 
 
 @lru_cache(maxsize=64)

@@ -56,12 +56,12 @@ def generate_secret(home: str | Path, name: str) -> None:
             file.write(os.urandom(GENERATED_BYTES).hex().encode())
 
 
-def read_password(path: Path, what: str) -> str | None:
+def read_password(path: Path, description: str) -> str | None:
     """Like `read_text`, but strip the blank lines that editors leave after a single-line value.
 
     A multi-line value keeps them: a blank line is the only way to end it with a newline, which OpenSSH keys require.
     """
-    text = read_text(path, what)
+    text = read_text(path, description)
     if text is None:
         return None
     line = _EMPTY_LINES.sub("", text)

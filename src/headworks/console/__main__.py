@@ -23,7 +23,7 @@ from headworks.console.settings import Settings
 from headworks.errors import Error
 from headworks.sd_notify import Notify
 
-AWAY_S = 10.0  # how long to wait for a system process that is being replaced
+OUTAGE_S = 10.0  # how long to wait for a system process that is being replaced
 THREADS = 64  # concurrent API calls; some block until a request completes
 
 
@@ -36,7 +36,7 @@ async def main(home: Path, settings: Settings) -> None:
     listener = listen(home, settings.listen)
     host, port = listener.getsockname()[:2]
     hosts = OwnHosts(settings, bracketed(host), port)
-    application = Application(Client(home, away_s=AWAY_S), settings)
+    application = Application(Client(home, away_s=OUTAGE_S), settings)
     server = Server(Guard(application.asgi(), settings, hosts))
     await server.listen(listener)
     notify.send("READY=1")

@@ -47,7 +47,7 @@ class Tab:
     def __init__(self, socket: WebSocket, changes: Changes, hello: dict[str, Any]) -> None:
         self._socket, self._changes, self._hello = socket, changes, hello
         self.wake = asyncio.Event()
-        self._has_asked = asyncio.Event()  # the user is waiting, so skip batching
+        self._has_request = asyncio.Event()  # the user is waiting, so skip batching
         self._units: set[str] | None = set()  # changed units; None if there is no update
         self._events: deque[msgspec.Raw] = deque(maxlen=EVENTS_MAX)
         self._lost = 0
@@ -98,20 +98,20 @@ class Tab:
 
     def _take(self, text: str) -> None:
         try:
-            wanted = msgspec.json.decode(text, type=Wanted)
-            if wanted.rows is None:
+            subscription = msgspec.json.decode(text, type=Wanted)
+            if subscription.rows is None:
                 self._rows = None
-            elif wanted.rows is not UNSET:
+            elif subscription.rows is not UNSET:
                 self._rows = self._rows or ShownRows()
-                self._rows.show(wanted.rows)
+                self._rows.show(subscription.rows)
                 self._changes.rows_wanted.set()
-                self._has_asked.set()
+                self._has_request.set()
                 self.wake.set()
         except (msgspec.DecodeError, Refused):
             return  # from a newer page, which will reload
-        if wanted.follow is not UNSET:
+        if subscription.follow is not UNSET:
             self._output = {}
-            self._changes.output.follow(self, wanted.follow)
+            self._changes.output.follow(self, subscription.follow)
 
     async def _send_all(self) -> None:
         try:
@@ -120,13 +120,13 @@ class Tab:
                 for message in self._updates():
                     await self._send(message)
                 if await _within(self.wake, BEAT_S):
-                    await _within(self._has_asked, self._changes.together_s)
+                    await _within(self._has_request, self._changes.together_s)
         except (TimeoutError, WebSocketDisconnect, RuntimeError, OSError):
             await self._hang_up()
 
     def _updates(self) -> list[dict[str, Any]]:
         self.wake.clear()
-        self._has_asked.clear()
+        self._has_request.clear()
         began = time.perf_counter()
         updates = self._unit_updates() if self._changes.is_known else []
         self._changes.note_cost(time.perf_counter() - began)

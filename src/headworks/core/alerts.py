@@ -47,12 +47,12 @@ class Findings(Struct, frozen=True):
 
 
 def judge(
-    alerts: Mapping[str, Alert], found: Findings, memory: Memory, settings: AlertSettings, now: Now
+    alerts: Mapping[str, Alert], findings: Findings, memory: Memory, settings: AlertSettings, now: Now
 ) -> AlertsSeen | None:
     """Return the alerts to raise, repeat and resolve, or None if there are none."""
     raised, repeated, solved = list[Alert](), list[Problem](), dict[str, str]()
     memory.final.clear()
-    for problem in found.problems:
+    for problem in findings.problems:
         if problem.final:
             memory.final.add(problem.about)
         memory.well.pop(problem.about, None)
@@ -64,7 +64,7 @@ def judge(
                 raised.append(Alert(problem, now.wall - (now.steady - since), now.wall, now.wall))
         elif not alert.is_acknowledged(problem) and _remind_in_s(alert, settings, now) <= 0:
             repeated.append(problem)
-    for about, reason in found.well.items():
+    for about, reason in findings.well.items():
         if now.steady - memory.well.setdefault(about, now.steady) >= settings.after_s:
             memory.wrong.pop(about, None)
             del memory.well[about]

@@ -72,7 +72,7 @@ def use_spec(draft: Draft, spec: PlatformSpec, now: Now) -> None:
     draft.pools = pools.counted(draft)
     draft.touched.update(pools.with_turn(draft))
     draft.writes.update({PLATFORM_KEY, *(spec_key(name) for name in changed)})
-    wanted = {instance.unit for instance in draft.instances.values() if instance.up}
+    desired_up = {instance.unit for instance in draft.instances.values() if instance.up}
     free = {instance.unit for instance in draft.instances.values() if not instance.held}
     held = {instance.unit for instance in draft.instances.values()} - free
     paused = next(
@@ -80,7 +80,7 @@ def use_spec(draft: Draft, spec: PlatformSpec, now: Now) -> None:
     )
     for name in sorted(changed & new.keys()):
         unit = new[name]
-        up = unit.kind == "service" and name in wanted  # added instances inherit the unit's `up` and `held`
+        up = unit.kind == "service" and name in desired_up  # added instances inherit the unit's `up` and `held`
         for instance_name in unit.instance_names():
             if instance_name not in draft.instances:
                 if number := draft.retired.pop(instance_name, 0):

@@ -42,10 +42,12 @@ def excess_bytes(used: int, limit: int) -> int:
     return max(0, used - int(limit * END_SHARE)) if used > limit * BEGIN_SHARE else 0
 
 
-def to_remove(found: Iterable[Removable], excess: int) -> list[Removable]:
+def to_remove(candidates: Iterable[Removable], excess: int) -> list[Removable]:
     """Select candidates, in order, until `excess` bytes are freed."""
     chosen = []
-    for candidate in sorted(found, key=lambda candidate: (ORDER.index(candidate.kind), candidate.at, candidate.path)):
+    for candidate in sorted(
+        candidates, key=lambda candidate: (ORDER.index(candidate.kind), candidate.at, candidate.path)
+    ):
         if excess <= 0:
             break
         chosen.append(candidate)

@@ -249,9 +249,9 @@ def rerun_input(run: Run) -> dict[str, Any]:
     return data
 
 
-def without(starts: tuple[Start, ...], one: Start) -> tuple[Start, ...]:
-    """Return `starts` without the first occurrence of `one`."""
-    index = starts.index(one)
+def without(starts: tuple[Start, ...], removed: Start) -> tuple[Start, ...]:
+    """Return `starts` without the first occurrence of `removed`."""
+    index = starts.index(removed)
     return (*starts[:index], *starts[index + 1 :])
 
 

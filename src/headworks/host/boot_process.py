@@ -225,7 +225,7 @@ class BootStart:
         boot_argv(home)  # raises if boot is not installed
         self._home, self._pid = home, 0
         log = Path(home) / Layout.BOOT_LOG
-        self._said_before = log.stat().st_size if log.exists() else 0
+        self._log_start = log.stat().st_size if log.exists() else 0
         self._turn = os.open(Path(home) / Layout.BOOT_STARTING, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
         fcntl.flock(self._turn, fcntl.LOCK_EX)  # a second boot that starts late would outlive a `down` of the first
         try:
@@ -244,7 +244,7 @@ class BootStart:
         try:
             if self._reply is not None and not self._pid:
                 return self._reply
-            return _wait_for_hello(self._home, self._pid, self._said_before)
+            return _wait_for_hello(self._home, self._pid, self._log_start)
         finally:
             os.close(self._turn)
 

@@ -55,8 +55,8 @@ class Clock:
     """The two clocks of this process."""
 
     def __init__(self, offset_s: float | None = None, timeline: Timeline | None = None) -> None:
-        self._told_s = time.time() - time.monotonic()
-        self._offset_s = self._told_s if offset_s is None else offset_s
+        self._reported_offset_s = time.time() - time.monotonic()
+        self._offset_s = self._reported_offset_s if offset_s is None else offset_s
         self._timeline, self._assessed_s = timeline, math.inf
         self._settles_at, self._is_stale = 0.0, False
         self._false_gap: tuple[float, float] | None = None
@@ -94,7 +94,7 @@ class Clock:
     def jumped_s(self) -> float:
         """How far the wall clock has been stepped since the last call."""
         offset_s = time.time() - time.monotonic()
-        before, self._told_s = self._told_s, offset_s
+        before, self._reported_offset_s = self._reported_offset_s, offset_s
         return offset_s - before
 
     def steady_of(self, wall: float) -> float:

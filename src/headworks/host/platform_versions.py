@@ -204,20 +204,20 @@ def broken_version(home: str | Path) -> str:
     return ""
 
 
-def needed(found: Versions, started_at: list[float]) -> set[str]:
+def needed(installed: Versions, started_at: list[float]) -> set[str]:
     """The names of the versions whose environments must be kept.
 
     `started_at` holds the start times of all live runs, which import modules from the environment they started with.
     """
     good = sorted(
-        (version for version in found.versions if version.state == "good"), key=lambda version: -version.proved_at
+        (version for version in installed.versions if version.state == "good"), key=lambda version: -version.proved_at
     )
-    keep = {found.current, *(version.number for version in good[: KEPT + 1])}
-    keep |= {version.number for version in found.versions if version.state == "trial"}
-    for version in found.versions:
+    keep = {installed.current, *(version.number for version in good[: KEPT + 1])}
+    keep |= {version.number for version in installed.versions if version.state == "trial"}
+    for version in installed.versions:
         if any(version.at <= at <= (version.ended_at or time.time()) for at in started_at):
             keep.add(version.number)
-    return {version.name for version in found.versions if version.number in keep}
+    return {version.name for version in installed.versions if version.number in keep}
 
 
 def environment(home: str | Path, version: Version) -> Path:
@@ -226,28 +226,28 @@ def environment(home: str | Path, version: Version) -> Path:
     return Path(python).parent.parent
 
 
-def history(found: Versions) -> list[dict[str, Any]]:
+def history(installed: Versions) -> list[dict[str, Any]]:
     """The versions as releases of the app `headworks`, as `hw releases` shows them."""
     labels = {"trial": "upgrading", "good": "released", "rejected": "rolled back", "removed": "released"}
     return [
         {
             "number": entry.number, "name": entry.name, "digest": "", "source": entry.source, "by": entry.by,
             "at": entry.at,
-            "state": "current" if entry.number == found.current and entry.state == "good" else labels[entry.state],
-            "reason": entry.reason, "ended_at": entry.ended_at, "in_use": entry.number == found.current,
+            "state": "current" if entry.number == installed.current and entry.state == "good" else labels[entry.state],
+            "reason": entry.reason, "ended_at": entry.ended_at, "in_use": entry.number == installed.current,
         }
-        for entry in found.versions
+        for entry in installed.versions
     ]  # fmt: skip
 
 
-def note(found: Versions | None) -> str:
+def note(installed: Versions | None) -> str:
     """A note on a trial in progress or a rollback, or an empty string."""
-    current = found.get(found.current) if found is not None else None
-    if found is None or current is None:
+    current = installed.get(installed.current) if installed is not None else None
+    if installed is None or current is None:
         return ""
     if current.state == "trial":
         return f"Headworks {current.name} is in its trial period and will be rolled back if it fails"
-    if (rejected := found.rejected) is not None:
+    if (rejected := installed.rejected) is not None:
         return f"Headworks {rejected.name} failed and was rolled back to {current.name}: {last_line(rejected.reason)}"
     return ""
 

@@ -42,9 +42,9 @@ def is_placed_singly(node: NodeChoice | None, instances: int | None, concurrency
     return instances is not None and concurrency is None and not (node is not None and node.every)
 
 
-def same_placement(one: NodeChoice | None, other: NodeChoice | None) -> bool:
+def same_placement(first: NodeChoice | None, other: NodeChoice | None) -> bool:
     """Whether two units are guaranteed to run on the same nodes."""
-    return one == other and not may_move(one)
+    return first == other and not may_move(first)
 
 
 class Needs(msgspec.Struct, frozen=True):

@@ -110,9 +110,9 @@ _SEVERITY = {"starting": 1, "stopping": 1, "waiting": 1, "skipped": 1, "ready": 
 _SEVERITY["inactive"] = _SEVERITY["offline"] = 3
 
 
-def severity(found: str) -> int:
+def severity(actual: str) -> int:
     """A sort key that puts worse states first."""
-    return _SEVERITY.get(found, 0)
+    return _SEVERITY.get(actual, 0)
 
 
 # The values of `sort`. Ties are ordered by name.

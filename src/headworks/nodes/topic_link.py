@@ -61,7 +61,7 @@ class TopicLink:
         self._tasks: set[asyncio.Task[None]] = set()
         self._strangers: dict[asyncio.Task[None], None] = {}  # unauthenticated, oldest first
         self._callers: dict[asyncio.StreamWriter, tuple[str, str, BrokerUser | None]] = {}  # see `_is_member`
-        self._told = ""
+        self._last_logged = ""
 
     def refresh(self) -> None:
         """Reload the settings, and disconnect nodes that were removed or whose permissions have changed."""
@@ -107,8 +107,8 @@ class TopicLink:
 
     def _log_change(self, text: str) -> None:
         """Log only changes, because clients retry many times a second."""
-        if text != self._told:
-            self._told = text
+        if text != self._last_logged:
+            self._last_logged = text
             with suppress(OSError):
                 print(text, file=sys.stderr, flush=True)
 

@@ -51,7 +51,7 @@ class Mail:
 
     def leave_out(self, addresses: Collection[str]) -> None:
         """Skip recipients that already have the mail."""
-        self.pending = [one for one in self.pending if one not in addresses]
+        self.pending = [address for address in self.pending if address not in addresses]
 
     def send(self, timeout_s: float) -> None:
         """Make one attempt for the pending recipients."""
@@ -105,9 +105,9 @@ class Mail:
     def _refuse(self, refused: dict[str, tuple[int, bytes]]) -> NoReturn:
         """Report the rejected recipients, and limit the next attempt to them."""
         self.pending = list(refused)
-        told = "; ".join(f"{name}: {_reply_text(*answer)}" for name, answer in refused.items())
+        reasons = "; ".join(f"{name}: {_reply_text(*reply)}" for name, reply in refused.items())
         again = any(400 <= code < 500 for code, _ in refused.values())
-        raise Undelivered(f"{self._server.host} rejected recipients: {told}", again=again)
+        raise Undelivered(f"{self._server.host} rejected recipients: {reasons}", again=again)
 
 
 def _log_in(connection: smtplib.SMTP, user: str, password: str) -> None:
@@ -136,5 +136,5 @@ def _base64(*fields: str) -> str:
 
 
 def _reply_text(code: int, text: bytes | str) -> str:
-    said = text.decode("utf-8", "replace") if isinstance(text, bytes) else text
-    return f"{code} {' '.join(said.split())}"[:300]
+    reply = text.decode("utf-8", "replace") if isinstance(text, bytes) else text
+    return f"{code} {' '.join(reply.split())}"[:300]

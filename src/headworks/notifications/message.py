@@ -81,7 +81,7 @@ def alert_of(
             events.setdefault(instance_of(str(event.get("about", ""))), []).append(record)
         else:
             others.setdefault(str(record.get("topic", "")), []).append(record)
-    items = [_of_events(found, home) for found in events.values()] + [_of_data(*one) for one in others.items()]
+    items = [_of_events(matched, home) for matched in events.values()] + [_of_data(*entry) for entry in others.items()]
     items = items or list(otherwise)
     subject = items[0].title + (f", and {len(items) - 1} more" if len(items) > 1 else "")
     subject = f"[{platform}@{host}] {' '.join(subject.split())}"
@@ -100,10 +100,12 @@ def _of_events(records: Sequence[Record], home: str) -> Item:
     """Summarize one unit. Several events of one run, such as `RunFailed` and `GaveUp`, count once."""
     newest = records[-1]
     event = newest["value"]
-    data = next((found for one in reversed(records) if (found := one["value"].get("data") or {}).get("run")), {})
+    data = next(
+        (matched for entry in reversed(records) if (matched := entry["value"].get("data") or {}).get("run")), {}
+    )
     about, run = str(event.get("about", "")), str(data.get("run") or "")
-    runs = {one["value"].get("data", {}).get("run") for one in records} - {None}
-    output: list[Any] = next((one["output"] for one in reversed(records) if one.get("output")), [])
+    runs = {entry["value"].get("data", {}).get("run") for entry in records} - {None}
+    output: list[Any] = next((entry["output"] for entry in reversed(records) if entry.get("output")), [])
     kind = str(event["kind"])
     of_health = kind.startswith("Health") or (kind in ALERTS and ":" in about)
     of_unit = "/" in about and not of_health  # else it is about a request or the platform
@@ -113,7 +115,9 @@ def _of_events(records: Sequence[Record], home: str) -> Item:
         commands = [f"hw node ls{more}"]
     advice = event.get("data") or {}
     if kind in ALERTS and advice.get("command"):
-        commands = [_tame(f"{advice['command']}{more}" if advice["command"].startswith("hw ") else advice["command"])]
+        commands = [
+            _sanitized(f"{advice['command']}{more}" if advice["command"].startswith("hw ") else advice["command"])
+        ]
     if kind in OPEN_ALERTS and not advice.get("by"):
         commands.append(f"hw alert ack {shlex.quote(short(about))}{more}")
     return Item(
@@ -125,15 +129,17 @@ def _of_events(records: Sequence[Record], home: str) -> Item:
         code=data.get("code"),
         signal=data.get("signal"),
         count=len(runs) or len(records),
-        output=[] if kind in ALERTS - OPEN_ALERTS else [_tame(last_state(str(line))) for line in output[-LINES_MAX:]],
+        output=[]
+        if kind in ALERTS - OPEN_ALERTS
+        else [_sanitized(last_state(str(line))) for line in output[-LINES_MAX:]],
         commands=commands,
-        fix=_tame(str(advice.get("fix", ""))) if kind in OPEN_ALERTS else "",
+        fix=_sanitized(str(advice.get("fix", ""))) if kind in OPEN_ALERTS else "",
     )
 
 
 def title_of(event: Mapping[str, Any]) -> str:
     """`backup failed: exited with status 1`."""
-    text, about = _tame(str(event.get("text", ""))), short(str(event.get("about", "")))
+    text, about = _sanitized(str(event.get("text", ""))), short(str(event.get("about", "")))
     word = WORDS.get(str(event["kind"]))
     if word is not None and (start := _START.match(text)):
         return f"{about} {word}: {text[start.end() :]}"
@@ -147,11 +153,13 @@ def _of_data(topic: str, records: Sequence[Record]) -> Item:
     """Summarize files, or the records of a user's topic."""
     many = len(records)
     if not topic:
-        title, shown = f"{many} file{'s' if many > 1 else ''}", [one.get("file", one) for one in records]
+        title, shown = f"{many} file{'s' if many > 1 else ''}", [entry.get("file", entry) for entry in records]
     else:
-        title, shown = f"{many} record{'s' if many > 1 else ''} from {topic}", [one.get("value") for one in records]
-    lines = [one if isinstance(one, str) else msgspec.json.encode(one).decode() for one in shown[-LINES_MAX:]]
-    return Item(title, at=float(records[-1].get("time") or 0.0), count=many, output=[_tame(line) for line in lines])
+        title, shown = f"{many} record{'s' if many > 1 else ''} from {topic}", [entry.get("value") for entry in records]
+    lines = [entry if isinstance(entry, str) else msgspec.json.encode(entry).decode() for entry in shown[-LINES_MAX:]]
+    return Item(
+        title, at=float(records[-1].get("time") or 0.0), count=many, output=[_sanitized(line) for line in lines]
+    )
 
 
 def text_of(alert: Alert) -> str:
@@ -200,6 +208,6 @@ def _shorten(alert: Alert, items_max: int, lines_max: int) -> Alert:
     return msgspec.structs.replace(alert, items=items, more=alert.more + len(alert.items) - len(items))
 
 
-def _tame(text: str) -> str:
+def _sanitized(text: str) -> str:
     """One line without colours and control characters."""
     return one_line(plain(without_controls(text)))[:LINE_CHARACTERS_MAX]

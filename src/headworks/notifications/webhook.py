@@ -120,8 +120,8 @@ class Webhook:
             reason = error.reason if isinstance(error, URLError) else error
             if isinstance(reason, ssl.SSLCertVerificationError):
                 raise untrusted(self._host, reason) from None
-            told = getattr(reason, "strerror", None) or str(reason) or type(reason).__name__
-            raise Undelivered(f"cannot reach {self._host}: {told}", again=True) from None
+            cause = getattr(reason, "strerror", None) or str(reason) or type(reason).__name__
+            raise Undelivered(f"cannot reach {self._host}: {cause}", again=True) from None
 
     def _refused(self, error: HTTPError) -> Undelivered:
         if 300 <= error.code < 400:
@@ -130,12 +130,12 @@ class Webhook:
                 hint="use the new URL; redirects are not followed",
             )
         try:
-            said = " ".join(error.read(ANSWER_BYTES_MAX).decode("utf-8", "replace").split())
+            excerpt = " ".join(error.read(ANSWER_BYTES_MAX).decode("utf-8", "replace").split())
         except (OSError, HTTPException):
-            said = ""
+            excerpt = ""
         after = error.headers.get("Retry-After", "")
         return Undelivered(
-            f"{self._host} returned HTTP {error.code} {said or error.reason}".rstrip(),
+            f"{self._host} returned HTTP {error.code} {excerpt or error.reason}".rstrip(),
             again=error.code >= 500 or error.code in TEMPORARY,
             wait_s=min(WAIT_S_MAX, float(after)) if after.isdecimal() else 0.0,
         )

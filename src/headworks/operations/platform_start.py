@@ -115,9 +115,9 @@ def _see_that_there_is_room(home: Path) -> None:
 class EarlyBoot:
     """The boot process of a new home, started in the background. `begin` returns None for an existing home."""
 
-    def __init__(self, home: Path, made: list[Path]) -> None:
+    def __init__(self, home: Path, created: list[Path]) -> None:
         self._home = home
-        self._made = made
+        self._made = created
         self._start: BootStart | None = None
         with suppress(Error):  # `start` retries and reports the error
             self._start = begin_boot(home)
@@ -125,13 +125,13 @@ class EarlyBoot:
     @classmethod
     def begin(cls, home: Path) -> EarlyBoot | None:
         """Create the home and start its boot process. Only the command that created `runtime` may remove it again."""
-        made = [directory for directory in (home, *home.parents) if not directory.exists()]
+        created = [directory for directory in (home, *home.parents) if not directory.exists()]
         try:
             home.mkdir(mode=home_mode(), parents=True, exist_ok=True)
             (home / Layout.RUNTIME).mkdir(mode=0o755)
         except OSError:
             return None  # it exists, or `start` will report why it cannot be created
-        return cls(home, made)
+        return cls(home, created)
 
     def join(self) -> int | None:
         """Wait for the boot process and return the number of this platform start, or None if it failed to start."""

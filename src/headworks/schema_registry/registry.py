@@ -101,15 +101,15 @@ class Registry:
 
     # --- queries
 
-    def schema(self, asked: Mapping[str, Any]) -> Schema:
+    def schema(self, request: Mapping[str, Any]) -> Schema:
         """Parse the schema in a request or a stored record."""
-        kind, text = asked.get("schemaType") or AVRO, asked.get("schema")
+        kind, text = request.get("schemaType") or AVRO, request.get("schema")
         if kind not in KINDS:
             raise InvalidSchema(f"schema type {kind} is not supported; use one of {', '.join(KINDS)}")
         if not isinstance(text, str):
             raise InvalidSchema("the string field `schema` is required")
         references, used = [], list[Schema]()
-        for item in asked.get("references") or ():
+        for item in request.get("references") or ():
             reference = Reference(str(item["name"]), str(item["subject"]), int(item["version"]))
             version = self.subjects.get(reference.subject, {}).get(reference.version)
             if version is None:

@@ -70,8 +70,8 @@ class AlertRule:
         self.restore()
 
     @property
-    def doubt(self) -> str:
-        return "; ".join(filter(None, (self._sql.doubt, str(self._notices))))
+    def warning(self) -> str:
+        return "; ".join(filter(None, (self._sql.warning, str(self._notices))))
 
     def restore(self) -> None:
         """Continue from the contents of the store."""

@@ -73,7 +73,7 @@ class CaptureSource:
     _encoder: RecordEncoder  # set by a snapshot, or by the message that precedes the first change
 
     def __init__(self, route: Route) -> None:
-        self._route, self.name, self.doubt = route, route.source.name, ""
+        self._route, self.name, self.warning = route, route.source.name, ""
         self._database = PostgresqlReader(route.source.place)
         self._catalog = CaptureCatalog(self._database, self.name)
         self._connection = ReplicationConnection(route.source.place, route.stopping)
@@ -97,11 +97,11 @@ class CaptureSource:
         self._database.connect()
         self._catalog.check_server()
         self._table = self._catalog.describe()
-        self._slot, self.doubt = self._catalog.slot(self._cursor.slot), ""
+        self._slot, self.warning = self._catalog.slot(self._cursor.slot), ""
         if slot := self._slot:
             self._is_position_due |= slot.retained_bytes > min(IDLE_BYTES_MAX, slot.retained_bytes_max // 4)
             if slot.retained_bytes > slot.retained_bytes_max // 2:
-                self.doubt = (
+                self.warning = (
                     f"the replication slot of {self.name} retains over half of max_slot_wal_keep_size; "
                     "the stage is behind, or a transaction has been open for long"
                 )

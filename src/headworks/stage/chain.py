@@ -80,20 +80,20 @@ class Handover:
     def _resumed(self, readers: Sequence[Reader]) -> Step:
         return chain_steps.renoted(self._read_state(), readers, JOINING)
 
-    def announce(self, topic: str, found: Notes) -> None:
+    def announce(self, topic: str, leaving: Notes) -> None:
         """Write this stage's notes in a topic that it is leaving. The target must then be reopened."""
         reader = Reader(self._group, topic)
 
         def step() -> Step:
-            current = stable_notes(self._client, reader, list(found))
+            current = stable_notes(self._client, reader, list(leaving))
             if of_kind(current, PAUSED) or not of_kind(current, *READING):
                 raise Unavailable(f"another stage has paused this stage in {topic}")
-            return {reader: found}
+            return {reader: leaving}
 
         if self._about.wiring():
             self._commit([transaction_of(self._group, ALL)], step)
             return
-        for number, noted in found.items():  # no chain, and an external cluster may not allow transactions
+        for number, noted in leaving.items():  # no chain, and an external cluster may not allow transactions
             text = notes.text(noted._replace(kind=LEFT) if noted.kind == PAUSED else noted)
             self._client.commit_offsets(self._group, {(topic, number): noted.offset}, text)
 

@@ -81,7 +81,9 @@ class Delivery:
         self._looked_at = 0.0
         self._busy_since: float | None = None  # None between two attempts
         self._is_resumed = False  # source and target agree on the position
-        self._buried: set[tuple[int, int]] = set()  # dead-lettered from the current batch, which may be partly retried
+        self._dead_lettered: set[tuple[int, int]] = (
+            set()
+        )  # dead-lettered from the current batch, which may be partly retried
         self._records_max = float("inf")  # of one write
         self._blocked_at: dict[int, Position] | None = None  # the stored positions when a write failed
         self._storing_node = StoringNode()
@@ -95,13 +97,13 @@ class Delivery:
             self.delay_s += ends.source.interval_s
 
     @property
-    def doubt(self) -> str:
+    def warning(self) -> str:
         """A warning about the source, the query or the target; usually empty."""
         if (since := self._busy_since) is not None and time.monotonic() - since > STALLED_S:
             causes = "a table may be locked, a program may be hung, or the network may be slow"
             return f"{self.name}: a step has taken over {STALLED_S:.0f} s; {causes}"
-        doubts = (self._source.doubt, getattr(self._source, "time_doubt", ""), self._transform.doubt)
-        return "; ".join(filter(None, (*doubts, getattr(self._target, "doubt", ""))))
+        warnings = (self._source.warning, getattr(self._source, "time_warning", ""), self._transform.warning)
+        return "; ".join(filter(None, (*warnings, getattr(self._target, "warning", ""))))
 
     @property
     def alarms(self) -> Alarms | None:
@@ -192,7 +194,7 @@ class Delivery:
         if batches:
             with self._writing():
                 self._deliver_all(batches)
-            self._buried.clear()
+            self._dead_lettered.clear()
             self._places |= {batch.partition: batch.following for batch in batches}
         self._write_due()
         self._acknowledge(self._target.written)
@@ -380,12 +382,12 @@ class Delivery:
 
     def _dead_letter(self, partition: int, failures: Sequence[tuple[Record, str]]) -> None:
         """Store, count and log records that cannot be processed."""
-        failures = [failure for failure in failures if (partition, failure[0].offset) not in self._buried]
+        failures = [failure for failure in failures if (partition, failure[0].offset) not in self._dead_lettered]
         if not failures:
             return
         self._dead_letters.add(self._source.name, partition, failures)
         self._update_progress(dead=self.progress.dead + len(failures))
-        self._buried.update((partition, record.offset) for record, _ in failures)
+        self._dead_lettered.update((partition, record.offset) for record, _ in failures)
         origin = f"{self._source.name}-{partition}"
         for record, reason in failures[:LOGGED_LETTERS_MAX]:
             log.error("dead-lettered record %s of %s: %s", record.offset, origin, reason)

@@ -214,10 +214,10 @@ class Interpreted:
         return Result(result.records, failed | {origins[index]: reason for index, reason in result.failed.items()})
 
     @property
-    def doubt(self) -> str:
+    def warning(self) -> str:
         names = ", ".join(f"`{name}`" for name in sorted(self._interpreter.missing - {"time"}))
         missing = names and f"no record so far has a value at the path of {names}"
-        return "; ".join(filter(None, (str(self._notices), missing, self._transform.doubt)))
+        return "; ".join(filter(None, (str(self._notices), missing, self._transform.warning)))
 
 
 def _struct(types: Mapping[str, Any]) -> Callable[..., Any]:

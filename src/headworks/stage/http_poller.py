@@ -18,9 +18,9 @@ log = logging.getLogger("headworks")
 
 
 class HttpPoller(LiveSource):
-    """See `LiveSource`. A failed poll sets `doubt` instead of raising, so downstream windows keep closing.
+    """See `LiveSource`. A failed poll sets `warning` instead of raising, so downstream windows keep closing.
 
-    A failed page is retried until the next poll is due. Only a complete poll clears `doubt`.
+    A failed page is retried until the next poll is due. Only a complete poll clears `warning`.
     """
 
     def __init__(self, route: Route) -> None:
@@ -42,20 +42,20 @@ class HttpPoller(LiveSource):
         except Unavailable as error:
             self._request_at = max(min(self._poll_at, time.monotonic() + RETRY_S_MAX), self._endpoint.retry_at)
             self._poll = poll if self._request_at < self._poll_at else None
-            self._set_doubt(_incomplete(poll, error) if poll.pages else f"polling failed: {error}")
+            self._set_warning(_incomplete(poll, error) if poll.pages else f"polling failed: {error}")
             return []
         except Refused as error:
             records = [malformed(Record(None, poll.body, (), time.time_ns() // 1_000_000), error.message)]
         if not poll.resource:
             self._poll, self._request_at = None, self._poll_at
-            self._set_doubt(poll.gap and _incomplete(poll, poll.gap))
+            self._set_warning(poll.gap and _incomplete(poll, poll.gap))
         return records
 
     def newest(self, count: int) -> list[Record]:
         poll, records = self._new_poll(), list[Record]()
         while poll.resource and len(records) < count:
             records += poll.read_page()
-        self.doubt = poll.gap and _incomplete(poll, poll.gap)
+        self.warning = poll.gap and _incomplete(poll, poll.gap)
         return records[:count]
 
     def close(self) -> None:
@@ -64,10 +64,10 @@ class HttpPoller(LiveSource):
     def _new_poll(self) -> PagedPoll:
         return PagedPoll(self._endpoint, self._route.source.options, self._route.spec.payload_format)
 
-    def _set_doubt(self, doubt: str) -> None:
-        if doubt != self.doubt:
-            log.warning("%s", doubt or "polling has recovered")
-        self.doubt = doubt
+    def _set_warning(self, warning: str) -> None:
+        if warning != self.warning:
+            log.warning("%s", warning or "polling has recovered")
+        self.warning = warning
 
 
 def _incomplete(poll: PagedPoll, reason: object) -> str:

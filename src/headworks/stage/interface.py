@@ -43,7 +43,7 @@ class Source(Protocol):
     name: str
 
     lost: int  # records that were deleted before this stage read them
-    doubt: str  # a warning that records may be missed; usually empty
+    warning: str  # a warning that records may be missed; usually empty
 
     def open(self) -> list[int]:
         """Connect if necessary, and return the partitions."""
@@ -153,7 +153,7 @@ class Target(Protocol):
 
     `written` has the durable position of each partition, and `delay_s` is how long the target buffers records. With
     `takes_several`, one `write` may span partitions. Small writes should wait until the monotonic time
-    `throttled_until`. A target may also have a `doubt`, like a source, and a `records_max` that limits the source
+    `throttled_until`. A target may also have a `warning`, like a source, and a `records_max` that limits the source
     records per write.
     """
 

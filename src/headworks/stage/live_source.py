@@ -45,7 +45,7 @@ class LiveSource:
 
     def __init__(self, route: Route) -> None:
         self.name = route.target.name  # dead letters go to TARGET.dlq
-        self.lost, self.doubt, self.note = 0, "", ""
+        self.lost, self.warning, self.note = 0, "", ""
         self.interval_s = commit_interval_s(route.source, route.target)
         self._stopping = route.stopping
         self._pending: list[Record] = []  # passed to the delivery, but not durable yet
@@ -56,7 +56,7 @@ class LiveSource:
         self._queue = DrainedQueue(route) if self.has_sender_queue and not has_device_time else None
 
     @property
-    def time_doubt(self) -> str:
+    def time_warning(self) -> str:
         """A warning that records have misleading timestamps."""
         return str(self._queue.notices) if self._queue else ""
 

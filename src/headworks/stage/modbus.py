@@ -31,7 +31,7 @@ log = logging.getLogger("headworks")
 
 
 class ModbusSource(LiveSource):
-    """See `LiveSource`. A failed poll sets `doubt` instead of raising, so downstream windows keep closing."""
+    """See `LiveSource`. A failed poll sets `warning` instead of raising, so downstream windows keep closing."""
 
     def __init__(self, route: Route) -> None:
         super().__init__(route)
@@ -55,18 +55,18 @@ class ModbusSource(LiveSource):
     def receive(self, wait_s: float) -> list[Record]:
         if not self._is_due(wait_s):
             return []
-        records, doubts = [], dict[str, None]()
+        records, warnings = [], dict[str, None]()
         for unit, poll, error in self._polls():
             records.append(record := self._record(unit, poll))
-            doubts[error.message if error else self._doubt(unit, poll)] = None
+            warnings[error.message if error else self._warning(unit, poll)] = None
             for name, value in poll.readings.items():
                 live_value = float(value) if isinstance(value, int) and abs(value) >= 1 << 63 else value
                 self._unit.value(
                     f"{self._key_of(unit)}.{name}", live_value, record.timestamp_ms / 1000, _quality(value)
                 )
-        if (doubt := "; ".join(filter(None, doubts))) != self.doubt:
-            log.warning("%s", doubt or "polling has recovered")
-        self.doubt = doubt
+        if (warning := "; ".join(filter(None, warnings))) != self.warning:
+            log.warning("%s", warning or "polling has recovered")
+        self.warning = warning
         return records
 
     def sample(self) -> Preview:
@@ -82,8 +82,8 @@ class ModbusSource(LiveSource):
                         label = f"{unit.number}.{name}" if self._has_several else name
                         cells = self._interpretations(unit, field, address)
                         rows.append([label if address == field.address else "", f"{field.table} {address}", *cells])
-        doubts = [error.message if error else self._doubt(unit, poll) for unit, poll, error in polls]
-        return Preview([self._record(unit, poll) for unit, poll, _ in polls], rows, "; ".join(filter(None, doubts)))
+        warnings = [error.message if error else self._warning(unit, poll) for unit, poll, error in polls]
+        return Preview([self._record(unit, poll) for unit, poll, _ in polls], rows, "; ".join(filter(None, warnings)))
 
     def close(self) -> None:
         self._connection.close()
@@ -119,7 +119,7 @@ class ModbusSource(LiveSource):
             )
             yield unit, poll, cause and Unavailable(f"cannot poll {self._shown}: {cause.message}", hint=hint)
 
-    def _doubt(self, unit: ModbusUnit, poll: UnitPoll) -> str:
+    def _warning(self, unit: ModbusUnit, poll: UnitPoll) -> str:
         device = f"unit {unit.number} of {self._shown}" if self._has_several else self._shown
         return f"bad readings from {device}: {'; '.join(poll.problems)}" if poll.problems else ""
 

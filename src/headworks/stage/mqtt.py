@@ -113,7 +113,7 @@ class MqttSource(LiveSource):
         for topics in previous if is_resumed else ():
             if topics not in self._filters:
                 connection.unsubscribe(topics)
-        self.doubt = QOS_0_WARNING.format(self._address.shown) if qos < self._qos else ""
+        self.warning = QOS_0_WARNING.format(self._address.shown) if qos < self._qos else ""
         self._store(filter=self._address.resource, also=self._also, qos="" if qos else "0")
         log.info("subscribed to %s as %s", self._address.shown, self._session["client"])
 

@@ -30,7 +30,7 @@ class MqttTarget(GroupTarget):
         self._address, options = route.target, route.target.options
         self._qos, self._retain = int(options.get("qos", 1)), options.get("retain") == "true"
         self._connection: MqttConnection | None = None
-        self._used_at, self._packet_bytes_max, self.doubt = 0.0, 0, ""
+        self._used_at, self._packet_bytes_max, self.warning = 0.0, 0, ""
 
     def open(self, source: str, partitions: Sequence[int]) -> dict[int, Position]:
         """See `Target`. Connects, so that wrong settings are reported before the first record."""
@@ -44,7 +44,7 @@ class MqttTarget(GroupTarget):
         except Refused as error:
             raise RolledBack(error.message, self._find_rejected) from error
         failures = []
-        for record_id, reason in connection.publish(messages, 0 if self.doubt else self._qos, retain=self._retain):
+        for record_id, reason in connection.publish(messages, 0 if self.warning else self._qos, retain=self._retain):
             if reason.is_failure:
                 failures.append((self._message(records[record_id])[0], reason))
             else:
@@ -72,7 +72,7 @@ class MqttTarget(GroupTarget):
             limits, self._used_at = self._connection.limits, time.monotonic()
             self._packet_bytes_max = getattr(limits, "MaximumPacketSize", 1 << 28)
             is_limited = getattr(limits, "MaximumQoS", 1) < self._qos
-            self.doubt = QOS_0_WARNING.format(self._address.shown) if is_limited else ""
+            self.warning = QOS_0_WARNING.format(self._address.shown) if is_limited else ""
         return self._connection
 
     def _disconnect(self) -> None:

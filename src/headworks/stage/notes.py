@@ -62,14 +62,16 @@ def parse(committed: OffsetAndMetadata) -> Noted:
     return Noted(offset, kind, note, offset, receipt)
 
 
-def text(one: Noted) -> str:
+def text(noted: Noted) -> str:
     """The metadata for a note, without a receipt."""
-    return f"{one.kind} {one.note}" + {LEAVING: f" {one.reached}", PAUSED: f" {one.upstream}"}.get(one.kind, "")
+    return f"{noted.kind} {noted.note}" + {LEAVING: f" {noted.reached}", PAUSED: f" {noted.upstream}"}.get(
+        noted.kind, ""
+    )
 
 
-def of_kind(found: Notes, *kinds: str) -> Notes:
+def of_kind(notes: Notes, *kinds: str) -> Notes:
     """Filter notes by kind."""
-    return {number: noted for number, noted in found.items() if noted.kind in kinds}
+    return {number: noted for number, noted in notes.items() if noted.kind in kinds}
 
 
 def topic_id(note: str) -> str:

@@ -36,7 +36,7 @@ log = logging.getLogger("headworks")
 
 
 class OpcUaSource(LiveSource):
-    """See `LiveSource`. An outage sets `doubt` instead of raising, so downstream windows keep closing."""
+    """See `LiveSource`. An outage sets `warning` instead of raising, so downstream windows keep closing."""
 
     def __init__(self, route: Route) -> None:
         super().__init__(route)
@@ -69,10 +69,10 @@ class OpcUaSource(LiveSource):
             ):
                 records.append(self._buffer.popleft())
                 self._buffer_bytes -= len(records[-1].value or b"")
-            doubt = self._doubt(self._subscription)
-        if doubt != self.doubt:
-            log.warning("%s", doubt or "the subscription has recovered")
-        self.doubt = doubt
+            warning = self._warning(self._subscription)
+        if warning != self.warning:
+            log.warning("%s", warning or "the subscription has recovered")
+        self.warning = warning
         self._report_losses()
         return records
 
@@ -113,10 +113,10 @@ class OpcUaSource(LiveSource):
         for cause in losses:
             self._report(f"changes from {self.address.shown} were lost because {cause}")
 
-    def _doubt(self, subscription: OpcUaSubscription) -> str:
+    def _warning(self, subscription: OpcUaSubscription) -> str:
         if subscription.problem:
             return subscription.problem
-        doubts = [] if self.fields else ["the stage has no `fields`; `hw stage try` lists the server's variables"]
+        warnings = [] if self.fields else ["the stage has no `fields`; `hw stage try` lists the server's variables"]
         bad = [
             f"{variable.name} ({reading.status})"
             for variable in subscription.variables
@@ -124,13 +124,13 @@ class OpcUaSource(LiveSource):
         ]
         if bad:
             more = f" and {len(bad) - NAMES_SHOWN_MAX} more" if len(bad) > NAMES_SHOWN_MAX else ""
-            doubts.append(f"bad readings from {self.address.shown}: {', '.join(bad[:NAMES_SHOWN_MAX])}{more}")
+            warnings.append(f"bad readings from {self.address.shown}: {', '.join(bad[:NAMES_SHOWN_MAX])}{more}")
         if self._clock_problems:
             name, reason = min(self._clock_problems.items())
-            doubts.append(
+            warnings.append(
                 f"the source timestamp of {name} is {reason}, so the arrival time is used; set the server's clock"
             )
-        return "; ".join(doubts)
+        return "; ".join(warnings)
 
 
 def _record(name: str, reading: Reading, *, is_change: bool) -> tuple[Record, str]:

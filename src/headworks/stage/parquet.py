@@ -108,7 +108,7 @@ class ParquetTarget:
         self._buffer, self._since = RecordBuffer(), 0.0
 
     @property
-    def doubt(self) -> str:
+    def warning(self) -> str:
         """The columns that this process has widened, and the values that did not fit."""
         return "; ".join(filter(None, [*self._widenings.values(), str(self._notices)]))
 

@@ -56,7 +56,7 @@ class PluginTransform:
             raise Refused(f"cannot use the plugin `{name}` with these options: {error}", hint=hint) from None
 
     @property
-    def doubt(self) -> str:
+    def warning(self) -> str:
         return "" if self._plugin.folder.is_dir() else f"the plugin `{self._plugin.name}` was removed"
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:

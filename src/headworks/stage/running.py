@@ -127,7 +127,7 @@ class Reporter:
             for delivery in self._deliveries
             if (line := state(delivery.name, delivery.progress, now, delivery.delay_s))
         ]
-        text = "; ".join([*lines, *{delivery.doubt for delivery in self._deliveries if delivery.doubt}])
+        text = "; ".join([*lines, *{delivery.warning for delivery in self._deliveries if delivery.warning}])
         if text != self._sent:
             self._unit.status(text)
             self._sent = text
@@ -142,7 +142,7 @@ class Reporter:
 def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
     progress = delivery.progress
     counts = (progress.delivered, progress.dead, progress.late, progress.lost)
-    problem, warning = progress.problem[:DETAIL_MAX], delivery.doubt[:DETAIL_MAX]
+    problem, warning = progress.problem[:DETAIL_MAX], delivery.warning[:DETAIL_MAX]
     names = (previous.target, previous.group, previous.source)
     return TargetState(
         *names, problem, *progress.waiting, *counts, warning, delivery.delay_s, previous.fallback, delivery.alarms

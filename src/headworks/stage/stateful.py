@@ -166,5 +166,5 @@ class StatefulSql(Sql):
         self._swept_bytes[partition] = store.size_bytes
 
     @property
-    def doubt(self) -> str:
-        return "; ".join(filter(None, (super().doubt, str(self._notices))))
+    def warning(self) -> str:
+        return "; ".join(filter(None, (super().warning, str(self._notices))))

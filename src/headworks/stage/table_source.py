@@ -39,7 +39,7 @@ class TableSource:
 
     def __init__(self, database: TableReader, route: Route) -> None:
         self._database, self._route = database, route
-        self.name, self._options, self.doubt = route.source.name, route.source.options, ""
+        self.name, self._options, self.warning = route.source.name, route.source.options, ""
         self._table: TableDefinition | None = None
         self._scan: Scan | None = None
         self._position = START  # after the last batch that was handed out
@@ -91,7 +91,7 @@ class TableSource:
 
     def _update_warnings(self, scan: Scan) -> None:
         self._warnings = [*scan.warnings(), *column_warnings(scan.table)]
-        self.doubt = "; ".join(self._warnings)
+        self.warning = "; ".join(self._warnings)
 
     def newest(self, count: int) -> list[Record]:
         scan = self._create_scan(START)
@@ -142,7 +142,7 @@ class TableSource:
             self._update_warnings(scan)
             self._audit_at = started + max(AUDIT_S, (time.monotonic() - started) / AUDIT_TIME_SHARE)
         self._page = scan.poll(position)
-        self.doubt = "; ".join(filter(None, [scan.stalled, *self._warnings]))
+        self.warning = "; ".join(filter(None, [scan.stalled, *self._warnings]))
         batch = self._next_batch()
         if batch is not None and self._refresh_definition():  # the rows carry outdated types
             batch = None

@@ -40,7 +40,7 @@ class TableTarget:
         self.delay_s, self.takes_several, self.throttled_until = 0.0, True, 0.0
 
     @property
-    def doubt(self) -> str:
+    def warning(self) -> str:
         """See `Target`."""
         return str(self._mapper.notices)
 

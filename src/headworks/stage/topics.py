@@ -61,7 +61,7 @@ class TopicSource:
         self._buffer = FetchBuffer(client, self._topic)
         self._has_begun = False
         self._id = ""
-        self.lost, self.doubt = 0, ""
+        self.lost, self.warning = 0, ""
         self._lost_until: dict[int, int] = {}
         self._kept: dict[int, Position] = {}
         self._renewed_at = self._read_at = 0.0

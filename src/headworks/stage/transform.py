@@ -64,14 +64,14 @@ class Transform(Protocol):
         """Transform a batch. Raises Refused if it fails as a whole, and smaller batches may succeed."""
 
     @property
-    def doubt(self) -> str:
+    def warning(self) -> str:
         """A warning for the operator; usually empty."""
 
 
 class Unchanged:
     """Passes records through."""
 
-    doubt = ""
+    warning = ""
 
     def apply(self, _: str, __: int, records: Sequence[Record]) -> Result:
         return Result(list(records))
@@ -102,7 +102,7 @@ class Sql:
         return Result(outputs, failed)
 
     @property
-    def doubt(self) -> str:
+    def warning(self) -> str:
         names = ", ".join(f"`{name}`" for name in sorted(self._query.unknown))
         missing = [f"no record so far has the field {names}"] if names else []
         of_lookups = list(self._lookups.tables.warnings.values()) if self._lookups else []
@@ -125,14 +125,14 @@ class WithOffsets:
         return Result(outputs, failed)
 
     @property
-    def doubt(self) -> str:
-        return self._transform.doubt
+    def warning(self) -> str:
+        return self._transform.warning
 
 
 class Program:
     """A program that reads and writes JSON Lines. `over` is set when the stage stops."""
 
-    doubt = ""
+    warning = ""
 
     def __init__(
         self, command: Sequence[str], env: Mapping[str, str] | None = None, over: threading.Event | None = None

@@ -64,15 +64,15 @@ class WindowDelivery(Delivery):
         self._needs_checkpoint = False
 
     @property
-    def doubt(self) -> str:
-        doubts = [super().doubt, *self._query.warnings]
+    def warning(self) -> str:
+        warnings = [super().warning, *self._query.warnings]
         if (group := self._awaited) and time.monotonic() - self._unblocked_at > BLOCKED_S:
             stage = stage_of_group(group).removeprefix("main.")
-            doubts.append(f"windows stay open until the upstream stage {stage} has caught up (group {group})")
+            warnings.append(f"windows stay open until the upstream stage {stage} has caught up (group {group})")
         if self._windows.closed_ms > _now_ms() + SET_BACK_MS_MIN:
             closed = _time_text(self._windows.closed_ms)
-            doubts.append(f"the clock is behind the closed windows, so records before {closed} are late")
-        return "; ".join(filter(None, doubts))
+            warnings.append(f"the clock is behind the closed windows, so records before {closed} are late")
+        return "; ".join(filter(None, warnings))
 
     def _resume(self, known: Mapping[int, Position]) -> None:
         """The records of open windows are read again. Closed windows reopen only if the stage was rewound."""
@@ -244,7 +244,7 @@ class WindowDelivery(Delivery):
             results += records
             count += self._buffer.remove(end_ms) - len(failed)
         self._commit(results)
-        self._buried.clear()
+        self._dead_lettered.clear()
         self._update_progress(delivered=self.progress.delivered + count)
 
     def _decoded(self, end_ms: int, failed: dict[int, str]) -> Iterator[tuple[int, Record]]:

@@ -108,7 +108,7 @@ async def elect(store: _Store, name: str, lease: Lease, info: bytes = b"", rank:
     while True:
         token = (await store.engine.status()).token
         result = await store.engine.txn(claim, store.engine.limits.timeout_s)
-        holder = None if result.ok else _found(result)
+        holder = None if result.ok else _entry_of(result)
         if result.ok or (holder is not None and holder.lease == lease.id):
             created_rev = holder.create_rev if holder else result.rev
             if not lease.is_alive():  # it may have expired during the request
@@ -149,7 +149,7 @@ async def _first(*tasks: asyncio.Task[Any]) -> None:
         task.result()
 
 
-def _found(result: TxnResult) -> Entry | None:
+def _entry_of(result: TxnResult) -> Entry | None:
     """The existing election entry that made the claim fail."""
     read = result.results[0]
     assert isinstance(read, GetResult)

@@ -99,9 +99,9 @@ class Link:
         self._wake = asyncio.Event()  # there is something to send
         self._over = False
         self._sent_bytes = self._confirmed_bytes = 0
-        self._arrived_bytes = self._told_bytes = 0
+        self._arrived_bytes = self._reported_bytes = 0
         self._pulse_due = self._asks = False
-        self._said_at = self._heard_at = self._asked_at = time.monotonic()
+        self._sent_at = self._received_at = self._pinged_at = time.monotonic()
         self._unfinished: dict[int, bytearray] = {}
         self._unfinished_bytes = 0
 
@@ -172,7 +172,7 @@ class Link:
                 self._wake.clear()
                 await self._wake.wait()
             packet = self._packet()
-            self._said_at = time.monotonic()
+            self._sent_at = time.monotonic()
             try:
                 await self._connection.send(_encode(packet))
             except Exception as error:
@@ -183,7 +183,7 @@ class Link:
         packet: list[Frame] = []
         if self._pulse_due:
             packet.append(Frame(PULSE_STREAM, _encode(Pulse(self._arrived_bytes, self._asks))))
-            self._pulse_due, self._asks, self._told_bytes = False, False, self._arrived_bytes
+            self._pulse_due, self._asks, self._reported_bytes = False, False, self._arrived_bytes
         size_bytes = 0
         while self._waiting and size_bytes < PART_BYTES:
             packet.append(self._waiting.popleft())
@@ -195,14 +195,14 @@ class Link:
         """Request a pulse when either direction is idle, and give up if nothing is received."""
         while True:
             now = time.monotonic()
-            ask_at = max(min(self._said_at, self._heard_at), self._asked_at) + self.pace.pulse_s
-            if now >= self._heard_at + self.pace.silence_s:
+            ask_at = max(min(self._sent_at, self._received_at), self._pinged_at) + self.pace.pulse_s
+            if now >= self._received_at + self.pace.silence_s:
                 raise Ended(f"no data received for {self.pace.silence_s:g} s")
             if now >= ask_at:
-                self._asked_at, self._asks = now, True
+                self._pinged_at, self._asks = now, True
                 self._send_pulse()
             else:
-                await asyncio.sleep(min(ask_at, self._heard_at + self.pace.silence_s) - now)
+                await asyncio.sleep(min(ask_at, self._received_at + self.pace.silence_s) - now)
 
     async def _receive(self, on_message: Callable[[int, bytes], None]) -> None:
         while True:
@@ -210,13 +210,13 @@ class Link:
                 data = await self._connection.recv()
             except Exception as error:
                 raise Ended(_why(error)) from error
-            self._heard_at = time.monotonic()
+            self._received_at = time.monotonic()
             for frame in _frames(data):
                 if frame.stream == PULSE_STREAM:
                     self._handle_pulse(frame.body)
                 elif (body := self._joined(frame)) is not None:
                     on_message(frame.stream, body)
-            if self._arrived_bytes - self._told_bytes >= PULSE_BYTES:
+            if self._arrived_bytes - self._reported_bytes >= PULSE_BYTES:
                 self._send_pulse()
 
     def _handle_pulse(self, body: bytes) -> None:

@@ -103,22 +103,22 @@ class Step(Struct, frozen=True):
     problem: str = ""
 
 
-def next_step(wanted: StoreEndpoint, move: str, found: StoreState) -> Step:
-    """Decide what to do given the state `found` at `wanted`. `move` is the move that redirected the node, if any."""
-    seal = found.seal
+def next_step(desired: StoreEndpoint, move: str, actual: StoreState) -> Step:
+    """Decide what to do given the state `actual` at `desired`. `move` is the move that redirected the node, if any."""
+    seal = actual.seal
     if seal is None or seal.stage == "copying":
-        if found.origin is None and wanted.number:
-            return Step(wanted, problem="it is empty or was restored from a backup that predates the first move")
-        if found.number < wanted.number:
-            return Step(wanted, problem="it was restored from a backup that predates the last move")
-        if found.origin is not None and found.origin.place != wanted:
-            return Step(found.origin.place)  # the address has changed
-        return Step(wanted, use=True)
-    if seal.stage == "filling" and found.copy == move:
-        return Step(wanted, use=True, unseal=True)
-    if seal.place.number > wanted.number or (seal.stage == "filling" and seal.place.number == wanted.number):
+        if actual.origin is None and desired.number:
+            return Step(desired, problem="it is empty or was restored from a backup that predates the first move")
+        if actual.number < desired.number:
+            return Step(desired, problem="it was restored from a backup that predates the last move")
+        if actual.origin is not None and actual.origin.place != desired:
+            return Step(actual.origin.place)  # the address has changed
+        return Step(desired, use=True)
+    if seal.stage == "filling" and actual.copy == move:
+        return Step(desired, use=True, unseal=True)
+    if seal.place.number > desired.number or (seal.stage == "filling" and seal.place.number == desired.number):
         return Step(seal.place, move=seal.move if seal.stage == "moved" else "")
-    return Step(wanted, problem=f"it has moved to {seal.place}")
+    return Step(desired, problem=f"it has moved to {seal.place}")
 
 
 async def state_of(engine: Engine) -> StoreState:

@@ -97,9 +97,9 @@ class RemoteConnection:
 
     def _end(self) -> None:
         self._over.set()
-        for answer in self._answers.values():
-            if not answer.done():
-                answer.set_result(None)
+        for future in self._answers.values():
+            if not future.done():
+                future.set_result(None)
         for watch in self._watches.values():
             watch.end()
         self._watches.clear()
@@ -109,10 +109,10 @@ class RemoteConnection:
         while self._doubts and not isinstance(call.request, ABOUT_LEASES):
             await asyncio.wait(self._doubts)
         stream = next(self._streams)
-        answer = self._answers[stream] = asyncio.get_running_loop().create_future()
+        future = self._answers[stream] = asyncio.get_running_loop().create_future()
         try:
             await self._link.send(stream, encode(call.request), on_last=call.on_sent)
-            body = await asyncio.shield(answer)
+            body = await asyncio.shield(future)
         except Ended:
             await self._over.wait()
             raise Ended(self._why) from None
@@ -153,12 +153,12 @@ class RemoteConnection:
 
     def _give_up(self, stream: int, call: Call) -> None:
         """Abandon a request whose caller was cancelled."""
-        answer = self._answers.get(stream)
-        if answer is None or answer.done():
+        future = self._answers.get(stream)
+        if future is None or future.done():
             return
         if call.sent and call.writes:
-            self._doubts.add(answer)
-            answer.add_done_callback(self._doubts.discard)
+            self._doubts.add(future)
+            future.add_done_callback(self._doubts.discard)
         else:
             del self._answers[stream]
             self._link.post(next(self._streams), encode(Stop(stream)))
@@ -169,9 +169,9 @@ class RemoteConnection:
 
     def _take(self, stream: int, body: bytes) -> None:
         """Dispatch a response or a watch batch. Messages for abandoned streams are dropped."""
-        if (answer := self._answers.pop(stream, None)) is not None:
-            if not answer.done():
-                answer.set_result(body)
+        if (future := self._answers.pop(stream, None)) is not None:
+            if not future.done():
+                future.set_result(body)
         elif (watch := self._watches.get(stream)) is not None:
             try:
                 response = _decoded(body, BATCH)

@@ -11,9 +11,9 @@ CHUNK_BYTES = 256 * 1024
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-async def relay(one: Streams, other: Streams) -> None:
+async def relay(first: Streams, other: Streams) -> None:
     """Copy in both directions until one side ends or fails. Both stay open, possibly with unsent data."""
-    copies = {asyncio.create_task(_copy(one[0], other[1])), asyncio.create_task(_copy(other[0], one[1]))}
+    copies = {asyncio.create_task(_copy(first[0], other[1])), asyncio.create_task(_copy(other[0], first[1]))}
     try:
         await asyncio.wait(copies, return_when=asyncio.FIRST_COMPLETED)
     finally:

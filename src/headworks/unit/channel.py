@@ -73,7 +73,7 @@ class Channel:
         self._thread: threading.Thread | None = None
         self._wake_fd = -1
         self._called = False  # a wakeup of the thread is pending
-        self._asked = self._answered = 0  # flush requests, and how many are acknowledged
+        self._flushes_requested = self._flushes_acknowledged = 0  # flush requests, and how many are acknowledged
         self._over = threading.Event()
         self._complaints: set[str] = set()  # rejection reasons that have been logged
         self._warned, self._warned_at = 0, -OVERFLOW_S  # the overflow count and time of the last warning
@@ -111,10 +111,10 @@ class Channel:
         if not self.place.path or self._thread is None:  # nothing has been queued
             return True
         with self._changed:
-            self._asked += 1
-            ticket = self._asked
+            self._flushes_requested += 1
+            ticket = self._flushes_requested
             self._call()
-            return self._changed.wait_for(lambda: self._answered >= ticket, timeout_s)
+            return self._changed.wait_for(lambda: self._flushes_acknowledged >= ticket, timeout_s)
 
     def close(self) -> None:
         """Stop the thread and disconnect."""
@@ -187,7 +187,7 @@ class Channel:
         frames = FrameParser()
         with self._changed:
             self.outbox.begin()
-            flush_sent = self._answered  # the latest flush request sent to the platform
+            flush_sent = self._flushes_acknowledged  # the latest flush request sent to the platform
         pending_flushes = deque([flush_sent])  # the flush that each `hello` reply acknowledges
         self._greet(connection)
         while not self._over.is_set():
@@ -197,7 +197,7 @@ class Channel:
                     os.eventfd_read(self._wake_fd)
                 messages, reports = self.outbox.take(), list(self.outbox.reports)[:1]
                 is_last = self.outbox.is_empty and len(self.outbox.reports) == len(reports)
-                flush_due = self._asked if is_last else flush_sent
+                flush_due = self._flushes_requested if is_last else flush_sent
             self._warn_of_overflow()
             if messages:
                 connection.sendall(b"".join(frame(TEXT, message) for message in messages))
@@ -245,7 +245,7 @@ class Channel:
         if kind == "hello" and pending_flushes:
             self.trouble = ""
             with self._changed:
-                self._answered = max(self._answered, pending_flushes.popleft())
+                self._flushes_acknowledged = max(self._flushes_acknowledged, pending_flushes.popleft())
                 self._changed.notify_all()
         elif kind == "push":
             fields = message["push"]

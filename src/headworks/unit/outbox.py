@@ -49,12 +49,12 @@ class Outbox:
 
     def __init__(self) -> None:
         self._states: dict[str, dict[str, Any]] = {}
-        self._unsaid: dict[str, None] = {}  # unsent states, in order of their last change
+        self._unsent: dict[str, None] = {}  # unsent states, in order of their last change
         self._values: deque[Reading] = deque()
         self._newest: dict[str, Reading] = {}
         self.reports: deque[Report] = deque()
         self._report_bytes = 0
-        self._untold = 0
+        self._unreported_drops = 0
         self._was_heard = self._is_heard = False
         self._backlog: deque[tuple[list[bytes], int]] = deque()  # older than `_values`: see `_oldest`
         self._backlog_bytes = 0
@@ -64,8 +64,8 @@ class Outbox:
     def state(self, kind: str, **fields: Any) -> None:
         """Set a state, replacing any earlier one of its kind."""
         self._states[kind] = {"type": kind, **fields}
-        self._unsaid.pop(kind, None)
-        self._unsaid[kind] = None
+        self._unsent.pop(kind, None)
+        self._unsent[kind] = None
 
     def value(self, reading: Reading) -> None:
         """Queue a reading that the function `reading` has validated."""
@@ -112,17 +112,17 @@ class Outbox:
     def _lose(self, count: int = 1) -> None:
         self.lost += count
         self.overflowed += count
-        self._untold += count
+        self._unreported_drops += count
 
     def begin(self) -> None:
         """Prepare for a new connection by resending the states and the latest readings.
 
         On a reconnect, older readings are stale and would delay the latest ones, so only their count is sent.
         """
-        self._unsaid = dict.fromkeys(self._states)
+        self._unsent = dict.fromkeys(self._states)
         if self._was_heard:
             newest = {reading[0]: reading for reading in self._values}
-            self._untold += len(self._values) - len(newest)
+            self._unreported_drops += len(self._values) - len(newest)
             self._values = deque({**self._newest, **newest}.values())
         self._was_heard = self._is_heard = True
 
@@ -140,15 +140,15 @@ class Outbox:
     @property
     def is_empty(self) -> bool:
         """Whether there are no messages to send. Reports are sent separately."""
-        return not (self._unsaid or self._values or self._backlog or self._untold)
+        return not (self._unsent or self._values or self._backlog or self._unreported_drops)
 
     def take(self) -> list[bytes]:
         """Remove and return the next messages, each within the size limit."""
-        messages = [_json(self._states[kind]) for kind in self._unsaid]
-        self._unsaid = {}
-        if self._untold:
-            messages.append(_json({"type": "dropped", "count": self._untold}))
-            self._untold = 0
+        messages = [_json(self._states[kind]) for kind in self._unsent]
+        self._unsent = {}
+        if self._unreported_drops:
+            messages.append(_json({"type": "dropped", "count": self._unreported_drops}))
+            self._unreported_drops = 0
         if self._backlog:
             encoded, _ = self._backlog.popleft()
             self._backlog_bytes -= sum(map(len, encoded))

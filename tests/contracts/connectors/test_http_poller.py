@@ -27,9 +27,9 @@ def poll(address: str) -> tuple[list[Any], str]:
     """The records and the warning of one poll."""
     with closing(source_at(address + "&every=1h")) as source:
         records = source.receive(0)
-        while source._poll and not source.doubt:
+        while source._poll and not source.warning:
             records += source.receive(0)
-        return [json.loads(record.value) for record in records], source.doubt
+        return [json.loads(record.value) for record in records], source.warning
 
 
 def paged_api(request: Seen) -> bytes:
@@ -95,8 +95,8 @@ def test_a_failed_page_is_retried_and_reported_until_the_poll_is_complete(monkey
         return failures.pop(0) if "at=100" in request.path and failures else paged_api(request)
 
     with scripted(respond) as (url, _), closing(source_at(f"{url}/github#every=1h")) as source:
-        steps = [(len(source.receive(0)), "incomplete after page 1" in source.doubt) for _ in range(5)]
-    assert steps == [(100, False), (0, True), (0, True), (100, True), (50, False)] and not source.doubt
+        steps = [(len(source.receive(0)), "incomplete after page 1" in source.warning) for _ in range(5)]
+    assert steps == [(100, False), (0, True), (0, True), (100, True), (50, False)] and not source.warning
 
 
 @pytest.mark.parametrize(

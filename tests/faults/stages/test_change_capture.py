@@ -278,11 +278,11 @@ def test_a_lagging_slot_warns_and_an_idle_table_releases_wal(server: Server, syn
     limit_wal(server, "96MB")
     fill_wal(server, 4)
     synced.source.open()
-    assert "retains over half" in synced.source.doubt
+    assert "retains over half" in synced.source.warning
 
     def is_released() -> bool:
         synced.sync("checkpoint")
-        return not synced.source.doubt
+        return not synced.source.warning
 
     wait_for(is_released, "the slot to advance")
     assert not synced.records

@@ -99,9 +99,9 @@ def test_an_inverter_at_night(connect: Connect, monkeypatch: pytest.MonkeyPatch)
     (record,) = wait_for(lambda: source.receive(0.1))
     assert json.loads(record.value) == {"watts": None, "kwh": None, "flags": 65535, "quality": "bad"}
     assert list(map(str, parse_types(raw_types(record)).values())) == ["int64", "float64", "int64", "text"]
-    assert live["meter.watts"] == (None, "bad") and not source.doubt
+    assert live["meter.watts"] == (None, "bad") and not source.warning
     _, undeclared = connect(sma, "3?", watts="input 30775 int32")
-    assert poll(undeclared) and "add `null=0x80000000`" in undeclared.doubt
+    assert poll(undeclared) and "add `null=0x80000000`" in undeclared.warning
 
 
 @pytest.mark.parametrize("refusal", [2, 3, None])
@@ -119,7 +119,7 @@ def test_a_request_over_unmapped_addresses_is_split(connect: Connect, refusal: i
 def test_an_outage_does_not_split_a_request(connect: Connect, failure: int) -> None:
     device, source = connect(lambda *_: failure, "?", a="holding 40079 uint16", b="holding 40082 uint16")
     assert [poll(source)[0]["quality"] for _ in range(3)] == ["bad"] * 3
-    assert failure != 2 or "its address is 78" in source.doubt
+    assert failure != 2 or "its address is 78" in source.warning
     device.respond = lambda _, addresses: list(addresses)
     poll(source)
     device.requests.clear()
@@ -137,7 +137,7 @@ def test_the_units_of_a_gateway_share_a_connection_and_fail_alone(connect: Conne
             b"meter.3": {"unit": 3, "level": 768, "quality": "good"},
             b"meter.65": {"unit": 65, "serial": "A", "quality": "good"},
         }
-    assert device.connections == 1 and "cannot reach unit 2" in source.doubt
+    assert device.connections == 1 and "cannot reach unit 2" in source.warning
     assert [row[0] for row in source.sample().rows if row[0]] == ["FIELD", "1.level", "3.level", "65.serial"]
 
 

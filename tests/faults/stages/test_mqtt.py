@@ -346,7 +346,7 @@ def test_a_broker_limited_to_qos_0_is_read_with_a_warning(tmp_path: Path, start:
         for option in ("", "", "&qos=0"):
             delivery = start(f"{hub.url}/a?version={version}{option}")
             hub.publish("a", [1], qos=0)
-            assert ("supports only QoS 0" in deliver(delivery, 1).doubt) == (not option)
+            assert ("supports only QoS 0" in deliver(delivery, 1).warning) == (not option)
             delivery._close()
 
 
@@ -430,7 +430,7 @@ def test_the_target_obeys_the_limits_of_the_broker(tmp_path: Path, publish: Star
     with mosquitto(tmp_path, config) as hub, hub.subscribed("#") as received:
         delivery = deliver(publish(f"{hub.url}/a{options}", *((None, payload) for payload in payloads)), 200)
         wait_for(lambda: [payload for _, payload in received] == payloads)
-        assert ("supports only QoS 0" in delivery.doubt) == (config == "max_qos 0")
+        assert ("supports only QoS 0" in delivery.warning) == (config == "max_qos 0")
 
 
 @pytest.mark.parametrize("age_s", [600, -600])
@@ -448,4 +448,4 @@ def test_a_backlog_with_arrival_times_is_reported(
         client.producer().append(topic, [Record(None, b"0", (), round(time.time() - age_s) * 1000)])
     hub.publish("plant/a", range(5))
     delivery = deliver(start(f"{hub.url}/plant/#"), 5)
-    assert ("were queued for up to" in delivery.doubt, bool(delivery.doubt)) == (age_s > 0, age_s > 0)
+    assert ("were queued for up to" in delivery.warning, bool(delivery.warning)) == (age_s > 0, age_s > 0)

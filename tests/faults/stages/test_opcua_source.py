@@ -81,7 +81,7 @@ def test_types_and_browsing(plc: tuple[int, Any], read: Read) -> None:
     reader = read(port, "&browse=s=Types", **{name: f"s=a;{name}" for name in cases}, other="nsu=urn:none;i=1")
     for name, (_, value, text) in cases.items():
         reader.expect(name, value=value, text=text, quality="bad" if name == "nan" else "good")
-    assert "nan (BadOutOfRange), other (BadNodeIdUnknown)" in reader.source.doubt
+    assert "nan (BadOutOfRange), other (BadNodeIdUnknown)" in reader.source.warning
     records, rows, _ = preview(reader.source, 10)
     assert [json.loads(record.value)["text"] for record in records] == [*(case[2] for case in cases.values()), None]
     assert ["/single", f"nsu={NAMESPACE};s=a;single", "230.1", "Good"] in rows and len(rows) == len(cases) + 1
@@ -96,17 +96,17 @@ def test_source_timestamps_and_status_codes(plc: tuple[int, Any], read: Read) ->
     write(1.0, datetime(2020, 1, 1, tzinfo=UTC))
     reader = read(plc[0], level="ns=2;i=7")
     assert reader.expect("level", source_time="2020-01-01T00:00:00Z")["time"] >= now.timestamp() * 1000
-    assert not reader.source.doubt, "a value that has not changed for years is no sign of a wrong clock"
+    assert not reader.source.warning, "a value that has not changed for years is no sign of a wrong clock"
     write(2.0, now - timedelta(hours=1), ua.StatusCodes.UncertainSensorNotAccurate)
     reader.expect("level", value=2.0, quality="uncertain", time=(now.timestamp() - 3600) * 1000)
     write(3.0, datetime(2000, 1, 1, tzinfo=UTC))
     assert reader.expect("level", value=3.0)["time"] >= now.timestamp() * 1000
-    assert "the source timestamp of level is more than" in reader.source.doubt
+    assert "the source timestamp of level is more than" in reader.source.warning
     write(4.0, now, ua.StatusCodes.BadSensorFailure)
     reader.expect("level", value=None, quality="bad", status="BadSensorFailure")
     write(5.0, now, 0x480)
     reader.expect("level", value=5.0, quality="good", status="Good")
-    assert not reader.source.doubt and "a queue of the server overflowed" in reader.incidents[0]
+    assert not reader.source.warning and "a queue of the server overflowed" in reader.incidents[0]
 
 
 def test_changes_wait_for_the_topic_and_losses_are_reported(
@@ -134,7 +134,7 @@ def test_recovery_from_a_restart_and_from_late_and_replaced_nodes(read: Read, mo
         server.nodes.objects.add_variable("ns=2;s=Level", "Level", 1.5)
         reader.expect("level", value=1.5)
     reader.expect("level", value=None, status="BadNotConnected")
-    assert "cannot read opc.tcp://127.0.0.1" in reader.source.doubt
+    assert "cannot read opc.tcp://127.0.0.1" in reader.source.warning
     with opcua_server(port, lambda server: server.register_namespace("urn:other")) as server:
         add = server.nodes.objects.add_variable
         add("ns=3;s=Level", "Level", 7.5)
@@ -145,7 +145,7 @@ def test_recovery_from_a_restart_and_from_late_and_replaced_nodes(read: Read, mo
         strokes.delete()  # a program download replaces nodes but keeps the session
         add("ns=3;s=Strokes", "Strokes", 2000)
         reader.expect("strokes", value=2000)
-        assert reader.readings["strokes"][-2]["quality"] == "bad" and not reader.source.doubt
+        assert reader.readings["strokes"][-2]["quality"] == "bad" and not reader.source.warning
         assert [reading["value"] for reading in reader.readings["level"]].count(7.5) == 1, "a constant is not stale"
 
 

@@ -59,9 +59,9 @@ def test_a_step_that_takes_long_is_reported(broker: Running, monkeypatch: pytest
         client.create_topic("slow", 1, {})
     with stages_by_hand(broker.address, monkeypatch) as process:
         one = catch_up(process(StageSpec("slow", ("slower",))))
-        assert not one.doubt
+        assert not one.warning
         monkeypatch.setattr(delivery, "STALLED_S", 0.0)
-        assert "may be locked" in one.doubt
+        assert "may be locked" in one.warning
 
 
 def test_an_unexpected_error_ends_the_whole_stage(broker: Running, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -59,7 +59,7 @@ class Place:
         sent = self._sent[stage] = [*self._sent.get(stage, ()), *values]
         target = target_at(self.address(f"table=t&{options}"), stage, report=self.incidents.append)
         dead_letters = deliver(ListedSource(sent), target)
-        self.doubt = target.doubt
+        self.warning = target.warning
         return dead_letters
 
     def source(self, by: str = "id") -> Any:
@@ -187,7 +187,7 @@ def test_the_time_of_a_new_table_is_that_of_the_record(any_: Place) -> None:
     assert any_.write([{"Time": time} for time in times]) == {}
     seconds = "time" if any_.is_sqlite else "extract(epoch from time)::float8"
     assert any_.sql(f"select {seconds}, value_time from t") == [(TIME_MS / 1000, time) for time in times]
-    assert "declare `time` in `fields`" in any_.doubt
+    assert "declare `time` in `fields`" in any_.warning
 
 
 def test_an_older_table_reads_a_time_field_in_the_stage_zone(any_: Place, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -202,17 +202,17 @@ def test_an_older_table_reads_a_time_field_in_the_stage_zone(any_: Place, monkey
         (TIME_MS / 1000, "10:22"),
         (TIME_MS / 1000, "1970-01-01T00:00:05"),
     ]
-    assert "'10:22' is not a valid time" in any_.doubt and not any_.incidents
+    assert "'10:22' is not a valid time" in any_.warning and not any_.incidents
 
 
 def test_a_placeholder_is_null_and_decides_no_type(any_: Place) -> None:
     readings = ["unknown", 9.5, "NaN", 100.25, "unavailable"]
     assert any_.write([{"celsius": reading, "zip": "01067", "state": "on"} for reading in readings]) == {}
     assert any_.sql("select max(celsius), count(celsius), count(*), max(zip) from t") == [(100.25, 2, 5, "01067")]
-    assert "t.celsius: the placeholder 'unknown' is stored as null" in any_.doubt and not any_.incidents
+    assert "t.celsius: the placeholder 'unknown' is stored as null" in any_.warning and not any_.incidents
     assert any_.write([{"state": "unknown"}, {"state": 7}]) == {}
     assert any_.sql("select state from t where zip is null") == [("unknown",), ("7",)]
-    assert "the text column t.state receives numbers" in any_.doubt
+    assert "the text column t.state receives numbers" in any_.warning
 
 
 def test_bare_numbers_are_numbers_and_words_keep_their_own_column(any_: Place) -> None:

@@ -166,7 +166,7 @@ def test_ordinary_changes_are_not_reported(db: Follower) -> None:
         assert db.ids() == db.incidents == [], change
     db.sql("alter table t add added text", "insert into t (n) values (4)")
     (record,) = db.read()
-    assert types(record).endswith("added:text") and not db.incidents and not db.source.doubt
+    assert types(record).endswith("added:text") and not db.incidents and not db.source.warning
 
 
 @pytest.mark.parametrize("gaps", [30, 300])
@@ -180,11 +180,11 @@ def test_gaps_outlast_any_open_transaction(pg: Follower, gaps: int, monkeypatch:
         early = pg.ids()
         pg.start()
         assert pg.ids() == [] and len(early) == min(gaps, row_gaps.GAPS_MAX)
-        assert (f"process {slow.info.backend_pid}" in pg.source.doubt) == (len(early) < gaps)
+        assert (f"process {slow.info.backend_pid}" in pg.source.warning) == (len(early) < gaps)
         slow.commit()
     assert sorted(early + pg.ids()) == list(range(1, 2 * (1500 + gaps), 2))
     assert len(row_gaps.IdCursor.parse(pg.position).gaps) == row_gaps.OLD_GAPS_MAX
-    assert not pg.incidents and not pg.source.doubt
+    assert not pg.incidents and not pg.source.warning
 
 
 @pytest.mark.parametrize("sessions", [20, 120])
@@ -192,7 +192,7 @@ def test_cached_ids_are_read_or_reported(pg: Follower, sessions: int, monkeypatc
     monkeypatch.setattr(row_gaps, "OPEN_S", 0)
     pg.sql("create table t (id bigint generated always as identity (cache 50) primary key, n int)")
     pg.start()
-    assert "CACHE 50" in pg.source.doubt
+    assert "CACHE 50" in pg.source.warning
     with psycopg.connect(pg.url, autocommit=True) as pooled:
         pooled.execute("insert into t default values")
         pg.sql(*["insert into t default values; discard sequences"] * sessions)
@@ -218,9 +218,9 @@ def test_unreadable_rows_and_a_missing_index_cause_warnings(db: Follower, monkey
     monkeypatch.setattr(row_audit, "UNINDEXED_ROWS_MAX", 1)
     db.sql("create table t (id int)", "insert into t values (null), (-1), (1), (2)")
     db.start()
-    assert all(part in db.source.doubt for part in ("is NULL", "below 0", "no index on (id)"))
+    assert all(part in db.source.warning for part in ("is NULL", "below 0", "no index on (id)"))
     db.sql("delete from t where id is null or id < 0", "create index by_id on t (id)")
-    assert db.ids() == [1, 2] and not db.source.doubt
+    assert db.ids() == [1, 2] and not db.source.warning
 
 
 @pytest.mark.parametrize("options", ["by=id", BY_TIME])
@@ -264,14 +264,14 @@ def test_a_transaction_that_has_not_written_yet_is_awaited(pg: Follower, is_prep
     with psycopg.connect(pg.url, autocommit=True) as slow:
         slow.execute("begin")
         pg.sql("insert into t values (2)")
-        assert pg.ids() == [] and f"process {slow.info.backend_pid}" in pg.source.doubt
+        assert pg.ids() == [] and f"process {slow.info.backend_pid}" in pg.source.warning
         slow.execute("insert into t values (1)")
         if is_prepared:
             slow.execute("prepare transaction 'slow'")
         assert pg.ids() == []
         slow.execute("commit prepared 'slow'" if is_prepared else "commit")
         slow.execute("begin")
-        assert pg.ids() == [1, 2] and not pg.source.doubt
+        assert pg.ids() == [1, 2] and not pg.source.warning
 
 
 def test_the_delay_admits_late_rows_and_does_not_starve_busy_ones(
@@ -294,7 +294,7 @@ def test_the_delay_admits_late_rows_and_does_not_starve_busy_ones(
 def test_a_future_timestamp_does_not_hide_later_rows(db: Follower) -> None:
     db.sql(TIMED, "insert into t values (1, '2024-01-01 10:00'), (2, '2999-01-01 10:00')")
     db.start(BY_TIME)
-    assert db.ids() == [1] and "in the future" in db.source.doubt
+    assert db.ids() == [1] and "in the future" in db.source.warning
     db.sql("insert into t values (3, '2024-01-01 11:00')")
     assert db.ids() == [3]
 

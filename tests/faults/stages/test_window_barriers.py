@@ -101,10 +101,10 @@ def test_a_paused_stage_keeps_a_window_open_and_is_reported(
     pipeline.run("a", "b", "w")
     pipeline.send(range(20, 60))
     pipeline.idle("b", "w")
-    assert not pipeline.sums() and f"upstream stage {pipeline.app}.a " in pipeline.running["w"][0].doubt
+    assert not pipeline.sums() and f"upstream stage {pipeline.app}.a " in pipeline.running["w"][0].warning
     pipeline.run("a")
     pipeline.idle("b", "w")  # a stopped stage without a backlog delays nothing
-    assert pipeline.sums() == [(0, 0, 60)] and not pipeline.running["w"][0].doubt
+    assert pipeline.sums() == [(0, 0, 60)] and not pipeline.running["w"][0].warning
 
 
 def test_records_behind_an_open_transaction_are_awaited(pipeline: Pipeline) -> None:

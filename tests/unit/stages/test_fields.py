@@ -74,7 +74,7 @@ def test_a_value_is_converted_without_a_warning(definition: str, sent: str, expe
     transform = stage({"v": definition})
     for suffix in ("", "\0"):  # the fast and the lenient decoder
         (row,) = read(transform, f'{{"v":{sent}}}{suffix}')
-        assert (row["v"], type(row["v"]), transform.doubt) == (expected, type(expected), "")
+        assert (row["v"], type(row["v"]), transform.warning) == (expected, type(expected), "")
 
 
 @pytest.mark.parametrize(
@@ -91,13 +91,13 @@ def test_a_value_is_converted_without_a_warning(definition: str, sent: str, expe
 def test_any_other_value_is_null_and_reported(definition: str, sent: str) -> None:
     transform = stage({"v": definition, "n": "int"})
     assert read(transform, f'{{"v":{sent},"n":1}}') == [{"v": None, "n": 1}]
-    assert transform.doubt.startswith("field `v`: ") and transform.doubt.endswith("so it is stored as null")
+    assert transform.warning.startswith("field `v`: ") and transform.warning.endswith("so it is stored as null")
 
 
 def test_a_warning_expires(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(notices, "LASTS_S", 0.0)
     transform = stage({"v": "float"})
-    assert read(transform, '{"v":"x"}') == [{"v": None}] and transform.doubt == ""
+    assert read(transform, '{"v":"x"}') == [{"v": None}] and transform.warning == ""
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def test_only_a_plausible_device_time_replaces_the_arrival_time(sent: str, time_
     transform = stage({"time": "Time"})
     (record,) = transform.apply("", 0, [message(f'{{"Time":{sent},"a":{{"b":1.50}}}}')]).records
     assert (record.timestamp_ms, record.value) == (time_ms, b'{"arrival_time":"%s","a":{"b":1.50}}' % NOW.encode())
-    assert warning in transform.doubt and bool(warning) == bool(transform.doubt)
+    assert warning in transform.warning and bool(warning) == bool(transform.warning)
 
 
 @pytest.mark.parametrize("time_ms", [1792888200_000, 1792891800_000])
@@ -136,7 +136,7 @@ def test_flattening_metadata_and_types() -> None:
     assert (record.key, decode_fields(record.value), record.headers[:3]) == (b"kitchen", expected, headers)
     types = {name: str(declared) for name, declared in declared_types(record).items()}
     assert types == {"id": "int64", "since": "text", "e_W": "float64", "e_L_1": "float64"}
-    assert transform.doubt == "field `e_W`: its name is taken, so it is dropped"
+    assert transform.warning == "field `e_W`: its name is taken, so it is dropped"
 
 
 def test_failures_refer_to_the_original_records() -> None:
@@ -144,7 +144,7 @@ def test_failures_refer_to_the_original_records() -> None:
     result = transform.apply("", 0, list(map(message, ["Online", "{broken", None, '{"v":2}', '{"v":1}', b"\xff"])))
     assert [record.value for record in result.records] == [None, b'{"v":1.0}']
     assert sorted(result.failed) == [0, 1, 3, 5] and result.failed[0] == "the value has none of the `fields`"
-    assert transform.doubt == "no record so far has a value at the path of `typo`"
+    assert transform.warning == "no record so far has a value at the path of `typo`"
 
 
 def test_payload_formats() -> None:
@@ -161,7 +161,7 @@ def test_payload_formats() -> None:
     transform = stage({"$format": "influx"})
     first, second = transform.apply("", 0, [message(lines)]).records
     point = {"measurement": "air temp", "room": "a,1", "n": "7", "t": 21.0, "n2": 3, "ok": True, "s": 'a "b", c=d'}
-    assert decode_fields(first.value) == {"arrival_time": NOW, **point} and transform.doubt == ""
+    assert decode_fields(first.value) == {"arrival_time": NOW, **point} and transform.warning == ""
     assert (first.timestamp_ms, second.timestamp_ms) == (NOW_MS - 1000, NOW_MS)
 
 
@@ -294,7 +294,7 @@ def test_a_time_field_in_sql_is_in_the_stage_zone(monkeypatch: pytest.MonkeyPatc
     for column, sent, warning in [("Time", "2026", "the column `value_time`"), ("value_time", "1970-02-01", "in 1970")]:
         transform = Sql(f"select {column} as time, v from records")
         transform.apply("", 0, [message(f'{{"Time":"{sent}","v":1}}')])
-        assert warning in transform.doubt
+        assert warning in transform.warning
 
 
 @pytest.mark.parametrize("copies", [1, 20])
@@ -307,12 +307,12 @@ def test_a_placeholder_is_neither_above_nor_below_a_threshold(condition: str, co
     transform = Sql(f"select case when {condition} then 'on' when not ({condition}) then 'off' end as s from records")
     payloads = [json.dumps({"w": w, "p": {"w": w, "q": {"w": w}}}) for w in (2500, "15", "2500.5", "unavailable")]
     assert [row["s"] for row in read(transform, *payloads * copies)] == ["on", "off", "on", None] * copies
-    assert "count as null" in transform.doubt
+    assert "count as null" in transform.warning
 
 
 def test_an_array_is_not_above_a_threshold() -> None:
     transform = Sql("select * from records where w > 2000")
-    assert read(transform, '{"w":[12,0]}', '{"w":"2500.50"}') == [{"w": "2500.50"}] and "arrays" in transform.doubt
+    assert read(transform, '{"w":[12,0]}', '{"w":"2500.50"}') == [{"w": "2500.50"}] and "arrays" in transform.warning
 
 
 def test_a_proposal_points_out_a_local_time_and_keeps_versions_as_text() -> None:

@@ -110,4 +110,4 @@ def test_a_join_that_would_mismatch_is_reported(file, join, warning):
     file.write_text("room,since\n1.10,2026-01-01\n")
     run = joiner(f"csv:{file}", f"select since from records left join sites {join}")
     run(due="2026-01-01")
-    assert warning in run.transform.doubt if warning else not run.transform.doubt
+    assert warning in run.transform.warning if warning else not run.transform.warning

@@ -193,7 +193,7 @@ def test_a_change_of_type_is_a_warning_and_not_an_incident(tmp_path: Path, caplo
     target = target_at(f"parquet:{tmp_path}", "main.s.to.parquet", report=incidents.append)
     for count in (1, 2, 3):
         deliver(ListedSource([{"n": 1}, {"n": 0.5}, {"n": 2}][:count]), target)
-    assert [target.doubt] == caplog.messages == ["column `n` changes from int64 to double in s-000000002.parquet"]
+    assert [target.warning] == caplog.messages == ["column `n` changes from int64 to double in s-000000002.parquet"]
     assert not incidents
 
 
@@ -250,7 +250,7 @@ def test_placeholders_are_null_unless_the_column_has_other_strings(tmp_path: Pat
     assert deliver(ListedSource([*values, {"celsius": 100.25, "state": 7}], 1), target) == {}
     assert column(tmp_path, "celsius") == [None, 9.5, None, 100.25]
     assert column(tmp_path, "state") == [None, "on", "unknown", "7"]
-    assert "the placeholder 'unknown' is stored as null" in target.doubt and "`state`" in target.doubt
+    assert "the placeholder 'unknown' is stored as null" in target.warning and "`state`" in target.warning
 
 
 def test_bare_numbers_are_numbers_except_in_an_existing_string_column(tmp_path: Path) -> None:

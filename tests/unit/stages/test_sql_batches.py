@@ -67,7 +67,7 @@ def test_a_batch_equals_its_records(sql: str) -> None:
         result, expected = together.apply("", 0, records), [singly.apply("", 0, [record]) for record in records]
         assert result.records == [record for part in expected for record in part.records]
         assert dict(result.failed) == {index: part.failed[0] for index, part in enumerate(expected) if part.failed}
-        assert sorted(together.doubt.split("; ")) == sorted(singly.doubt.split("; "))
+        assert sorted(together.warning.split("; ")) == sorted(singly.warning.split("; "))
 
 
 @pytest.mark.parametrize("sql", PLAIN)

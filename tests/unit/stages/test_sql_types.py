@@ -138,7 +138,7 @@ def test_values_that_sqlite_misinterprets_cause_a_warning(suspicious: str, warni
     def doubt(condition: str) -> str:
         transform = Sql(f"select * from records where {condition}")
         transform.apply("t", 0, [ROW, typed('{"w":900}'), typed('{"w":0.5}')])
-        return transform.doubt
+        return transform.warning
 
     assert warning in doubt(suspicious)
     assert doubt(corrected) == ""

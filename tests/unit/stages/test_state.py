@@ -71,7 +71,7 @@ def test_plain_values_and_placeholders():
     transform = stage("select value - previous.value as d from records")
     values = (b"1.5", b"4", b"unavailable", b"9")
     assert [row["d"] for row in results(transform, *map(record, values))] == [None, 2.5, None, None]
-    assert "placeholders" in transform.doubt
+    assert "placeholders" in transform.warning
 
 
 def test_a_failed_record_keeps_the_state_and_a_tombstone_deletes_it():
@@ -84,9 +84,9 @@ def test_a_failed_record_keeps_the_state_and_a_tombstone_deletes_it():
 def test_warnings():
     transform = stage("select previous.typo as t from records")
     results(transform, record({"n": 1}))
-    assert transform.doubt == ""
+    assert transform.warning == ""
     transform.apply("a", 1, [record({"n": 1}), record({"n": 1}, key=None)])
-    assert all(words in transform.doubt for words in ("`previous.typo`", "several partitions", "without a key"))
+    assert all(words in transform.warning for words in ("`previous.typo`", "several partitions", "without a key"))
 
 
 def test_expiry_bounds_the_state():

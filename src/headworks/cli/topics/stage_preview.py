@@ -193,7 +193,7 @@ def _transformed(
     """The results, the reasons for dead letters, and any warning."""
     if not stage.window_s:
         result = transform.apply(parse_address(stage.source).name, 0, inputs)
-        return result.records, list(result.failed.values()), transform.doubt
+        return result.records, list(result.failed.values()), transform.warning
     query, grid, windows = WindowQuery(stage.sql), grid_of(stage.window_s, env), dict[int, list[Record]]()
     for record in inputs:
         windows.setdefault(grid.bounds(record.timestamp_ms)[0], []).append(record)

@@ -360,10 +360,10 @@ def _check_certificates(declared: Declared, user: str, engine: str) -> None:
             return
 
 
-def closed_to(user: str, path: str | os.PathLike[str], wanted: int = ENTER) -> Path | None:
+def closed_to(user: str, path: str | os.PathLike[str], permission: int = ENTER) -> Path | None:
     """The first component of `path` whose mode bits deny this user access, or None. ACLs are not considered.
 
-    `wanted` is the permission that the last component must grant.
+    `permission` is the permission that the last component must grant.
     """
     if not _user_exists(user):
         return None
@@ -372,7 +372,7 @@ def closed_to(user: str, path: str | os.PathLike[str], wanted: int = ENTER) -> P
     for component in (*reversed(Path(path).parents), Path(path)):
         status = component.stat()
         shift = 6 if status.st_uid == account.pw_uid else 3 if status.st_gid in groups else 0
-        if account.pw_uid and not status.st_mode >> shift & (wanted if component == Path(path) else ENTER):
+        if account.pw_uid and not status.st_mode >> shift & (permission if component == Path(path) else ENTER):
             return component
     return None
 

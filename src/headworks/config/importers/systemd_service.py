@@ -307,12 +307,14 @@ def _runs_as_root(unit: UnitFile, line: ExecLine) -> bool:
     return bool(unit.text("User")) and (line.is_privileged or wants(unit, "PermissionsStartOnly"))
 
 
-def span(one: Directive, draft: Draft) -> str:
+def span(directive: Directive, draft: Draft) -> str:
     """Convert a systemd time span to a Headworks duration."""
     try:
-        length = seconds(one.value)
+        length = seconds(directive.value)
     except ValueError as error:
-        draft.report.add(one.location, str(error), "use a value such as 90, 5min or 1h 30min", width=len(one.name))
+        draft.report.add(
+            directive.location, str(error), "use a value such as 90, 5min or 1h 30min", width=len(directive.name)
+        )
         return "1s"
     return FOREVER if length is None else duration_text(length)
 

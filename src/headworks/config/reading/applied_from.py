@@ -117,9 +117,9 @@ def as_typed(path: str | os.PathLike[str]) -> str:
     return os.path.abspath(path)
 
 
-def is_same(one: str | os.PathLike[str], other: str | os.PathLike[str]) -> bool:
+def is_same(first: str | os.PathLike[str], other: str | os.PathLike[str]) -> bool:
     """Whether two paths refer to the same file or directory. False if either is missing."""
     try:
-        return os.path.samefile(one, other)
+        return os.path.samefile(first, other)
     except OSError:
         return False

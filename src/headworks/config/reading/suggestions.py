@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 
-def did_you_mean(word: str, known: Iterable[str], what: str = "allowed") -> str:
+def did_you_mean(word: str, known: Iterable[str], label: str = "allowed") -> str:
     """Suggest the closest known name, and list all of them unless there are too many."""
     from difflib import get_close_matches  # slow to import, and needed only for errors
 
@@ -13,5 +13,5 @@ def did_you_mean(word: str, known: Iterable[str], what: str = "allowed") -> str:
     folded = {name.lower().replace("-", "_"): name for name in names}
     near = get_close_matches(word.lower().replace("-", "_"), list(folded), n=1, cutoff=0.6)
     guess = f"did you mean `{folded[near[0]]}`?" if near else ""
-    listed = f"{what}: {', '.join(names)}" if 0 < len(names) <= 60 else ""
+    listed = f"{label}: {', '.join(names)}" if 0 < len(names) <= 60 else ""
     return "\n".join(part for part in (guess, listed) if part)

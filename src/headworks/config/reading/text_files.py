@@ -13,21 +13,21 @@ from headworks.errors import Refused
 FILE_BYTES_MAX = 64 * 1024
 
 
-def read_text(path: Path, what: str) -> str | None:
-    """Read a file without its final newline; None if it is missing. Raises Refused, naming the file as `what`."""
+def read_text(path: Path, kind: str) -> str | None:
+    """Read a file without its final newline; None if it is missing. Raises Refused, naming the file as `kind`."""
     try:
         with path.open("rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise Refused(f"cannot read the {what}: {(error.strerror or 'unknown error').lower()}") from None
+        raise Refused(f"cannot read the {kind}: {(error.strerror or 'unknown error').lower()}") from None
     if len(data) > FILE_BYTES_MAX:
-        raise Refused(f"cannot use the {what}: it is larger than {FILE_BYTES_MAX // 1024} KiB")
+        raise Refused(f"cannot use the {kind}: it is larger than {FILE_BYTES_MAX // 1024} KiB")
     try:
         text = decoded(data)
     except UnicodeDecodeError:
-        raise Refused(f"cannot use the {what}: it is not valid UTF-8") from None
+        raise Refused(f"cannot use the {kind}: it is not valid UTF-8") from None
     if "\0" in text:
-        raise Refused(f"cannot use the {what}: it contains a NUL byte")
+        raise Refused(f"cannot use the {kind}: it contains a NUL byte")
     return text.removesuffix("\n").removesuffix("\r")

@@ -106,16 +106,16 @@ def _ref(inside: str, at: int) -> Reference:
     return Reference(kind, name, default, at)
 
 
-def expand(text: str, answer: Callable[[Reference], str | None]) -> str:
-    """Replace each reference with the result of `answer`, or with its default if that is None or empty."""
+def expand(text: str, resolve: Callable[[Reference], str | None]) -> str:
+    """Replace each reference with the result of `resolve`, or with its default if that is None or empty."""
     parts: list[str] = []
     for part in parse(text):
         if isinstance(part, str):
             parts.append(part)
             continue
-        value = answer(part)
+        value = resolve(part)
         if not value and part.default is not None:
-            value = expand(part.default, answer)
+            value = expand(part.default, resolve)
         if value is None:
             hint = _HINTS.get(part.kind, "").format(part.name)
             raise VariableError(f"{describe(part)} does not exist", hint, at=part.at)

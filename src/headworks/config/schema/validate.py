@@ -202,7 +202,7 @@ def _wrong_value(error: Any, node: Node, annotation: Any) -> tuple[str, str]:
         suggestion = translate_choice(node, words)
         if not isinstance(node, ScalarNode):
             likely = f"write `{as_text(str(error['loc'][-1]))}: {suggestion}`\n" if suggestion else ""
-            return f"expected a single value, got {_found(node, error)}", likely + did_you_mean("", words)
+            return f"expected a single value, got {_actual_value(node, error)}", likely + did_you_mean("", words)
         likely = f"did you mean `{suggestion}`?\n" if suggestion else ""
         return f"invalid value `{text}`", likely + did_you_mean("" if suggestion else text, words)
     if kind == "string_type" and isinstance(node, MappingNode) and len(node.entries) == 1:
@@ -215,12 +215,12 @@ def _wrong_value(error: Any, node: Node, annotation: Any) -> tuple[str, str]:
     if kind in ("dict_type", "model_type", "model_attributes_type") and (
         suggestion := as_map(str(error["loc"][-1]), node)
     ):
-        return f"expected {_WANTED[kind]}, got {_found(node, error)}", f"write `{suggestion}`"
+        return f"expected {_WANTED[kind]}, got {_actual_value(node, error)}", f"write `{suggestion}`"
     if kind in _WANTED:
         typed = core_value(text) if isinstance(node, ScalarNode) and node.quoted else text
         if isinstance(typed, (bool, int, float)) and kind in ("bool_type", "int_type", "float_type"):
             return f"expected {_WANTED[kind]}, got the string `{text}`", "remove the quotes"
-        return f"expected {_WANTED[kind]}, got {_found(node, error)}", ""
+        return f"expected {_WANTED[kind]}, got {_actual_value(node, error)}", ""
     if kind in ("greater_than_equal", "less_than_equal"):
         bound = f"at least {details['ge']}" if "ge" in details else f"at most {details['le']}"
         return f"`{text}` is out of range", f"allowed: {bound}"
@@ -229,7 +229,7 @@ def _wrong_value(error: Any, node: Node, annotation: Any) -> tuple[str, str]:
     return str(error["msg"]).lower(), ""
 
 
-def _found(node: Node, error: Any) -> str:
+def _actual_value(node: Node, error: Any) -> str:
     if not isinstance(node, ScalarNode):
         return "a list" if isinstance(node, SequenceNode) else "a map"
     if "${" in node.text:

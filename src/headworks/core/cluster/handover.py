@@ -144,20 +144,22 @@ class Handover:
             if not turn.has_goal and (new is None or not all_numbers(new) & all_numbers(unit)):
                 yield name, _here(unit, current)  # the other release has no such instances
                 continue
-            wanted = _numbers(unit, target.get(name, ()))
+            desired = _numbers(unit, target.get(name, ()))
             if self.cluster.lives(node):
                 can_stay = turn.release in self.cluster.reports.get(node, NOTHING).has.get(app, ())
                 can_stay = can_stay or (release is not None and release.alone and release.home == node)
                 can_stay = can_stay and not unit.exclusive  # its lease signals its exit to the other node
                 staying = {
-                    number for number in current - wanted if can_stay and self._is_starting_elsewhere(app, name, number)
+                    number
+                    for number in current - desired
+                    if can_stay and self._is_starting_elsewhere(app, name, number)
                 }
                 if not turn.has_goal:
-                    wanted = frozenset(
-                        number for number in wanted if number in current or not self._lives(app, name, number)
+                    desired = frozenset(
+                        number for number in desired if number in current or not self._lives(app, name, number)
                     )
-                wanted |= staying
-            yield name, _here(unit, wanted)
+                desired |= staying
+            yield name, _here(unit, desired)
 
     def _is_starting_elsewhere(self, app: str, unit: str, number: int) -> bool:
         """Whether an instance is placed on another node, and has not been ready there yet."""

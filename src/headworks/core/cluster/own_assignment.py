@@ -49,26 +49,28 @@ class KnownAssignment(Struct, frozen=True):
     freed: tuple[str, ...] = ()
 
 
-def refusal(known: KnownAssignment, found: KnownAssignment) -> str:
+def refusal(known: KnownAssignment, received: KnownAssignment) -> str:
     """Why a node rejects the assignment that it has read; empty if it accepts it."""
-    if not known.store or found.share.apps == known.share.apps:
+    if not known.store or received.share.apps == known.share.apps:
         return ""
-    if found.store != known.store:
+    if received.store != known.store:
         return "the store was replaced"
-    if found.epoch != known.epoch:  # as after a failover; nothing was lost if the store had this node's assignment
-        return "" if known.share.mark(known.revision) in found.share.earlier else "the store was restored from a backup"
-    if found.revision < known.revision or found.seen < known.seen:
+    if received.epoch != known.epoch:  # as after a failover; nothing was lost if the store had this node's assignment
+        return (
+            "" if known.share.mark(known.revision) in received.share.earlier else "the store was restored from a backup"
+        )
+    if received.revision < known.revision or received.seen < known.seen:
         return "the store is older than the last state this node saw"
     return ""
 
 
-def follows(known: KnownAssignment, found: KnownAssignment) -> KnownAssignment:
+def follows(known: KnownAssignment, received: KnownAssignment) -> KnownAssignment:
     """The state to store when a node accepts a new assignment."""
-    before, after = known.share.apps, found.share.apps
+    before, after = known.share.apps, received.share.apps
     leaving = {*before, *known.leaving} - after.keys()
     freed = {*known.freed, *(name for name, assignment in before.items() if assignment.held)}
     freed = {name for name in freed if name in after and not after[name].held}
-    return replace(found, leaving=tuple(sorted(leaving)), freed=tuple(sorted(freed)))
+    return replace(received, leaving=tuple(sorted(leaving)), freed=tuple(sorted(freed)))
 
 
 def hold_event(state: State, app: str, *, held: bool, node: str, now: Now) -> Requested | None:

@@ -545,12 +545,12 @@ def _is_eligible(unit: UnitSpec, node: Node) -> bool:
     return unit.node is not None and matches(unit.node, node) and is_capable
 
 
-def matches(node: NodeChoice, one: Node) -> bool:
-    """Whether the node `one` satisfies a unit's `node:` setting."""
-    if one.edge and may_move(node):  # a unit that moves would carry state from an edge node to a server
+def matches(node: NodeChoice, candidate: Node) -> bool:
+    """Whether the node `candidate` satisfies a unit's `node:` setting."""
+    if candidate.edge and may_move(node):  # a unit that moves would carry state from an edge node to a server
         return False
-    is_named = not node.names or one.name in node.names
-    return is_named and all(one.labels.get(name) == value for name, value in node.labels.items())
+    is_named = not node.names or candidate.name in node.names
+    return is_named and all(candidate.labels.get(name) == value for name, value in node.labels.items())
 
 
 def _capacity(node: Node) -> tuple[float, float]:

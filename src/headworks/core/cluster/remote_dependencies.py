@@ -63,15 +63,15 @@ def own_instances(state: State, units: list[str], node: str) -> tuple[OtherInsta
     return tuple(published)
 
 
-def picture(told: Mapping[str, NodeInstances], living: Mapping[str, float]) -> dict[str, tuple[OtherInstance, ...]]:
+def picture(reports: Mapping[str, NodeInstances], living: Mapping[str, float]) -> dict[str, tuple[OtherInstance, ...]]:
     """Merge the instances of other nodes, by unit. `living` maps live nodes to their system process's start time.
 
     For a down node, or one whose new process has not reported yet, only exit conditions are trusted.
     """
-    current = {node for node, instance in told.items() if living.get(node) == instance.started_at}
-    alive = {instance.name for node in current for instance in told[node].instances}
+    current = {node for node, instance in reports.items() if living.get(node) == instance.started_at}
+    alive = {instance.name for node in current for instance in reports[node].instances}
     by_unit: dict[str, list[OtherInstance]] = {}
-    for node, report in sorted(told.items()):
+    for node, report in sorted(reports.items()):
         for instance in report.instances:
             if node in current:
                 by_unit.setdefault(unit_of(instance.name), []).append(instance)

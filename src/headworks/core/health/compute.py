@@ -22,7 +22,7 @@ LOAD_MAX = 4.0  # load average per CPU
 STOCK_MAX = 0.9
 # Thresholds for the sustained fraction of time stalled. CPU pressure never trips, because `cpu` reports that cause.
 PRESSURES = {"cpu": ("some", 1.1), "memory": ("full", 0.1), "io": ("full", 0.5)}
-WAITING_TOLD = 0.1  # stalled fraction from which the group's reason mentions pressure, even before it is a fault
+PRESSURE_SHOWN = 0.1  # stalled fraction from which the group's reason mentions pressure, even before it is a fault
 _WAITED = {"cpu": "CPU", "memory": "memory", "io": "I/O"}
 
 
@@ -110,7 +110,7 @@ def _pressure(history: ReadingHistory) -> HealthPart:
         reason += "" if state is HealthState.OK else f" for at least {span(history.settings.patience_s)}"
         parts.append(part(parent, name, state, reason, waiting_ratio=None if recent is None else min(1.0, recent)))
     longest = max(parts, key=lambda child: child.values.get("waiting_ratio", 0.0))
-    waits = longest.values.get("waiting_ratio", 0.0) >= WAITING_TOLD
+    waits = longest.values.get("waiting_ratio", 0.0) >= PRESSURE_SHOWN
     ok_reason = longest.reason if waits else "no significant CPU, memory or I/O pressure"
     return group(COMPUTE, "pressure", parts, ok_reason)
 

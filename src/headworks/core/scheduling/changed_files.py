@@ -38,10 +38,10 @@ def files_changed(draft: Draft, event: FilesChanged, now: Now) -> None:
     if not before.startswith(f"{watched}:"):  # the first report for these files
         return
     changed_at = now.steady - (now.wall - event.at)
-    wanted = [instance for instance in instances_of(draft, event.unit) if instance.up and not instance.held]
+    running = [instance for instance in instances_of(draft, event.unit) if instance.up and not instance.held]
     # Include instances that are already restarting, so that the others wait for them.
-    targets = tuple(instance.name for instance in wanted if not _runs_since(instance, changed_at))
-    if not any(is_running(instance) for instance in wanted if instance.name in targets):
+    targets = tuple(instance.name for instance in running if not _runs_since(instance, changed_at))
+    if not any(is_running(instance) for instance in running if instance.name in targets):
         return
     if _recent_requests(draft, event.unit, now.wall - spec.restart.interval_s) >= spec.restart.burst:
         text = (

@@ -82,7 +82,7 @@ def updated_input(event: DataArrived, watched: WatchedInput, now: Now) -> Watche
         positions = {key: end for key, (_, end) in event.places.items()} | positions | joined
     else:
         fresh = tuple(item for item in event.found if mark(item.number) not in positions)
-        watched, positions = _put_away(event, watched, positions)
+        watched, positions = _without_spilled(event, watched, positions)
         positions |= {mark(item.number): 0 for item in fresh}
         written_again = {item.place for item in fresh}
         pending = tuple(item for item in pending if item.place not in written_again)
@@ -93,7 +93,7 @@ def updated_input(event: DataArrived, watched: WatchedInput, now: Now) -> Watche
     return msgspec.structs.replace(watched, places=positions, pending=pending)
 
 
-def _put_away(
+def _without_spilled(
     event: DataArrived, watched: WatchedInput, positions: dict[str, int]
 ) -> tuple[WatchedInput, dict[str, int]]:
     """Drop the marks that were moved to a file, unless that file is based on a different one than ours."""

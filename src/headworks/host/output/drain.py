@@ -121,7 +121,7 @@ class Drain:
         is_new = self._read is None and not self.ended and not has_raw_bytes(self.folder)
         return is_new and not os.path.exists(f"{self.folder}/log")
 
-    def _move_run(self, run: list[Raw], statuses: list[os.stat_result], now: float, wanted: bool) -> list[Line]:
+    def _move_run(self, run: list[Raw], statuses: list[os.stat_result], now: float, is_followed: bool) -> list[Line]:
         """Move a chunk of one run's output, interleaving the streams if both have new data."""
         read = self._read or {}
         fresh = []
@@ -133,14 +133,14 @@ class Drain:
         if len(fresh) == 1:
             index = run.index(fresh[0])
             if len(run) == 1 or not self._has_earlier_bytes(run, run[1 - index], now):
-                return self._move(fresh[0], statuses[index], now, wanted)
+                return self._move(fresh[0], statuses[index], now, is_followed)
             fresh = list(run)
         lines: list[Line] = []
         if len(fresh) > 1:
             fresh.sort(key=lambda raw: raw.file.stream, reverse=True)
-            fresh, lines = self._move_both(fresh, now, wanted)
+            fresh, lines = self._move_both(fresh, now, is_followed)
         for raw in fresh:
-            lines += self._move(raw, os.fstat(raw.fd), now, wanted)
+            lines += self._move(raw, os.fstat(raw.fd), now, is_followed)
         return lines
 
     def _has_earlier_bytes(self, run: list[Raw], quiet: Raw, now: float) -> bool:
@@ -180,19 +180,19 @@ class Drain:
 
     # --- one file --------------------------------------------------------------------------------------------------
 
-    def _move(self, raw: Raw, status: os.stat_result, now: float, wanted: bool) -> list[Line]:
-        """Move a chunk of one file, up to the size in `status`. Returns the lines only if `wanted`."""
+    def _move(self, raw: Raw, status: os.stat_result, now: float, is_followed: bool) -> list[Line]:
+        """Move a chunk of one file, up to the size in `status`. Returns the lines only if `is_followed`."""
         assert self._read is not None
         file, fd = raw
         position = self._read.get(file.name, 0)
         line = Line(f"{self.instance}#{file.number}", file.stream, min(now, status.st_mtime), b"")
         if status.st_size - position > self._unread_max:
-            return self._drop(fd, file, line, status.st_size - self._unread_max * 3 // 4)[: int(wanted)]
+            return self._drop(fd, file, line, status.st_size - self._unread_max * 3 // 4)[: int(is_followed)]
         data = read_to_hole(fd, position, max(0, min(PART_BYTES_MAX, status.st_size - position)))
         if not data:  # the file was just truncated
             return []
         if data[:1] == b"\0" and (begin := end_of_gap(fd, position, data)) > position:
-            return self._drop(fd, file, line, begin)[: int(wanted)]
+            return self._drop(fd, file, line, begin)[: int(is_followed)]
         piece = cut(data)
         if not piece.values:
             piece = self._half_line(file, data, status.st_size, now)
@@ -202,13 +202,13 @@ class Drain:
         offset = self._write(file, line._replace(continued=True) if piece.continued else line, piece)
         self.lines += len(piece.values)
         self.bytes += piece.size
-        if not wanted:
+        if not is_followed:
             return []
         lines = [line._replace(data=value, offset=offset + n) for n, value in enumerate(piece.values)]
         lines[-1] = lines[-1]._replace(continued=piece.continued)
         return lines
 
-    def _move_both(self, run: list[Raw], now: float, wanted: bool) -> tuple[list[Raw], list[Line]]:
+    def _move_both(self, run: list[Raw], now: float, is_followed: bool) -> tuple[list[Raw], list[Line]]:
         """Move complete lines of stdout and stderr in the order in which they were written.
 
         Also returns the files that continue with an incomplete line, or whose order is unknown.
@@ -235,7 +235,7 @@ class Drain:
             self._read.update(read)
             self.lines += len(lines)
             self.bytes += sum(arranged.sizes)
-            lines = [line._replace(offset=offset + n) for n, line in enumerate(lines)] if wanted else []
+            lines = [line._replace(offset=offset + n) for n, line in enumerate(lines)] if is_followed else []
         incomplete = []
         for raw, status, window, size in zip(run, statuses, windows, arranged.sizes, strict=True):
             if size == len(window.data) or b"\n" in window.data[size:] or (size and window.more):

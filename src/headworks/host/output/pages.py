@@ -91,31 +91,31 @@ def part_query(find: str | None, stream: str | None, level: str | None, redact: 
     return LogQuery(grep=pattern, text=text, stream=stream or None, redact=redact, effort=ReadBudget(PART_BYTES_MAX))
 
 
-def read_part(home: Path, name: str, wanted: LogQuery, place: LogRange) -> LogPart:
+def read_part(home: Path, name: str, log_query: LogQuery, place: LogRange) -> LogPart:
     """Read a page of an instance's log for the API and the console."""
     limit = max(1, min(place.limit, PART_LINES_MAX))
     if place.since is not None:
-        page = page_after(home, name, wanted, _offset_at(home, name, place.since), limit)
+        page = page_after(home, name, log_query, _offset_at(home, name, place.since), limit)
     elif place.after is not None:
-        page = page_after(home, name, wanted, place.after, limit)
+        page = page_after(home, name, log_query, place.after, limit)
     else:
-        page = page_before(home, name, wanted, place.before, limit)
-    return LogPart([shape(wanted.shown(line)) for line in page.lines], page.begin, page.end, page.first, page.last)
+        page = page_before(home, name, log_query, place.before, limit)
+    return LogPart([shape(log_query.shown(line)) for line in page.lines], page.begin, page.end, page.first, page.last)
 
 
-def page_before(home: Path, name: str, wanted: LogQuery, before: int | None, count: int) -> LogPage:
+def page_before(home: Path, name: str, log_query: LogQuery, before: int | None, count: int) -> LogPage:
     """The last `count` matching lines before an offset, or before the end if it is None."""
     with JournalReader(folder_of(home, name) / "log") as reader:
         first, last = reader.first_offset(), reader.next_offset()
         end = last if before is None else max(first, min(before, last))
-        begin, missing, parts, step = end, count, list[list[Line]](), _step(wanted, count)
+        begin, missing, parts, step = end, count, list[list[Line]](), _step(log_query, count)
         while begin > first and missing > 0:
-            start, spent = max(first, begin - step), wanted.effort.bytes_spent
-            matches = list(filter(wanted.matches, join_parts(_between(reader, wanted, start, begin))))
+            start, spent = max(first, begin - step), log_query.effort.bytes_spent
+            matches = list(filter(log_query.matches, join_parts(_between(reader, log_query, start, begin))))
             parts.append(matches)
             begin, missing = start, missing - len(matches)
-            step *= 2 if wanted.effort.bytes_spent - spent < STEP_BYTES else 1
-            if not wanted.effort.may_continue:
+            step *= 2 if log_query.effort.bytes_spent - spent < STEP_BYTES else 1
+            if not log_query.effort.may_continue:
                 break
         lines = list(chain.from_iterable(reversed(parts)))
         if len(lines) > count:
@@ -124,18 +124,18 @@ def page_before(home: Path, name: str, wanted: LogQuery, before: int | None, cou
         return LogPage(lines, begin, end, first, last)
 
 
-def page_after(home: Path, name: str, wanted: LogQuery, after: int, count: int) -> LogPage:
+def page_after(home: Path, name: str, log_query: LogQuery, after: int, count: int) -> LogPage:
     """The first `count` matching lines from an offset on."""
     with JournalReader(folder_of(home, name) / "log") as reader:
         first, last = reader.first_offset(), reader.next_offset()
         begin = position = max(first, min(after, last))
-        lines, step = list[Line](), _step(wanted, count)
+        lines, step = list[Line](), _step(log_query, count)
         while position < last and len(lines) < count:
-            end, spent = min(last, position + step), wanted.effort.bytes_spent
-            lines += filter(wanted.matches, join_parts(_between(reader, wanted, position, end)))
+            end, spent = min(last, position + step), log_query.effort.bytes_spent
+            lines += filter(log_query.matches, join_parts(_between(reader, log_query, position, end)))
             position = end
-            step *= 2 if wanted.effort.bytes_spent - spent < STEP_BYTES else 1
-            if not wanted.effort.may_continue:
+            step *= 2 if log_query.effort.bytes_spent - spent < STEP_BYTES else 1
+            if not log_query.effort.may_continue:
                 break
         if len(lines) > count:
             lines = lines[:count]

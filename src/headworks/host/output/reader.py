@@ -172,15 +172,15 @@ def _known(home: Path, names: Sequence[str]) -> list[str]:
     return list(names) or instances(home)
 
 
-def merged_lines(home: Path, names: Sequence[str], wanted: LogQuery, ends: Mapping[str, int]) -> Iterator[Line]:
+def merged_lines(home: Path, names: Sequence[str], log_query: LogQuery, ends: Mapping[str, int]) -> Iterator[Line]:
     """Merge the lines of several instances by time, each up to its offset in `ends`, if any."""
     chunk_bytes = min(CHUNK_BYTES, MERGED_BYTES_MAX // max(1, len(names)))
-    wanted = replace(wanted, chunk_bytes=chunk_bytes, text=required_text(wanted.grep))
-    streams = [_lines(folder_of(home, name), name, wanted, ends.get(name)) for name in names]
+    log_query = replace(log_query, chunk_bytes=chunk_bytes, text=required_text(log_query.grep))
+    streams = [_lines(folder_of(home, name), name, log_query, ends.get(name)) for name in names]
     merged = streams[0] if len(streams) == 1 else heapq.merge(*streams, key=attrgetter("at"))
-    if wanted.tail is None:
+    if log_query.tail is None:
         return merged
-    return iter(list(merged)[-wanted.tail :] if wanted.tail > 0 else [])
+    return iter(list(merged)[-log_query.tail :] if log_query.tail > 0 else [])
 
 
 def _lines(directory: Path, name: str, query: LogQuery, end: int | None) -> Iterator[Line]:
@@ -259,12 +259,12 @@ class ForwardScan:
         return lines
 
 
-def fitting_lines(folder: Path, found: ScannedBatch, wanted: LogQuery, offset: int = 0) -> list[Line]:
+def fitting_lines(folder: Path, scanned: ScannedBatch, log_query: LogQuery, offset: int = 0) -> list[Line]:
     """The lines of a batch from `offset` on that fit, ignoring `grep`. Corrupt lines become one marker."""
-    lines = lines_in(found.data) if found.header.records else [_missing(folder, found)]
-    if found.header.base_offset >= offset and wanted.fits_all(found.header):
+    lines = lines_in(scanned.data) if scanned.header.records else [_missing(folder, scanned)]
+    if scanned.header.base_offset >= offset and log_query.fits_all(scanned.header):
         return lines
-    return [line for line in lines if line.offset >= offset and wanted.fits(line)]
+    return [line for line in lines if line.offset >= offset and log_query.fits(line)]
 
 
 def _missing(directory: Path, batch: ScannedBatch) -> Line:

@@ -53,7 +53,7 @@ class LogSearch(MergedResponse, frozen=True):
         return cls(response.hits, response.searched, response.count, response.cursor.removesuffix(f"@{node}"))
 
 
-def search(home: Path, names: Iterable[str], wanted: LogQuery, *, cursor: str = "", limit: int = 5) -> LogSearch:
+def search(home: Path, names: Iterable[str], log_query: LogQuery, *, cursor: str = "", limit: int = 5) -> LogSearch:
     """Search these instances from `cursor` on, until the time limit of one response."""
     ordered, limit = sorted(names), max(1, min(limit, LINES_MAX))
     begin, _, offset = cursor.partition("@")
@@ -63,13 +63,13 @@ def search(home: Path, names: Iterable[str], wanted: LogQuery, *, cursor: str = 
     before = int(offset) if offset and ordered[index : index + 1] == [begin] else None
     deadline, hits = time.monotonic() + ANSWER_S, list[LogHits]()
     while index < len(ordered):
-        page = page_before(home, ordered[index], wanted, before, limit + 1)
+        page = page_before(home, ordered[index], log_query, before, limit + 1)
         more = len(page.lines) > limit
         if page.lines:
-            hits.append(LogHits(ordered[index], [shape(wanted.shown(line)) for line in page.lines[-limit:]], more))
+            hits.append(LogHits(ordered[index], [shape(log_query.shown(line)) for line in page.lines[-limit:]], more))
         if not more and page.begin > page.first:
             return LogSearch(hits, index, len(ordered), f"{ordered[index]}@{page.begin}")
         index, before = index + 1, None
-        if time.monotonic() >= deadline or not wanted.effort.may_continue:
+        if time.monotonic() >= deadline or not log_query.effort.may_continue:
             break
     return LogSearch(hits, index, len(ordered), ordered[index] if index < len(ordered) else "")

@@ -21,14 +21,14 @@ from headworks.host.releases.folders import keep_results, remove_tree
 OWNER = ".headworks-home"
 
 
-def use_apps_directory(home: Path, wanted: str, *, runs: bool) -> int:
-    """Move the apps to `wanted`, or into the home if it is empty. Returns the number moved.
+def use_apps_directory(home: Path, configured: str, *, runs: bool) -> int:
+    """Move the apps to `configured`, or into the home if it is empty. Returns the number moved.
 
     Raises Refused or Conflict before anything is changed.
     """
     modules = home / Layout.APPS
-    old, new = Path(apps_folder(home)), Path(wanted) if wanted else modules
-    if not wanted and not modules.is_symlink():
+    old, new = Path(apps_folder(home)), Path(configured) if configured else modules
+    if not configured and not modules.is_symlink():
         return 0
     _check(home, new)
     if old == new:
@@ -38,7 +38,7 @@ def use_apps_directory(home: Path, wanted: str, *, runs: bool) -> int:
     if moved and runs:
         hint = "run `hw down`, then `hw up DIRECTORY` to move them; nothing was changed"
         raise Conflict(f"cannot move the apps from {old} to {new} while the platform is running", hint=hint)
-    destination = new if wanted else modules.with_name(f".{modules.name}.new")  # temporary until complete
+    destination = new if configured else modules.with_name(f".{modules.name}.new")  # temporary until complete
     if duplicate := next((app.name for app in moved if (destination / app.name).exists()), ""):
         hint = "remove or rename one of them; nothing was changed"
         raise Conflict(f"cannot move {old / duplicate} to {destination}: {duplicate} already exists there", hint=hint)
@@ -48,7 +48,7 @@ def use_apps_directory(home: Path, wanted: str, *, runs: bool) -> int:
     if moved and destination.stat().st_dev != old.stat().st_dev:
         keep_results(destination)
     files.sync_file_system(destination)
-    if wanted:
+    if configured:
         files.replace(new / OWNER, os.fsencode(home), durable=True, mode=0o644)
         if modules.is_dir() and not modules.is_symlink():
             modules.rmdir()

@@ -120,7 +120,7 @@ class ReleaseFolder:
             path = app.versions / name
             if name in known():
                 continue
-            if path.exists() and not _take_away(path, known):
+            if path.exists() and not _discard(path, known):
                 continue
             try:
                 self.path.rename(path)
@@ -186,7 +186,7 @@ class ReleaseFolder:
         os.close(self.lock)
 
 
-def _take_away(path: Path, known: Callable[[], Collection[str]]) -> bool:
+def _discard(path: Path, known: Callable[[], Collection[str]]) -> bool:
     """Remove an abandoned directory. Returns False if it is locked or still needed."""
     lock = lock_of(path)
     if lock is None:
@@ -203,7 +203,7 @@ def _take_away(path: Path, known: Callable[[], Collection[str]]) -> bool:
 def remove_interrupted(home: Path) -> None:
     """Remove sources that interrupted deployments have left before their app was known."""
     for path in Path(apps_folder(home)).glob(f"{_NEW}*"):
-        _take_away(path, tuple)
+        _discard(path, tuple)
     for path in Path(apps_folder(home)).glob(f"{_REMOVED}*"):
         remove_tree(path)
 
@@ -214,12 +214,12 @@ def remove_old(app: AppFolder, needed: Callable[[], Collection[str]]) -> Iterato
     `needed` is called again for each release, since a deployment may complete meanwhile.
     """
     for path in (*app.path.glob(f"{_NEW}*"), *app.versions.glob(f"{_NEW}*")):
-        _take_away(path, tuple)
+        _discard(path, tuple)
     for path in sorted(app.versions.iterdir()):
         name = path.name
         if name.startswith(_REMOVED):
             remove_tree(path)
-        elif name.removeprefix(_ASIDE) not in needed() and _take_away(path, needed):
+        elif name.removeprefix(_ASIDE) not in needed() and _discard(path, needed):
             yield name
     logs = [log for log in app.logs.glob("*.log") if not (app.versions / log.stem).is_dir()]
     for log in sorted(logs, key=lambda log: -log.stat().st_mtime)[FAILED_LOGS_MAX:]:
@@ -229,7 +229,7 @@ def remove_old(app: AppFolder, needed: Callable[[], Collection[str]]) -> Iterato
 
 def remove_release(app: AppFolder, name: str, needed: Callable[[], Collection[str]]) -> bool:
     """Remove the directory of one release, unless it is locked or needed."""
-    return (app.versions / name).is_dir() and _take_away(app.versions / name, needed)
+    return (app.versions / name).is_dir() and _discard(app.versions / name, needed)
 
 
 def remove_orphans(app: AppFolder, directory: Path, suffixes: Sequence[str]) -> None:

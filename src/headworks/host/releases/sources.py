@@ -60,10 +60,10 @@ def copy_source(source: Path, target: Path, without: Collection[Path] = ()) -> M
 
 def digest_of(manifest: Manifest, names: Collection[str] = (), *, but: Collection[str] = ()) -> str:
     """The digest of a source, or only of the files and directories in `names`, excluding the paths in `but`."""
-    wanted = [name.strip("/").removeprefix("./") for name in names]
+    requested = [name.strip("/").removeprefix("./") for name in names]
     hasher = hashlib.sha256()
     for path in sorted(manifest):
-        is_wanted = not wanted or any(path == name or path.startswith(f"{name}/") for name in wanted)
+        is_wanted = not requested or any(path == name or path.startswith(f"{name}/") for name in requested)
         if is_wanted and path not in but:
             hasher.update(f"{manifest[path]} {escape(path)}\0".encode())
     return hasher.hexdigest()

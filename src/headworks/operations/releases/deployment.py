@@ -114,25 +114,25 @@ def local_units(client: Client, *, is_home: bool = True) -> Callable[[UnitSpec],
     return is_local
 
 
-def announce(listener: Listener, client: Client, made: CompleteRelease, what: str = "releases") -> Upgrade:
+def announce(listener: Listener, client: Client, complete: CompleteRelease, resource: str = "releases") -> Upgrade:
     """Register a prepared release. The response has its number and its rollout request.
 
-    `what` is the endpoint, relative to the app.
+    `resource` is the endpoint, relative to the app.
     """
-    release = made.release
+    release = complete.release
     try:
-        _adopt_shared(listener, client, made)
-        answer = client.fetch(
-            Upgrade, "POST", f"/v1/apps/{release.app}/{what}", msgspec.to_builtins(release), timeout_s=CHANGE_S
+        _adopt_shared(listener, client, complete)
+        response = client.fetch(
+            Upgrade, "POST", f"/v1/apps/{release.app}/{resource}", msgspec.to_builtins(release), timeout_s=CHANGE_S
         )
     except Error as error:
         may_be_known = isinstance(error, Unavailable) and "unsent" not in error.detail
-        if made.folder is not None:
-            made.folder.complete() if may_be_known else made.folder.discard()
+        if complete.folder is not None:
+            complete.folder.complete() if may_be_known else complete.folder.discard()
         raise
-    if made.folder is not None:
-        made.folder.complete()
-    return answer
+    if complete.folder is not None:
+        complete.folder.complete()
+    return response
 
 
 def _adopt_shared(listener: Listener, client: Client, prepared: CompleteRelease) -> None:
@@ -163,11 +163,11 @@ def failure_text(error: Error) -> str:
 
 
 def roll_out(
-    listener: Listener, client: Client, made: CompleteRelease, announced: Upgrade, *, timeout_s: float | None = None
+    listener: Listener, client: Client, complete: CompleteRelease, announced: Upgrade, *, timeout_s: float | None = None
 ) -> int:
     """Wait for the rollout to finish and return its exit status."""
-    code = follow(listener, client, made.release.app, rollout_request(announced), timeout_s=timeout_s)
-    for unit in made.release.spec.units.values() if code == Exit.OK else ():
+    code = follow(listener, client, complete.release.app, rollout_request(announced), timeout_s=timeout_s)
+    for unit in complete.release.spec.units.values() if code == Exit.OK else ():
         if urls := public_urls(unit):
             listener.step(f"{unit.name} is at {', '.join(urls)}")
     return code
@@ -250,11 +250,11 @@ def _signature_of(archive: Path) -> bytes:
         return b""
 
 
-def result_text(answer: Answer) -> str:
+def result_text(response: Answer) -> str:
     """Describe the outcome of a deployment in one sentence."""
-    app = answer["app"]
-    result = RESULTS.get(answer["exit_code"], "it does not run yet: see `hw releases {app}`").format(app=app)
-    return f"released as {app} {answer['release']}: {result}"
+    app = response["app"]
+    result = RESULTS.get(response["exit_code"], "it does not run yet: see `hw releases {app}`").format(app=app)
+    return f"released as {app} {response['release']}: {result}"
 
 
 def note_result(archive: Path, text: str, changed_ns: int) -> None:

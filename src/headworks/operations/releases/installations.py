@@ -27,8 +27,8 @@ _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.ASCII | re.DOTALL)
 def installation_of(client: Client, app: str, release: str = "") -> Installation | None:
     """The settings of the current release, or of the one with this name. None for an unknown app."""
     with suppress(NotFound):
-        answer = client.call("GET", f"/v1/apps/{app}/installation{release and '?release='}{quote(release)}")
-        return msgspec.convert(answer, Installation)
+        response = client.call("GET", f"/v1/apps/{app}/installation{release and '?release='}{quote(release)}")
+        return msgspec.convert(response, Installation)
     with suppress(FileNotFoundError):
         return msgspec.json.decode(AppFolder(client.home, app).installation.read_bytes(), type=Installation)
     return None

@@ -34,9 +34,9 @@ def rollout_request(upgrade: Upgrade) -> str:
 
 def follow(listener: Listener, client: Client, app: str, request: str, *, timeout_s: float | None = None) -> int:
     """Wait for a rollout and return its exit status: 6 after a rollback, 5 if no node can run the release."""
-    answer = wait_for_rollout(listener, client, app, request, timeout_s=timeout_s)
-    listener.step(short_names(answer["result"]), "red" if answer["status"] == "failed" else "green")
-    return exit_code(listener, client, app, answer)
+    response = wait_for_rollout(listener, client, app, request, timeout_s=timeout_s)
+    listener.step(short_names(response["result"]), "red" if response["status"] == "failed" else "green")
+    return exit_code(listener, client, app, response)
 
 
 def exit_code(listener: Listener, client: Client, app: str, request: Request) -> int:
@@ -91,15 +91,15 @@ def wait_for_rollout(
         if remaining_s <= 0:
             hint = "it continues in the background; run `hw app ls` to see its progress"
             raise Error(f"timed out waiting for the deployment of {app}", hint=hint, exit_code=int(Exit.TIMEOUT))
-        answer = retry_unavailable(client, partial(client.request, request, wait_s=remaining_s))
-        if answer["status"] != "open":
+        response = retry_unavailable(client, partial(client.request, request, wait_s=remaining_s))
+        if response["status"] != "open":
             try:
                 wait_for_revocation(listener, client, app, deadline)
             except Error as error:
-                if answer["status"] != "failed":
+                if response["status"] != "failed":
                     raise
                 listener.step(error.message, "yellow")  # the failed deployment determines the exit status
-            return answer
+            return response
         apps = retry_unavailable(client, partial(client.fetch, Apps, "GET", "/v1/apps"))["apps"]
         upgrade = next((entry["upgrade"] for entry in apps if entry["name"] == app), None)
         if upgrade is not None:
@@ -150,14 +150,14 @@ class _Steps:
         self._listener, self._app = listener, app
         self._step: tuple[object, ...] = ()
         self._since = 0.0
-        self._told = ""
+        self._last_reported = ""
 
     def wait(self, upgrade: UpgradeShape) -> None:
         """Report once that this rollout is queued behind another."""
-        if not self._told:
+        if not self._last_reported:
             first = upgrade["from"] if upgrade["goes_back"] else upgrade["to"]
-            self._told = f"{self._app} {upgrade['queued']} is queued behind the deployment of {first}"
-            self._listener.step(self._told)
+            self._last_reported = f"{self._app} {upgrade['queued']} is queued behind the deployment of {first}"
+            self._listener.step(self._last_reported)
 
     def report(self, upgrade: UpgradeShape) -> None:
         """Report the start of each wave, and what a slow one is waiting for."""
@@ -171,6 +171,6 @@ class _Steps:
             units = ", ".join(without_app(unit) for unit in upgrade["units"])
             self._listener.step(f"{action} {self._app} {release}: {f'node {nodes[-1]}' if nodes else units}")
             self._step, self._since = step, now
-        elif upgrade["waits"] and upgrade["waits"] != self._told and now - self._since >= TELL_WHY_S:
+        elif upgrade["waits"] and upgrade["waits"] != self._last_reported and now - self._since >= TELL_WHY_S:
             self._listener.step(f"  {short_names(upgrade['waits'])}")
-            self._told = upgrade["waits"]
+            self._last_reported = upgrade["waits"]

@@ -131,7 +131,7 @@ def _join(store: Any, options: tuple[str, ...]) -> str:
         client.put(key, JOINED.read_text())
         origin.unlink()
     # A new member waits for a leader, because the password may remain from before a recovery.
-    while not (PGDATA.exists() or read(store.leader_path)) or not (found := read(key)):
+    while not (PGDATA.exists() or read(store.leader_path)) or not (stored := read(key)):
         if not is_reported:
             hint = (
                 "if the store was lost, run `hw service recover`" if JOINED.exists() else "a new member needs a primary"
@@ -139,7 +139,7 @@ def _join(store: Any, options: tuple[str, ...]) -> str:
             sys.stderr.write(f"waiting for the service to appear in the store; {hint}\n")
         is_reported = True
         time.sleep(POLL_S)
-    return b64decode(found[0]["value"]).decode()
+    return b64decode(stored[0]["value"]).decode()
 
 
 def recover() -> None:

@@ -50,15 +50,15 @@ class Record(Struct, frozen=True):
     log_entries: int
 
 
-def token_of(found: KeyValue) -> Token:
+def token_of(stored: KeyValue) -> Token:
     """The token of the revision at which the record was written."""
-    record = _record(found)
-    return Token(record.store_id, record.epoch, found.mod_revision)
+    record = _record(stored)
+    return Token(record.store_id, record.epoch, stored.mod_revision)
 
 
-def is_same(one: Token, other: Token) -> bool:
+def is_same(first: Token, other: Token) -> bool:
     """Whether two tokens belong to the same history."""
-    return (one.store_id, one.epoch) == (other.store_id, other.epoch)
+    return (first.store_id, first.epoch) == (other.store_id, other.epoch)
 
 
 def _record(kv: KeyValue) -> Record:

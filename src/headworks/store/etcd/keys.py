@@ -53,14 +53,14 @@ class Keys:
     def decode(self, key: bytes) -> str:
         return key[len(self._root) :].decode(errors="replace")  # other programs may write here, too
 
-    def entry(self, found: KeyValue) -> Entry:
+    def entry(self, stored: KeyValue) -> Entry:
         return Entry(
-            self.decode(found.key),
-            found.value,
-            found.create_revision,
-            found.mod_revision,
-            found.version,
-            found.lease,
+            self.decode(stored.key),
+            stored.value,
+            stored.create_revision,
+            stored.mod_revision,
+            stored.version,
+            stored.lease,
         )
 
     def event(self, change: Change) -> Event:
@@ -88,12 +88,12 @@ class Keys:
             first = max(first, self.encode(op.after) + b"\0")
         return Range(first, end, op.limit or 0)
 
-    def found(self, op: Get | List, answer: RangeResponse) -> GetResult | ListResult:
+    def found(self, op: Get | List, response: RangeResponse) -> GetResult | ListResult:
         """Convert a range response to the result of a read."""
-        entries = tuple(map(self.entry, answer.kvs))
+        entries = tuple(map(self.entry, response.kvs))
         if isinstance(op, Get):
-            return GetResult(entries[0] if entries else None, answer.header.revision)
-        return ListResult(entries, answer.header.revision, answer.more)
+            return GetResult(entries[0] if entries else None, response.header.revision)
+        return ListResult(entries, response.header.revision, response.more)
 
     def branch(self, ops: Sequence[Op]) -> list[Operation]:
         """Convert a transaction's operations, in the order in which etcd must run them."""

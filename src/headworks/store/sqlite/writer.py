@@ -238,9 +238,9 @@ class Writer(threading.Thread):
         self._untidy = tables.is_untidy()
 
 
-def end_lease(tables: Tables, lease: int, answer: asyncio.Future[Any] | None = None) -> Job:
+def end_lease(tables: Tables, lease: int, future: asyncio.Future[Any] | None = None) -> Job:
     """A job that deletes a lease and its keys, and drops its timer once that is durable."""
-    return Job(lambda tables: tables.end_lease(lease), answer, after=lambda: tables.beats.forget(lease))
+    return Job(lambda tables: tables.end_lease(lease), future, after=lambda: tables.beats.forget(lease))
 
 
 def _outcome(error: Exception, name: str, unknown: bool) -> Exception:

@@ -28,13 +28,13 @@ class ReadableTree:
     def __init__(self, root: str, *hidden: str) -> None:
         self._root = root
         self._hidden = tuple(f"{path}/" for path in hidden)
-        self._found: dict[str, bool] = {}  # znodes that unexpectedly exist (True) or are missing (False)
+        self._mismatches: dict[str, bool] = {}  # znodes that unexpectedly exist (True) or are missing (False)
         self._shared: set[str] = set()  # znodes with children that are not ours
 
     def changes(self, draft: Draft) -> list[Change]:
         """The changes that mirror the draft. Parents are created before their children, and removed after them."""
         data = draft.tree()
-        for path, exists in self._found.items():
+        for path, exists in self._mismatches.items():
             if not exists:
                 data.setdefault(path, b"")
         writes: list[Change] = []
@@ -44,9 +44,9 @@ class ReadableTree:
             if f"{znode}/".startswith(self._hidden):
                 continue
             if value is None and path not in self._shared:
-                if self._found.get(path, True):
+                if self._mismatches.get(path, True):
                     removals.append(Remove(znode))
-            elif self._found.get(path, draft.existed(path)):
+            elif self._mismatches.get(path, draft.existed(path)):
                 writes.append(SetData(znode, value or b""))
             else:
                 writes.append(Create(znode, value or b""))
@@ -57,13 +57,13 @@ class ReadableTree:
         path = unquote(change.path.removeprefix(self._root))
         match change, reason:
             case Create(), NodeExistsError():
-                self._found[path] = True
-            case Create(), NoAuthError() if path not in self._found:  # checked first, even if the znode exists
-                self._found[path] = True
+                self._mismatches[path] = True
+            case Create(), NoAuthError() if path not in self._mismatches:  # checked first, even if the znode exists
+                self._mismatches[path] = True
             case Create(), NoNodeError():
-                self._found[path.rpartition("/")[0]] = False
+                self._mismatches[path.rpartition("/")[0]] = False
             case ((SetData() | Remove()), NoNodeError()):
-                self._found[path] = False
+                self._mismatches[path] = False
             case Remove(), (NotEmptyError() | NoAuthError()):
                 self._shared.add(path)
             case _:
@@ -72,5 +72,5 @@ class ReadableTree:
 
     def forget(self) -> None:
         """Discard the recorded discrepancies after a successful commit."""
-        self._found.clear()
+        self._mismatches.clear()
         self._shared.clear()

@@ -41,7 +41,7 @@ class JournalTopics:
 
     def refresh(self) -> None:
         """Mount new journals and unmount removed ones."""
-        journals = self._found()
+        journals = self._discover()
         for name in self._mounted.keys() - journals.keys():
             self._log.unmount(name)
             del self._mounted[name]
@@ -53,7 +53,7 @@ class JournalTopics:
                     continue
                 self._mounted[name] = directories
 
-    def _found(self) -> dict[str, list[Path]]:
+    def _discover(self) -> dict[str, list[Path]]:
         home, runtime = self._log.home, self._log.home / Layout.RUNTIME
         processes = [runtime / "boot", runtime / "system"]
         processes += [session for session in sorted(runtime.glob("sessions/*")) if not (session / "ended").exists()]

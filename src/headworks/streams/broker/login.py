@@ -28,7 +28,7 @@ CHECKED_AS = "SCRAM-SHA-256"  # the keys against which PLAIN passwords are verif
 LOGIN_S = 10
 LOGIN_FRAME_BYTES_MAX = 64 * 1024
 FAILURE_MS = 300  # delays the response to a failed login, to slow down guessing
-TOLD_MS = 10_000  # minimum interval between reports of failed logins
+REPORT_MS = 10_000  # minimum interval between reports of failed logins
 
 
 class Login(NamedTuple):
@@ -44,7 +44,7 @@ class LoginHandler:
     def __init__(self, access: AccessFile, loop: EventLoop) -> None:
         self._access, self._loop = access, loop
         self._checks: ThreadPoolExecutor | None = None  # for password checks, which take milliseconds each
-        self._failed, self._told_ms = 0, -TOLD_MS
+        self._failed, self._reported_ms = 0, -REPORT_MS
 
     def expect(self, connection: Connection) -> None:
         """Limit the frame size and start the login timeout of a new connection."""
@@ -132,10 +132,10 @@ class LoginHandler:
         connection = pending.connection
         connection.exchange = None
         self._failed += 1
-        if self._loop.now_ms() - self._told_ms >= TOLD_MS:
+        if self._loop.now_ms() - self._reported_ms >= REPORT_MS:
             message = f"{self._failed} failed logins, most recently as {user[:100]!r} from {connection.host}: {reason}"
             print(message, file=sys.stderr, flush=True)
-            self._failed, self._told_ms = 0, self._loop.now_ms()
+            self._failed, self._reported_ms = 0, self._loop.now_ms()
 
         def answer() -> None:
             pending.on_sent = lambda: self._loop.soon(connection.close)

@@ -186,9 +186,9 @@ class OnePhaseCommits:
         before = transaction.firsts, transaction.moved
         transaction.firsts = self._unsynced(transaction) | commit.firsts
         transaction.moved, transaction.changed_ms = transaction.moved | commit.positions, self._loop.wall_ms()
-        answer = partial(self._answer, commit)
+        respond = partial(self._answer, commit)
         durable = countdown(
-            1 + len(after), lambda: self._carry_out(transaction, commit.firsts, commit.positions, answer)
+            1 + len(after), lambda: self._carry_out(transaction, commit.firsts, commit.positions, respond)
         )
         try:
             for (topic, number), (partition, _) in commit.batches.items():

@@ -46,13 +46,13 @@ def configs(cluster: Cluster, name: str) -> dict[str, str]:
     return {config.name: config.value or "" for config in response.configs if config.source == FROM_TOPIC}
 
 
-def change_configs(cluster: Cluster, name: str, wanted: Mapping[str, str | None]) -> None:
+def change_configs(cluster: Cluster, name: str, desired: Mapping[str, str | None]) -> None:
     """Change settings; None restores the default."""
     changed = [
         IncrementalAlterConfigs.Request.Resource.Config(
             name=key, value=value, operation=DELETE if value is None else SET
         )
-        for key, value in wanted.items()
+        for key, value in desired.items()
     ]
     request = IncrementalAlterConfigs.Request(
         resources=[IncrementalAlterConfigs.Request.Resource(type=TOPIC, name=name, configs=changed)]

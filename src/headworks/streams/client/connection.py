@@ -43,10 +43,10 @@ class BrokerConnection:
             self._socket = socket.create_connection(address, CONNECT_S)
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except OSError as error:
-            raise self._away(error) from error
+            raise self._unavailable(error) from error
         self._ranges = self._look_around()
 
-    def _away(self, problem: object) -> Unavailable:
+    def _unavailable(self, problem: object) -> Unavailable:
         (host, port), reason = self.address, str(getattr(problem, "strerror", None) or problem)
         return Unavailable(f"cannot reach the broker at {host}:{port}: {reason.lower()}", code="broker_away")
 
@@ -55,7 +55,7 @@ class BrokerConnection:
         (response,) = self._exchange([_HEAD.pack(ApiVersions.key, 0, 0, len(CLIENT)) + CLIENT], 0.0)
         error, count = struct.unpack_from(">hi", response, 4)
         if error:
-            raise self._away(f"API version negotiation failed (error {error})")
+            raise self._unavailable(f"API version negotiation failed (error {error})")
         advertised = {key: (first, last) for key, first, last in _RANGE.iter_unpack(response[10 : 10 + 6 * count])}
         return advertised | {OnePhaseCommit.key: (0, 0)}  # not advertised; InitProducerId reports support
 
@@ -95,7 +95,7 @@ class BrokerConnection:
             return [self._read_response() for _ in frames]
         except OSError as error:
             self.close()
-            raise self._away(error) from error
+            raise self._unavailable(error) from error
 
     def _await_response(self, wait_s: float) -> None:
         if self.cancel and ready([self._socket, self.cancel], timeout_s=wait_s) == {self.cancel.fileno()}:

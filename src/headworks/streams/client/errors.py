@@ -30,8 +30,8 @@ WORDS = {
 }
 
 
-def check(error: int, what: str, message: str | None = None) -> None:
-    """Raise the error that corresponds to a non-zero code. `what` completes "cannot …"."""
+def check(error: int, action: str, message: str | None = None) -> None:
+    """Raise the error that corresponds to a non-zero code. `action` completes "cannot …"."""
     if not error:
         return
     kind: type[Error] = Refused
@@ -39,8 +39,8 @@ def check(error: int, what: str, message: str | None = None) -> None:
         if error in codes:
             kind = error_class
     reason = message or WORDS.get(error, f"Kafka error code {error}")
-    if reason.startswith(f"cannot {what.partition(' ')[0]} "):  # avoid repeating the prefix
+    if reason.startswith(f"cannot {action.partition(' ')[0]} "):  # avoid repeating the prefix
         reason = reason.partition(": ")[2] or reason
     if error == error_codes.INVALID_TOPIC:
         reason = reason.partition(": ")[2] or reason  # avoid repeating the topic name
-    raise kind(f"cannot {what}: {reason}", code=f"kafka_{error}")
+    raise kind(f"cannot {action}: {reason}", code=f"kafka_{error}")

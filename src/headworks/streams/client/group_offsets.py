@@ -41,15 +41,15 @@ def committed_offsets(cluster: KafkaClient, group: str) -> dict[TopicPartition, 
 
 
 def undamaged_offsets(
-    group: str, found: dict[TopicPartition, T], lost: Iterable[TopicPartition]
+    group: str, offsets: dict[TopicPartition, T], lost: Iterable[TopicPartition]
 ) -> dict[TopicPartition, T]:
-    """Return `found`, or raise `Corrupt` if an offset was lost, since the group would start over. Pure."""
+    """Return `offsets`, or raise `Corrupt` if an offset was lost, since the group would start over. Pure."""
     for topic, number in sorted(lost):
         raise Corrupt(
             f"cannot read the offset of {group} in {topic}-{number}: the committed offset is corrupt",
             hint=f"set a new offset with `hw topic reset {group} {topic} --to …`",
         )
-    return found
+    return offsets
 
 
 def readers(cluster: KafkaClient) -> list[str]:

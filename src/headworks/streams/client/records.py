@@ -133,13 +133,13 @@ def fetch_request(places: Mapping[TopicPartition, int], wait_ms: int) -> ClientF
 
 
 def fetched_batches(
-    cluster: Cluster, places: Mapping[TopicPartition, int], answer: ClientFetch.Response
+    cluster: Cluster, places: Mapping[TopicPartition, int], response: ClientFetch.Response
 ) -> Iterator[StoredBatch]:
     """Yield the verified batches of a fetch response; see `fetch`."""
-    check(answer.error, "read records")
+    check(response.error, "read records")
     damaged: list[TopicPartition] = []
     has_batches = False
-    for topic in answer.topics:
+    for topic in response.topics:
         for part in topic.partitions:
             partition, count = (topic.name, part.number), 0
             if part.error != error_codes.CORRUPT_MESSAGE:

@@ -21,11 +21,13 @@ COPIES = 3
 Topic = Metadata.Response.Topic
 
 
-def copies_for(nodes: Sequence[int], wanted: int | None = None) -> int:
+def copies_for(nodes: Sequence[int], requested: int | None = None) -> int:
     """The replication factor of a new topic, or -1 for the cluster's default. `Unavailable` with too few brokers."""
-    if wanted is not None and nodes and wanted > len(nodes):
-        raise Unavailable(f"{wanted} replicas require {wanted} brokers, but the cluster currently has {len(nodes)}")
-    return wanted or min(COPIES, len(nodes)) or -1
+    if requested is not None and nodes and requested > len(nodes):
+        raise Unavailable(
+            f"{requested} replicas require {requested} brokers, but the cluster currently has {len(nodes)}"
+        )
+    return requested or min(COPIES, len(nodes)) or -1
 
 
 def copies_of(topic: Topic) -> int:

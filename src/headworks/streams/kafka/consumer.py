@@ -54,7 +54,7 @@ class ClusterConsumer:
         self._membership: Any = None  # the group metadata of the current generation, for transactions
         self._is_reading = False  # the caller has processed everything it received
         self._lock = threading.RLock()
-        self._asked_at = time.monotonic()
+        self._read_at = time.monotonic()
         self._is_paused = False
         self._ousted: Conflict | None = None  # fenced by another member with the same instance id
         self._over = threading.Event()
@@ -82,7 +82,7 @@ class ClusterConsumer:
                 raise
             finally:
                 self._is_reading = False
-                self._asked_at = time.monotonic()
+                self._read_at = time.monotonic()
             assignment_version = self._read_share = self._shares
         while True:
             with self._lock:  # the background thread may revoke the rest
@@ -251,10 +251,10 @@ class ClusterConsumer:
     def _attend(self) -> None:
         """Keep the membership alive while processing is slow. Runs in its own thread."""
         while not self._over.wait(LOOK_S):
-            if time.monotonic() - self._asked_at < AWAY_S:
+            if time.monotonic() - self._read_at < AWAY_S:
                 continue
             with self._lock:
-                if self._consumer is None or time.monotonic() - self._asked_at < AWAY_S:
+                if self._consumer is None or time.monotonic() - self._read_at < AWAY_S:
                     continue
                 try:
                     self._consumer.pause(self._consumer.assignment())

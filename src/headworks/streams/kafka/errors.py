@@ -62,12 +62,12 @@ IN_ADDRESS = SettingNames(
 )
 
 
-def translate_error(error: KafkaError, what: str, away: str = "") -> Error:
-    """Translate an error. `what` completes "cannot …", and `away` is the last connection error, if any."""
+def translate_error(error: KafkaError, action: str, away: str = "") -> Error:
+    """Translate an error. `action` completes "cannot …", and `away` is the last connection error, if any."""
     code = error.code()
     if code >= 0 or code == -1:
         try:
-            errors.check(code, what, _broker_message(error))
+            errors.check(code, action, _broker_message(error))
         except Error as translated:
             if code in _BY_GROUPS:
                 translated.hint = "on a Headworks broker, add it to the user's `groups:` under `broker.users`"
@@ -75,9 +75,9 @@ def translate_error(error: KafkaError, what: str, away: str = "") -> Error:
     if away and code in _CONNECTION:
         return Unavailable(away, code="broker_away")
     if code == KafkaError._FENCED:
-        return Conflict(f"cannot {what}: fenced by another producer with the same transactional id", code="kafka_90")
+        return Conflict(f"cannot {action}: fenced by another producer with the same transactional id", code="kafka_90")
     kind = next((kind for codes, kind in _KINDS if code in codes), Refused)
-    return kind(f"cannot {what}: {sentence(error.str())}", code=f"librdkafka{code}")
+    return kind(f"cannot {action}: {sentence(error.str())}", code=f"librdkafka{code}")
 
 
 def _broker_message(error: KafkaError) -> str | None:

@@ -56,22 +56,22 @@ def is_exhausted(error: BaseException | None) -> bool:
     return isinstance(error, MemoryError) or (isinstance(error, OSError) and error.errno in EXHAUSTED)
 
 
-def exhausted(what: str, error: OSError) -> Unavailable:
+def exhausted(action: str, error: OSError) -> Unavailable:
     """Build the error for an operation that failed because of exhaustion."""
     reason = error.strerror or "system resources are exhausted"
     if error.errno == errno.EMFILE:
         reason = f"this process has reached its limit of {resource.getrlimit(resource.RLIMIT_NOFILE)[0]} open files"
-    return Unavailable(f"cannot {what}: {reason}", hint="try again later, or raise the limit", code=CODE)
+    return Unavailable(f"cannot {action}: {reason}", hint="try again later, or raise the limit", code=CODE)
 
 
 @contextmanager
-def exhaustion_reported(what: str) -> Iterator[None]:
+def exhaustion_reported(action: str) -> Iterator[None]:
     """Convert errors from exhaustion inside `with` as `exhausted` does."""
     try:
         yield
     except OSError as error:
         if is_exhausted(error):
-            raise exhausted(what, error) from error
+            raise exhausted(action, error) from error
         raise
 
 

@@ -384,12 +384,12 @@ async def place(context: ApiContext, http: Http) -> StoreNotice:
 @endpoint("POST", STORE_PATH, query=("check",), body=StoreNotice, nodes=True)
 async def follow(context: ApiContext, http: Http) -> StoreNotice:
     """Switch to the cluster store's new location; `check=1` only tests access."""
-    from headworks.system.nodes.store_move import TOLD_S, probe_location
+    from headworks.system.nodes.store_move import SWITCH_S, probe_location
 
     shared, notice = _shared(context), await body_of(http, StoreNotice, BODY_BYTES_MAX)
     if is_set(http, "check"):
         return await probe_location(shared, notice)
-    await shared.take(notice, TOLD_S)
+    await shared.take(notice, SWITCH_S)
     return StoreNotice(shared.place)
 
 

@@ -57,17 +57,17 @@ def _changed_at(directory: Path) -> float:
         return 0.0
 
 
-def remove(home: Path, one: Removable, retention: ReleaseRetention, output: Output) -> bool:
+def remove(home: Path, removable: Removable, retention: ReleaseRetention, output: Output) -> bool:
     """Delete a candidate and return whether it is gone. Blocks."""
-    path = Path(one.path)
-    if one.kind == "archive":
+    path = Path(removable.path)
+    if removable.kind == "archive":
         path.unlink(missing_ok=True)
         for ending in (RESULT, CHECKSUM, SIGNATURE):
             path.with_name(f"{path.name}{ending}").unlink(missing_ok=True)
         return True
-    if one.kind == "output":
+    if removable.kind == "output":
         return output.forget(instance_in(path)).result(FORGET_S)
-    if one.kind == "release":
+    if removable.kind == "release":
         app = path.parents[1].name
         return remove_release(AppFolder(home, app), path.name, lambda: retention.essential(app))
     shutil.rmtree(path, ignore_errors=True)

@@ -212,9 +212,13 @@ def _threshold_conditions(groups: list[HealthPart]) -> Iterator[Condition]:
                 )
 
 
-def shortened(one: HealthPart, most: int = PARTS_MAX) -> HealthPart:
+def shortened(health_part: HealthPart, most: int = PARTS_MAX) -> HealthPart:
     """Truncate a group to `most` parts."""
-    return structs.replace(one, parts=one.parts[:most], more=sum(one.counts.values()) - len(one.parts[:most]))
+    return structs.replace(
+        health_part,
+        parts=health_part.parts[:most],
+        more=sum(health_part.counts.values()) - len(health_part.parts[:most]),
+    )
 
 
 def _by_id(report: HealthReport) -> dict[str, HealthPart]:
@@ -222,16 +226,18 @@ def _by_id(report: HealthReport) -> dict[str, HealthPart]:
     return {component.id: component for component in all_parts([whole])}
 
 
-def change(one: HealthPart, was: HealthState, at: float) -> HistoryEvent:
+def change(health_part: HealthPart, was: HealthState, at: float) -> HistoryEvent:
     """Build the event for a component whose state changed."""
     kind = {
         HealthState.OK: "HealthRecovered",
         HealthState.UNKNOWN: "HealthUnknown",
         HealthState.DEGRADED: "HealthDegraded",
         HealthState.FAILED: "HealthFailed",
-    }[one.state]
-    text = f"recovered: {one.reason}" if one.state is HealthState.OK else one.reason
-    return HistoryEvent(kind, one.id, at, text, {"state": one.state.value, "was": was.value, **one.values})
+    }[health_part.state]
+    text = f"recovered: {health_part.reason}" if health_part.state is HealthState.OK else health_part.reason
+    return HistoryEvent(
+        kind, health_part.id, at, text, {"state": health_part.state.value, "was": was.value, **health_part.values}
+    )
 
 
 def _folders(spec: PlatformSpec) -> Iterator[str]:

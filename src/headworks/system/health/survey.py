@@ -174,7 +174,7 @@ class ConditionSurvey:
             return self.units.resolution(state, id)
         if id.startswith(nodes.NODE):
             return nodes.node_resolution(self._context.nodes, id)
-        if prefix in (stages.BLOCKED, stages.LATE, stages.DOUBTFUL) and "@" not in id:
+        if prefix in (stages.BLOCKED, stages.LATE, stages.WARNING) and "@" not in id:
             return self._stages.resolution(state, id)
         if prefix == rules.RULE and "@" not in id:
             return rules.rule_resolution(state, self._targets, id, text)

@@ -43,7 +43,7 @@ class DamageScan:
         self._home, self._store = home, store
         self._known: list[Damage] = []
         self._fresh_until = 0.0
-        self._said: set[str] = set()
+        self._logged: set[str] = set()
         self._ends = False
 
     @property
@@ -58,8 +58,8 @@ class DamageScan:
             self._known = await asyncio.to_thread(find_damage, self._home)
             self._fresh_until = time.monotonic() + (time.monotonic() - began) / LIST_SHARE
             for damage in self._known:
-                if damage.text not in self._said:
-                    self._said.add(damage.text)
+                if damage.text not in self._logged:
+                    self._logged.add(damage.text)
                     log(damage.text)
         return self._known
 

@@ -62,8 +62,8 @@ class HistoryEntry(NamedTuple):
 class NewestEntries(list[HistoryEntry]):
     """The newest matching events. `more` is true if the search hit its limit, so older matches may exist."""
 
-    def __init__(self, found: Iterable[HistoryEntry], *, more: bool = False) -> None:
-        super().__init__(found)
+    def __init__(self, entries: Iterable[HistoryEntry], *, more: bool = False) -> None:
+        super().__init__(entries)
         self.more = more
 
 
@@ -224,11 +224,11 @@ class History:
         """
         await self._appends.written(or_trouble=True)
 
-    async def read(self, after: int, limit: int, wanted: Callable[[HistoryEvent], bool]) -> list[HistoryEntry]:
+    async def read(self, after: int, limit: int, matches: Callable[[HistoryEvent], bool]) -> list[HistoryEntry]:
         """Return the first `limit` matching events with a sequence number above `after`."""
         if self.recent and after + 1 >= self.recent[0].seq:
-            return [entry for entry in self.recent if entry.seq > after and wanted(entry.note)][:limit]
-        return await asyncio.to_thread(self._read, after, limit, wanted)
+            return [entry for entry in self.recent if entry.seq > after and matches(entry.note)][:limit]
+        return await asyncio.to_thread(self._read, after, limit, matches)
 
     def _read(self, after: int, limit: int, predicate: Callable[[HistoryEvent], bool]) -> list[HistoryEntry]:
         matches: list[HistoryEntry] = []
@@ -246,13 +246,13 @@ class History:
         return matches[:limit]
 
     async def latest(
-        self, limit: int, wanted: Callable[[HistoryEvent], bool], about: Iterable[str] = (), since: float = 0.0
+        self, limit: int, matches: Callable[[HistoryEvent], bool], about: Iterable[str] = (), since: float = 0.0
     ) -> NewestEntries:
         """Return the newest `limit` matching events, oldest first.
 
         `about` and `since` only narrow the scan: each match must contain one of the names and be no older than `since`.
         """
-        return await self._latest(limit, wanted, [msgspec.json.encode(name)[1:-1] for name in about], since)
+        return await self._latest(limit, matches, [msgspec.json.encode(name)[1:-1] for name in about], since)
 
     async def latest_about(self, limit: int, names: Collection[str]) -> NewestEntries:
         """Return the newest `limit` events about exactly these names.

@@ -52,7 +52,7 @@ class Addresses:
         self._nodes = nodes
         self._has_arrived = False  # whether this process has registered in the store
         self._address = ""  # at the previous check
-        self._told: dict[str, tuple[float, int]] = {}  # by node: time of the next attempt, and attempt count
+        self._announcements: dict[str, tuple[float, int]] = {}  # by node: time of the next attempt, and attempt count
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
@@ -127,15 +127,15 @@ class Addresses:
         """The nodes that may have an outdated address for this one and whose backoff has elapsed."""
         members, now = self._nodes.members, time.monotonic()
         down = [name for name, seen in members.seen.items() if seen.alive is None] if members is not None else []
-        self._told = {name: attempt for name, attempt in self._told.items() if name in down}
+        self._announcements = {name: attempt for name, attempt in self._announcements.items() if name in down}
         if self._address != identity.address:
-            self._address, self._told = identity.address, {}
+            self._address, self._announcements = identity.address, {}
             self._nodes.peers.close()  # connections from the old address are dead
         due = []
         for name in down:
-            again_at, tries = self._told.get(name, (0.0, 0))
+            again_at, tries = self._announcements.get(name, (0.0, 0))
             if name != identity.name and now >= again_at and not self._nodes.peers.is_edge(name):
-                self._told[name] = now + backoff_s(tries + 1, PAUSE_S_MIN, PAUSE_S_MAX), tries + 1
+                self._announcements[name] = now + backoff_s(tries + 1, PAUSE_S_MIN, PAUSE_S_MAX), tries + 1
                 due.append(name)
         return due
 

@@ -44,26 +44,26 @@ class AwaitedUnits:
         self._node, self._started_at = node, started_at
         self._instances = Mirror(node.store, AWAITED, lambda _, data: decode(data, NodeInstances))
         self._reached = Mirror(node.store, REACHED, lambda _, data: decode(data, Reached))
-        self._to_tell, self._to_hear = asyncio.Event(), asyncio.Event()
-        self._instances.on_change += [self._to_hear.set, self._to_tell.set]
-        self._reached.on_change.append(self._to_hear.set)
+        self._to_publish, self._to_receive = asyncio.Event(), asyncio.Event()
+        self._instances.on_change += [self._to_receive.set, self._to_publish.set]
+        self._reached.on_change.append(self._to_receive.set)
         self._spec: PlatformSpec | None = None
         self._units: set[str] = set()  # awaited units
         self._clients: list[Client] = []  # remote clients of local services
         self._grants: set[str] = set()  # needed from other nodes by local units
-        self._untold: dict[str, Reached] = {}  # includes units that have since left this node
-        self._told: dict[str, str] = {}  # the last id written
+        self._unpublished: dict[str, Reached] = {}  # includes units that have since left this node
+        self._published: dict[str, str] = {}  # the last id written
         self._heard: RemoteUnits | None = None
         self.on_commit(node.controller.state, set())
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
-        turns = repeat(self._publish, self._to_tell), repeat(self._receive, self._to_hear)
+        turns = repeat(self._publish, self._to_publish), repeat(self._receive, self._to_receive)
         await asyncio.gather(self._instances.follow(), self._reached.follow(), *turns)
 
     def members_changed(self) -> None:
         """Re-evaluate the remote units after a membership change."""
-        self._to_hear.set()
+        self._to_receive.set()
 
     def on_commit(self, state: State, keys: set[str]) -> None:
         """Queue the changes that other nodes need."""
@@ -75,14 +75,14 @@ class AwaitedUnits:
             self._grants = {
                 binding.client.grant for unit in units.values() for binding in unit.bindings if binding.node
             }
-            self._to_hear.set()
+            self._to_receive.set()
             services = (service for service in provisions_of(units).values() if service.remote_clients)
             self._units.update(*(service.units for service in services))
             changed = self._units
-            self._to_tell.set()
+            self._to_publish.set()
         for unit in changed & self._units & state.trigger_states.keys():
-            self._untold |= state.trigger_states[unit].untold
-            self._to_tell.set()
+            self._unpublished |= state.trigger_states[unit].untold
+            self._to_publish.set()
 
     async def _publish(self) -> None:
         node = self._node
@@ -96,13 +96,13 @@ class AwaitedUnits:
         await asyncio.sleep(GATHER_S)
 
     async def _publish_reached(self) -> None:
-        for name, reached in list(self._untold.items()):
-            if self._told.get(name) != reached.id:
+        for name, reached in list(self._unpublished.items()):
+            if self._published.get(name) != reached.id:
                 await _publish_once(self._node.store, name, replace(reached, node=reached.node or self._node.name))
-                self._told[name] = reached.id
+                self._published[name] = reached.id
             self._node.controller.report(ReachedPublished(unit_of(reached.run), (reached.id,)))
-            if self._untold[name] == reached:
-                del self._untold[name]
+            if self._unpublished[name] == reached:
+                del self._unpublished[name]
 
     async def _receive(self) -> float | None:
         name, members = self._node.name, self._node.members

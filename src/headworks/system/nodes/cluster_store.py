@@ -61,7 +61,7 @@ class _Nodes(Membership, Protocol):
     def peers(self) -> Peers: ...
     def refused(self) -> None: ...
     def configured_store(self) -> str: ...
-    async def follow_file(self, wanted: str) -> None: ...
+    async def follow_file(self, configured: str) -> None: ...
     def store_arrived(self, keeper: Peer, new_place: str) -> None: ...
 
 
@@ -190,11 +190,11 @@ class ClusterStore:
         """Act on a platform.yaml that was applied while this node was down. Otherwise `hw apply` does that itself."""
         while True:
             self.file_changed.clear()
-            wanted, wait_s = self._nodes.configured_store(), None
-            if wanted != self.known.file:
+            configured, wait_s = self._nodes.configured_store(), None
+            if configured != self.known.file:
                 try:
-                    await self._nodes.follow_file(wanted)
-                    self.keep(replace(self.known, file=wanted))
+                    await self._nodes.follow_file(configured)
+                    self.keep(replace(self.known, file=configured))
                 except Error as error:
                     log(f"{error}; retrying")
                     wait_s = FILE_AGAIN_S

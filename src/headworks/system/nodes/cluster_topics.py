@@ -85,8 +85,8 @@ class ClusterTopics:
         self._wake, self._ask = asyncio.Event(), asyncio.Event()
         self._is_free = False  # the local broker has exited, so the link can bind its address
         self._settings = self._written = b""  # of the link
-        self.is_reached, self._failed_at, self._asked_at = False, 0.0, 0.0
-        self._away, self._moving = "", MovingTopics(home)
+        self.is_reached, self._failed_at, self._probed_at = False, 0.0, 0.0
+        self._outage, self._moving = "", MovingTopics(home)
         self._edge_kafka = EdgeKafka(home, nodes)
         self.process = OwnProcess(boot, "@link", self._wanted)
         self.process.on_up += [self._ask.set, broker.reached]
@@ -221,7 +221,7 @@ class ClusterTopics:
 
     def _moved(self, before: TopicLocation, location: TopicLocation) -> None:
         if (location.role, location.node) != (before.role, before.node):
-            self.is_reached, self._away, self._failed_at = False, "", 0.0
+            self.is_reached, self._outage, self._failed_at = False, "", 0.0
             if location.is_needed or location.role == "own":
                 log(described(location))
         self._broker.move(location)
@@ -323,12 +323,12 @@ class ClusterTopics:
 
     def trouble(self) -> str:
         """Why the topics on another node are unavailable. Reads the link's log."""
-        return self.process.trouble() or self._away
+        return self.process.trouble() or self._outage
 
     @property
     def away(self) -> str:
         """Why the storing node is unavailable; empty unless an outage has been confirmed."""
-        return self._away
+        return self._outage
 
     async def outage_for(self, unit: UnitSpec) -> str:
         """Probe the storing node on behalf of a stage or trigger, and describe any outage. Unlike `away`, this has no
@@ -350,7 +350,7 @@ class ClusterTopics:
         self.changed()
         self._ask.set()
         while time.monotonic() < began_at + 2 * PATIENCE_S and self._broker.is_elsewhere:
-            if self._asked_at >= began_at and (self._away or (self.is_reached and self.process.up.is_set())):
+            if self._probed_at >= began_at and (self._outage or (self.is_reached and self.process.up.is_set())):
                 return self.is_reached
             if await asyncio.to_thread(self.process.trouble):
                 break
@@ -360,7 +360,7 @@ class ClusterTopics:
     async def _check_link(self) -> float | None:
         location, began_at = self._broker.topic_place, time.monotonic()
         if not self._broker.is_elsewhere or not (location.is_needed or self._broker.is_needed()):
-            self.is_reached, self._away, self._failed_at = False, "", 0.0
+            self.is_reached, self._outage, self._failed_at = False, "", 0.0
             return (
                 await self._moving.turn(self._broker.controller.state, location)
                 if self.process.run or location.kafka_url
@@ -369,21 +369,21 @@ class ClusterTopics:
         reason = await self._probe(location)
         if location.node != self._broker.topic_place.node:
             return 0.0
-        was_reached, self.is_reached, self._asked_at = self.is_reached, not reason, began_at
+        was_reached, self.is_reached, self._probed_at = self.is_reached, not reason, began_at
         if not reason:
-            if self._away:
+            if self._outage:
                 log(f"the topics on {location.node} are available again")
-            self._away, self._failed_at = "", 0.0
+            self._outage, self._failed_at = "", 0.0
             if not was_reached:
                 self._broker.reached()
             return ASK_S
         self._failed_at = self._failed_at or began_at
-        if self._may_be_starting(location) and not self._away and began_at < self._failed_at + PATIENCE_S:
+        if self._may_be_starting(location) and not self._outage and began_at < self._failed_at + PATIENCE_S:
             return SOON_S
         text = _outage_text(location, reason)
-        if not self._away:
+        if not self._outage:
             log(text)
-        self._away = text
+        self._outage = text
         return ASK_S / 3
 
     def _may_be_starting(self, location: TopicLocation) -> bool:
@@ -473,22 +473,22 @@ class MovingTopics:
         """Declare any changed topics. Returns the delay until a retry, or None."""
         units = state.spec.units.values() if state.spec is not None and place.shared_address else ()
         apps = {unit.app for unit in units if uses_shared(unit)} & state.deployments.keys()
-        wanted = {name: topic for app in apps for name, topic in topics_of(state, state.deployments[app]).items()}
-        if wanted and (place.node, wanted) != self._done:
+        desired = {name: topic for app in apps for name, topic in topics_of(state, state.deployments[app]).items()}
+        if desired and (place.node, desired) != self._done:
             try:
-                await asyncio.to_thread(self._declare, place, wanted)
+                await asyncio.to_thread(self._declare, place, desired)
             except Error:  # the storing node is unavailable; the unit or its trigger reports that
                 return ASK_S
-            self._done = place.node, wanted
+            self._done = place.node, desired
         return None
 
-    def _declare(self, location: TopicLocation, wanted: dict[str, TopicSpec]) -> None:
+    def _declare(self, location: TopicLocation, desired: dict[str, TopicSpec]) -> None:
         from headworks.config.cluster_connection import connection_of
         from headworks.streams.client.connect import connect
         from headworks.streams.client.topics import declare
 
         with connect(connection_of(self._home, location.kafka_url) or location.shared_address, 0) as client:
-            specs = [with_converted_schemas(self._home, topic) for topic in wanted.values()]
+            specs = [with_converted_schemas(self._home, topic) for topic in desired.values()]
             for name, fault in declare(client, specs, embedded=not location.kafka_url).items():
                 log(f"shared topic {name} differs from its declaration: {fault}")
 

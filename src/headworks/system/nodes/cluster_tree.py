@@ -55,10 +55,10 @@ class ReleaseTree:
             self._changed.clear()
             try:
                 if self._registry.mirror.place is not None:
-                    wanted = self._wanted()
-                    for ops in changes(await self._read() if written is None else written, wanted):
+                    desired = self._wanted()
+                    for ops in changes(await self._read() if written is None else written, desired):
                         await leadership.txn((), ops)
-                    written = wanted
+                    written = desired
             except Error:
                 written = None  # the outcome of a write may be unknown
                 await asyncio.sleep(AGAIN_S)
@@ -116,10 +116,10 @@ class ProcessTree:
         try:
             while lease.is_alive() and self._mirror.history == history:
                 self._changed.clear()
-                wanted = self._wanted()
-                for ops in changes(written, wanted, lease.id):
+                desired = self._wanted()
+                for ops in changes(written, desired, lease.id):
                     await self._node.store.txn((), ops)
-                if not (written := wanted):
+                if not (written := desired):
                     return
                 await self._changed.wait()
                 await asyncio.sleep(GATHER_S)
@@ -132,16 +132,16 @@ class ProcessTree:
         return dict(sorted(entries)[:PROCESSES_MAX])
 
 
-def changes(had: Mapping[str, bytes], wanted: Mapping[str, bytes], lease: int = 0) -> Iterator[list[Op]]:
-    """The transactions that turn `had` into `wanted`. Deletions come first and separately, to free space. Pure."""
-    deletes: list[Op] = [Delete(key) for key in sorted(had.keys() - wanted.keys())]
-    puts: list[Op] = [Put(key, value, lease) for key, value in wanted.items() if had.get(key) != value]
+def changes(had: Mapping[str, bytes], desired: Mapping[str, bytes], lease: int = 0) -> Iterator[list[Op]]:
+    """The transactions that turn `had` into `desired`. Deletions come first and separately, to free space. Pure."""
+    deletes: list[Op] = [Delete(key) for key in sorted(had.keys() - desired.keys())]
+    puts: list[Op] = [Put(key, value, lease) for key, value in desired.items() if had.get(key) != value]
     for ops in (deletes, puts):
         yield from (ops[at : at + WRITES_MAX] for at in range(0, len(ops), WRITES_MAX))
 
 
 def release_entries(
-    releases: Mapping[int, ClusterRelease], app: ClusterApp, wanted: Wanted | None
+    releases: Mapping[int, ClusterRelease], app: ClusterApp, desired: Wanted | None
 ) -> Iterator[tuple[str, bytes]]:
     """An app's entries, with keys relative to the app. The last of duplicate keys wins. Pure."""
     for number, release in sorted(releases.items(), key=lambda pair: (pair[0] == app.current, pair[0])):
@@ -160,7 +160,7 @@ def release_entries(
     rollout, numbers = app.rollout, (0, 0)
     if rollout is not None:
         numbers = (rollout.old, rollout.new)
-    queued = wanted.release if wanted is not None and wanted.request != app.taken and rollout is not None else 0
+    queued = desired.release if desired is not None and desired.request != app.taken and rollout is not None else 0
     for key, number in zip(("from", "to", "queue"), (*numbers, queued), strict=True):
         yield f"upgrade/{key}", releases[number].name.encode() if number in releases else b""
 

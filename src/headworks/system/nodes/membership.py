@@ -78,7 +78,7 @@ JOINED_S = 30.0  # for a new node to reach the cluster store
 AGAIN_S = 5.0
 ONE_NODE = "add a node with `hw node invite`"
 SEEN_S = 5.0  # for this node to observe its own change
-TOLD_S = 1.0  # for a change to reach the affected nodes
+PROPAGATION_S = 1.0  # for a change to reach the affected nodes
 
 
 class Settings(msgspec.Struct, frozen=True):
@@ -360,7 +360,7 @@ class Nodes:
         node.published.members_changed()
         if self._listener is not None:
             for name in removed:  # the delay lets a node that removed itself receive the response
-                self._listener.disconnect(name, TOLD_S)
+                self._listener.disconnect(name, PROPAGATION_S)
                 self.peers.tunnels.remove(name)
         first = node.members.seen.get(node.identity.first_node)
         if first is not None and first.member.address != node.identity.first_address:
@@ -393,12 +393,12 @@ class Nodes:
         spec = self._controller.state.spec
         return spec.engines.get("store", EMBEDDED) if spec is not None else EMBEDDED
 
-    async def follow_file(self, wanted: str) -> None:
+    async def follow_file(self, configured: str) -> None:
         """Move the cluster store if platform.yaml configures a new location. Raises an error if the move fails."""
-        if self.shared_store is not None and wanted != self.shared_store.known.file:
+        if self.shared_store is not None and configured != self.shared_store.known.file:
             from headworks.system.nodes.store_move import move_store
 
-            await move_store(self.shared_store, wanted)
+            await move_store(self.shared_store, configured)
 
     def store_trouble(self) -> str | None:
         """Why the cluster store is unavailable; empty if it is available, and None on a standalone platform."""
@@ -531,7 +531,7 @@ class Nodes:
         with suppress(Error):  # retried once the cluster store is available
             await node.addresses.announce()
         if sock is not None:
-            await asyncio.sleep(TOLD_S)
+            await asyncio.sleep(PROPAGATION_S)
             self._listening.cancel()
             if self._listener is not None:
                 await self._listener.close()
@@ -570,7 +570,7 @@ class Nodes:
         """Make this home a standalone platform again."""
         is_copy = False
         with suppress(Error, TimeoutError):
-            async with asyncio.timeout(TOLD_S):
+            async with asyncio.timeout(PROPAGATION_S):
                 is_copy = await node.members.has_copy()
         former = node.as_former(is_copy=is_copy)
         if not force or not node.members.cut_off_at:

@@ -359,16 +359,16 @@ async def _connect_first(host: str, port: int, addresses: list[str]) -> _Streams
                 attempt.result()[1].transport.abort()
 
 
-def decoded(node: str, answer: PeerResponse | Error, shape: Any) -> Any:
+def decoded(node: str, response: PeerResponse | Error, shape: Any) -> Any:
     """Decode a node's response as `shape`, or raise its error."""
-    if isinstance(answer, Error):
-        raise answer
+    if isinstance(response, Error):
+        raise response
     try:
-        if answer.status >= 400:
-            error = from_dict(msgspec.json.decode(answer.body, type=dict[str, Any]))
+        if response.status >= 400:
+            error = from_dict(msgspec.json.decode(response.body, type=dict[str, Any]))
             error.message = f"{error.message} (on {node})"
             raise error
-        return msgspec.json.decode(answer.body, type=shape)
+        return msgspec.json.decode(response.body, type=shape)
     except msgspec.DecodeError as error:
         text = f"cannot read the response from {node}: {error}"
         raise Corrupt(text, hint="check that both nodes run the same version of Headworks") from error

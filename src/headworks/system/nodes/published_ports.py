@@ -259,8 +259,8 @@ class PublishedPorts:
             self._missing = error
             return None
         self._node_ports |= {host_and_port(node.address)[1] for node in others.values()}
-        wanted = {publish.port for node in others.values() for publish in node.served.values() if not publish.proxy}
-        taken = await asyncio.to_thread(self._nginx.taken_ports, wanted - {publish.port for publish in here.values()})
+        desired = {publish.port for node in others.values() for publish in node.served.values() if not publish.proxy}
+        taken = await asyncio.to_thread(self._nginx.taken_ports, desired - {publish.port for publish in here.values()})
         for port in sorted(taken - self._taken):
             log(f"cannot forward 127.0.0.1:{port} to other nodes: the port is in use; retrying")
         self._taken = taken

@@ -101,10 +101,12 @@ def own_secrets(home: Path, address: str) -> dict[str, StoreSecret]:
     return secrets
 
 
-def newest(one: Mapping[str, StoreSecret], other: Mapping[str, StoreSecret]) -> dict[str, StoreSecret]:
+def newest(first: Mapping[str, StoreSecret], other: Mapping[str, StoreSecret]) -> dict[str, StoreSecret]:
     """Merge two sets of secrets, keeping the newer value of each."""
-    both = {**one, **other}
-    return {name: max((secrets[name] for secrets in (one, other) if name in secrets), key=_written_at) for name in both}
+    both = {**first, **other}
+    return {
+        name: max((secrets[name] for secrets in (first, other) if name in secrets), key=_written_at) for name in both
+    }
 
 
 def _written_at(secret: StoreSecret) -> float:

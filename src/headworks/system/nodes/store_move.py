@@ -37,7 +37,7 @@ from headworks.system.nodes.store_routes import to_other_machines
 
 CHECK_S = 20.0  # for a node to test the new location
 FOUND_S = 5.0  # for this node to reach the current location after a start
-TOLD_S = 15.0  # for a node to switch
+SWITCH_S = 15.0  # for a node to switch
 CUT_OFF = StoreEndpoint(-1)  # the response of a node that cannot use the current location
 
 
@@ -79,7 +79,7 @@ async def _move_store(shared: ClusterStore, address: str, *, replacing: bool, fo
 
 async def switch_nodes(shared: ClusterStore, notice: StoreNotice) -> None:
     """Switch this node to a new location, then the others that are up."""
-    await shared.take(notice, TOLD_S)
+    await shared.take(notice, SWITCH_S)
     await asyncio.gather(*(_notify(shared, name, notice) for name in shared.others_up()))
 
 
@@ -175,7 +175,7 @@ def _check_take_over(shared: ClusterStore, new: StoreEndpoint, state: StoreState
 async def _notify(shared: ClusterStore, name: str, notice: StoreNotice) -> None:
     """Have another node switch at once, rather than when it notices the move."""
     try:
-        await shared.ask(name, "POST", notice, TOLD_S)
+        await shared.ask(name, "POST", notice, SWITCH_S)
     except Error as error:
         log(f"{name} has not switched to the cluster store at {notice.place} yet: {error.message}")
 
@@ -205,11 +205,11 @@ async def is_available(shared: ClusterStore) -> bool:
         return False
 
 
-async def store_of_invitation(invitation: Invitation, answer: dict[str, Any]) -> StoreNotice:
+async def store_of_invitation(invitation: Invitation, response: dict[str, Any]) -> StoreNotice:
     """Read the store's location from the response to a join check. Raises an error if this machine cannot use it."""
-    if (told := answer.get("store")) is None:  # an older version
+    if (encoded := response.get("store")) is None:  # an older version
         return StoreNotice(StoreEndpoint(node=invitation.node), node_address=invitation.address)
-    notice = msgspec.convert(told, StoreNotice)
+    notice = msgspec.convert(encoded, StoreNotice)
     if notice.place.address:
         try:
             check_address(notice.place.address)
@@ -219,6 +219,6 @@ async def store_of_invitation(invitation: Invitation, answer: dict[str, Any]) ->
                 engine = await open_server(invitation.platform, notice.place.address, lambda: notice.secrets)
                 await engine.close()
         except Error as error:
-            told = f"cannot join {invitation.platform}: this machine cannot use the cluster store ({error.message})"
-            raise Refused(told, hint=error.hint or "nothing was changed") from error
+            encoded = f"cannot join {invitation.platform}: this machine cannot use the cluster store ({error.message})"
+            raise Refused(encoded, hint=error.hint or "nothing was changed") from error
     return notice

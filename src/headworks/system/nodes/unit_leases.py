@@ -84,8 +84,8 @@ class UnitLeases:
         self._leases: Counter[KeptLease] = Counter()  # the number of units on each lease
         self._granting = asyncio.Lock()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._told: dict[str, UnitLease] = {}  # as last reported to the loop
-        self._was_told = asyncio.Event()  # set and replaced after each change
+        self._reported: dict[str, UnitLease] = {}  # as last reported to the loop
+        self._was_reported = asyncio.Event()  # set and replaced after each change
         self._history, self._changed_at = host.history, 0.0
         self._checked = host.history  # the history in which all held entries were verified
         self._units: dict[str, UnitSpec] = {}
@@ -128,14 +128,14 @@ class UnitLeases:
         units, before = state.spec.units if state.spec is not None else {}, self._units
         self._units = {name: unit for name, unit in units.items() if unit.leased and unit.instance_names()}
         for name in self._units.keys() - before.keys():  # reports from before the unit arrived are void
-            self._told.pop(name, None)
+            self._reported.pop(name, None)
             if (held := self._held.get(name)) is not None and held.tenure:
                 self._forget(name, held)  # the loop has to take it over again
         self._announce()
 
     def _announce(self) -> None:
-        self._was_told.set()
-        self._was_told = asyncio.Event()
+        self._was_reported.set()
+        self._was_reported = asyncio.Event()
 
     async def _turn(self) -> float | None:
         """Release the leases that this node no longer needs, and try to acquire the missing ones."""
@@ -143,7 +143,7 @@ class UnitLeases:
         for name, held in self._held.items():
             if name in moving:
                 self._report_lease(name, MOVES)
-            elif self._told.get(name) in (None, MOVES) and name in self._units:
+            elif self._reported.get(name) in (None, MOVES) and name in self._units:
                 self._report_lease(name, UnitLease(held.token))
         unneeded = {name: held for name, held in self._held.items() if name not in self._units or name in moving}
         if unneeded:
@@ -277,7 +277,7 @@ class UnitLeases:
         if name in self._units and held.tenure:
             await self._records.write(name, held.tenure, held.created)
         self._forget(name, held)  # first, so that a lost response leaves a stray entry
-        self._told.pop(name, None)
+        self._reported.pop(name, None)
         record = map(Delete, keys_of(name)) if held.tenure and self.is_removed(name) else ()
         await self._delete(f"{LEASES}/{name}", held.created, held.lease.id, *record)
         self.on_moved()
@@ -415,7 +415,7 @@ class UnitLeases:
                     self._forget(name, self._held[name])
                 return
             for name in units:
-                if self._told.get(name) != MOVES:
+                if self._reported.get(name) != MOVES:
                     token = self._held[name].token if lease.is_sure else 0
                     self._report_lease(name, UnitLease(token, "" if token else lease.trouble or OVER))
             if not lease.trouble:
@@ -431,8 +431,8 @@ class UnitLeases:
         return [instance.run.id for instance in instances if instance.unit in units and instance.run is not None]
 
     def _report_lease(self, unit: str, new: UnitLease, tenure: str = "", record: TaskRecord | None = None) -> None:
-        if self._told.get(unit) != new:
-            self._told[unit] = new
+        if self._reported.get(unit) != new:
+            self._reported[unit] = new
             if new.token:
                 self._host.report(UnitLeased(unit, new.token, tenure, record))
             else:
@@ -446,8 +446,8 @@ class UnitLeases:
         start, report it as withheld and raise Unavailable.
         """
         unit = unit_of(run)
-        while unit not in self._told and unit in self._units:
-            await self._was_told.wait()
+        while unit not in self._reported and unit in self._units:
+            await self._was_reported.wait()
         held, trouble = self._held.get(unit), ""
         if held is not None and held.lease.is_sure:
             try:
@@ -460,7 +460,7 @@ class UnitLeases:
             is_known = not held.tenure or self._records.has(unit, run)
             if not trouble and is_known and held is self._held.get(unit) and held.lease.is_sure:
                 return StartPermit(held.token, held.lease.until if held.unit.exclusive else 0.0)
-        if (reported := self._told.get(unit, UnitLease())).token or not reported.reason:
+        if (reported := self._reported.get(unit, UnitLease())).token or not reported.reason:
             reported = UnitLease(0, trouble or (held.lease.trouble if held is not None else "") or OVER)
             self._report_lease(unit, reported)
         self._host.report(StartWithheld(run, reported.reason))

@@ -68,7 +68,7 @@ class Broker:
     def __init__(self, home: str, controller: Controller, boot_connection: BootConnection) -> None:
         self._home, self.controller = home, controller
         self._folder = Path(home) / Layout.BROKER_FOLDER
-        self._asked = False
+        self._is_requested = False
         self.is_paused = False  # by `hw topic migrate`
         self._guests = b""
         self._port_guard = PortGuard(home)
@@ -157,7 +157,7 @@ class Broker:
 
     async def come_up(self) -> bool:
         """Start the broker if necessary, and return whether it is ready."""
-        self._asked = True
+        self._is_requested = True
         if self.is_paused:
             return False
         if self.others is not None:
@@ -200,7 +200,7 @@ class Broker:
 
     def is_needed(self) -> bool:
         """Whether this node needs topics."""
-        is_needed = self._asked or self.process.run or self._platform.topics or self.engine != EMBEDDED
+        is_needed = self._is_requested or self.process.run or self._platform.topics or self.engine != EMBEDDED
         is_needed = is_needed or self._platform.broker is not None
         is_needed = is_needed or any(unit.stage is not None for unit in self._platform.units.values())
         return bool(is_needed) or self._has_topics()

@@ -30,7 +30,7 @@ class Console:
     def __init__(self, home: str, controller: Controller, boot_connection: BootConnection) -> None:
         self._home, self._controller = home, controller
         self._folder = Path(home) / Layout.CONSOLE_FOLDER
-        self._asked: bool | None = None  # requested by a user; None: unknown since this process started
+        self._is_requested: bool | None = None  # requested by a user; None: unknown since this process started
         self.access = ConsoleAccess(Path(home))
         self.process = OwnProcess(boot_connection, "@console", self._wanted)
         controller.on_commit.append(self.process.on_commit)
@@ -59,19 +59,19 @@ class Console:
 
     async def come_up(self) -> bool:
         """Start the console if necessary, and return whether it is ready."""
-        self._asked = True
+        self._is_requested = True
         return await self.process.come_up()
 
     def stop(self) -> None:
         """Stop the console, unless `console:` is configured."""
-        self._asked = False
+        self._is_requested = False
         self.process.wake.set()
 
     def _wanted(self) -> ProcessSpec | None:
         configured = self.configured
-        if self._asked is None and (configured is not None or self.process.run):
-            self._asked = configured is None  # running without `console:` implies a request, so keep it running
-        if configured is None and not self._asked:
+        if self._is_requested is None and (configured is not None or self.process.run):
+            self._is_requested = configured is None  # running without `console:` implies a request, so keep it running
+        if configured is None and not self._is_requested:
             return None
         spec = self._controller.state.spec
         given = msgspec.to_builtins(configured or ConsoleSpec()) | {"platform_zone": spec.zone if spec else "UTC"}

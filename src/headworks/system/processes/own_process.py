@@ -33,7 +33,7 @@ from headworks.system.boot.messages import OWN
 from headworks.system.loop.tasks import repeat
 
 STEADY_S = 60.0  # a run that lasts this long resets the backoff
-BOOT_AWAY_S = 0.2
+BOOT_RETRY_S = 0.2
 UP_S_MAX = 30.0
 FAILURES_TOLD = 3  # consecutive failures before they are reported
 LAST_WORDS_BYTES = 500
@@ -77,8 +77,10 @@ async def start(boot_connection: BootConnection, run: str, spec: ProcessSpec) ->
 class OwnProcess:
     """Keeps one process running with the spec that `wanted` returns, or stopped if that is None."""
 
-    def __init__(self, boot_connection: BootConnection, name: str, wanted: Callable[[], ProcessSpec | None]) -> None:
-        self._boot_connection, self._name, self._wanted = boot_connection, name, wanted
+    def __init__(
+        self, boot_connection: BootConnection, name: str, desired_spec: Callable[[], ProcessSpec | None]
+    ) -> None:
+        self._boot_connection, self._name, self._wanted = boot_connection, name, desired_spec
         self.run = ""  # ID of the live run
         self.restarts = 0
         self.up = asyncio.Event()  # set while it is ready
@@ -176,7 +178,7 @@ class OwnProcess:
         if self._boot_connection.leaving:
             return None
         if not self._boot_connection.up:
-            return BOOT_AWAY_S
+            return BOOT_RETRY_S
         if self._unconfirmed:
             await self._confirm()
         if self.run and self.run == self._hung:  # before `prepare`, which fails on a full disk

@@ -83,11 +83,14 @@ def that_cannot_start(
             continue  # the start will report it
 
 
-def refusal(verb: str, found: Sequence[tuple[str, Error]]) -> Refused:
+def refusal(verb: str, failures: Sequence[tuple[str, Error]]) -> Refused:
     """Build the error that lists the reason for each unit."""
-    reasons = [f"{unit}: {error.message.partition(': ')[2] or error.message}" for unit, error in found[:NAMED_MAX]]
-    more = f"; and {len(found) - NAMED_MAX} more" if len(found) > NAMED_MAX else ""
-    hint = f"nothing was stopped; {found[0][1].hint}".removesuffix("; ")
+    reasons = [f"{unit}: {error.message.partition(': ')[2] or error.message}" for unit, error in failures[:NAMED_MAX]]
+    more = f"; and {len(failures) - NAMED_MAX} more" if len(failures) > NAMED_MAX else ""
+    hint = f"nothing was stopped; {failures[0][1].hint}".removesuffix("; ")
     return Refused(
-        f"cannot {verb} {'; '.join(reasons)}{more}", hint=hint, code="cannot_start", units=[unit for unit, _ in found]
+        f"cannot {verb} {'; '.join(reasons)}{more}",
+        hint=hint,
+        code="cannot_start",
+        units=[unit for unit, _ in failures],
     )

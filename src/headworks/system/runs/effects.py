@@ -59,7 +59,7 @@ class EffectRunner:
         *,
         check_broker_port: Callable[[], None],
     ) -> None:
-        self._installation, self._boot_connection, self._clock, self._tell = (
+        self._installation, self._boot_connection, self._clock, self._emit = (
             installation,
             boot_connection,
             clock,
@@ -199,7 +199,7 @@ class EffectRunner:
         await self._start(boot, [await asyncio.wrap_future(future)])
 
     async def _start(self, boot: BootClient, prepared: list[Ready]) -> None:
-        self._tell(*(run for run in prepared if isinstance(run, RunEnded)))
+        self._emit(*(run for run in prepared if isinstance(run, RunEnded)))
         runs = [run for run in prepared if isinstance(run, PendingRun) and await self._acquire(run)]
         specs = [asdict(run.request) for run in runs]
         for run, spec in zip(runs, specs, strict=True):
@@ -209,7 +209,7 @@ class EffectRunner:
         results = await self._ask_boot(boot, specs)
         self._die("after_spawn")
         for run, result in zip(runs, results, strict=True):
-            self._tell(*self._outcome(run.id, result))
+            self._emit(*self._outcome(run.id, result))
 
     async def _acquire(self, run: PendingRun) -> bool:
         """Run the hooks' `acquire` phase. On failure, report a failed start and return False."""
@@ -219,7 +219,7 @@ class EffectRunner:
         except Unavailable:
             raise
         except (Error, OSError) as error:
-            self._tell(_failed_start(run.id, error))
+            self._emit(_failed_start(run.id, error))
             return False
         return True
 
@@ -286,7 +286,7 @@ class EffectRunner:
             await self._boot_connection.boot.call("stop", run=effect.run, **options)
             self._die("after_stop")
         except NotFound:
-            self._tell(RunEnded(effect.run, Exit(known=False)))
+            self._emit(RunEnded(effect.run, Exit(known=False)))
         except Refused:  # boot does not support this signal; fall back to the unit's stop signal
             options.pop("signal", None)
             await self._boot_connection.boot.call("stop", run=effect.run, **options)
@@ -298,9 +298,9 @@ class EffectRunner:
         except Unavailable:
             raise
         except Error as error:
-            self._tell(SignalSent(effect.request, effect.instance, str(error)))
+            self._emit(SignalSent(effect.request, effect.instance, str(error)))
         else:
-            self._tell(SignalSent(effect.request, effect.instance))
+            self._emit(SignalSent(effect.request, effect.instance))
 
     async def _release(self, runs: list[str]) -> None:
         for hook in reversed(self._hooks):

@@ -56,7 +56,7 @@ class Listeners:
                     self._held[name] = await asyncio.to_thread(take_listener, self._home, name)
                     self._addresses[name] = address
 
-    async def listen(self, boot: BootClient, run: str, wanted: Mapping[str, str]) -> dict[str, str]:
+    async def listen(self, boot: BootClient, run: str, addresses: Mapping[str, str]) -> dict[str, str]:
         """Have boot listen on the addresses that a run inherits, and return boot's names for the sockets.
 
         Raises Conflict if another process listens on one of them.
@@ -65,7 +65,7 @@ class Listeners:
         async with self._turn:
             for earlier_run in [key for key in self._given if instance_of(key) == instance_of(run)]:
                 del self._given[earlier_run]
-            for name, address in wanted.items():
+            for name, address in addresses.items():
                 matches = (key for key in self._names(name) if _same(self._addresses[key], address))
                 boot_names[name] = next(matches, "") or await self._listen(boot, name, address)
                 self._given[run] = tuple(boot_names.values())

@@ -89,7 +89,7 @@ class Probes:
         data_dirs: DataDirectories,
     ) -> None:
         self._data_dirs = data_dirs
-        self._installation, self._log_subscriptions, self._tell = installation, log_subscriptions, tell
+        self._installation, self._log_subscriptions, self._emit = installation, log_subscriptions, tell
         self._state = State()
         self._watching: dict[str, tuple[RunCheck, asyncio.Task[None]]] = {}
         self._slots = asyncio.Semaphore(AT_ONCE)
@@ -122,14 +122,14 @@ class Probes:
         probe = await asyncio.to_thread(self._expand, name, check)
         if isinstance(probe, Error):
             if check.why == "ready":
-                self._tell(RunStatus(check.run, str(probe)))
+                self._emit(RunStatus(check.run, str(probe)))
             else:
-                self._tell(ProbeCompleted(check.run, False, str(probe)))
+                self._emit(ProbeCompleted(check.run, False, str(probe)))
             return
         if check.why == "ready":
             result = await self._until_ready(check.run, *probe)
             if await self._data_dirs.load(check.run):
-                self._tell(RunReady(check.run, f"{probe[0].kind} check passed ({result.detail})"))
+                self._emit(RunReady(check.run, f"{probe[0].kind} check passed ({result.detail})"))
         else:
             await self._monitor_health(check.run, *probe)
 
@@ -140,7 +140,7 @@ class Probes:
             await asyncio.sleep(FAST_S)
         await asyncio.sleep(check.alive_s)
         if pid():
-            self._tell(RunReady(check.run, f"stayed up for {check.alive_s:g} s"))
+            self._emit(RunReady(check.run, f"stayed up for {check.alive_s:g} s"))
 
     def _expand(self, name: str, check: RunCheck) -> tuple[Probe, ProbeContext] | Error:
         """Expand the variables in a check's probe. Blocks."""
@@ -211,7 +211,7 @@ class Probes:
             failures += 1
             if (failures >= TELL_AFTER or result.is_costly) and result.detail != reported:
                 reported = result.detail
-                self._tell(RunStatus(run, f"{NOT_READY}{reported}"))
+                self._emit(RunStatus(run, f"{NOT_READY}{reported}"))
             await asyncio.sleep(FAST_S if failures < FAST_TIMES and not result.is_costly else SLOW_S)
         return result
 
@@ -231,7 +231,7 @@ class Probes:
             result = await ask(probe, context._replace(checked=None) if reported_ok and is_sole_instance else context)
             ask = self.ask
             if not (result.ok and reported_ok):
-                self._tell(ProbeCompleted(run, result.ok, result.detail))
+                self._emit(ProbeCompleted(run, result.ok, result.detail))
             reported_ok = result.ok
             await asyncio.sleep(probe.every_s)
 
@@ -252,7 +252,7 @@ class Probes:
                         await matched.wait()
         finally:
             self._log_subscriptions.unsubscribe(name, on_lines)
-        self._tell(RunReady(check.run, f"log output matched {check.pattern!r}"))
+        self._emit(RunReady(check.run, f"log output matched {check.pattern!r}"))
 
     def has_printed(self, name: str, run: str, pattern: re.Pattern[bytes]) -> bool:
         """Whether a line of the run's output matches. Blocks."""

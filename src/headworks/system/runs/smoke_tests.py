@@ -31,7 +31,7 @@ class SmokeTests:
     """Runs the tests that `smoke_tests.due` selects."""
 
     def __init__(self, probes: Probes, tell: Callable[..., None]) -> None:
-        self._probes, self._tell = probes, tell
+        self._probes, self._emit = probes, tell
         self._running: dict[str, tuple[Due, asyncio.Task[None]]] = {}
 
     def start(self, state: State) -> None:
@@ -61,17 +61,17 @@ class SmokeTests:
         try:
             launch, context = await asyncio.to_thread(self._probes.launch_of, name, run)
         except Error as error:
-            self._tell(SmokeTested(run, False, str(error)))
+            self._emit(SmokeTested(run, False, str(error)))
             return
         context = context._replace(reads_text=True)
         for probe in launch.smoke:
             result = await self._until_passed(name, run, probe, context)
             if not result.ok:
-                self._tell(
+                self._emit(
                     SmokeTested(run, False, Redactor(launch.secrets).known(f"{question(probe)}: {result.detail}"))
                 )
                 return
-        self._tell(SmokeTested(run, True, ", ".join(map(question, launch.smoke))))
+        self._emit(SmokeTested(run, True, ", ".join(map(question, launch.smoke))))
 
     async def _until_passed(self, name: str, run: str, probe: Probe, context: ProbeContext) -> ProbeResult:
         """Return the first successful result, or the last failure."""

@@ -41,8 +41,8 @@ class ChangedFiles:
     def __init__(self, unit: str, watch: Watch, home: str = "") -> None:
         self._unit, self._watch = unit, watch
         self._files = [(watched_path(home, directory), pattern) for directory, pattern in watch.files]
-        self._told: Looks | None = None
-        self._found: Looks = {}
+        self._reported: Looks | None = None
+        self._scanned: Looks = {}
         self._since = 0.0  # steady time of the last observed change
         self._since_wall = 0.0
 
@@ -58,11 +58,11 @@ class ChangedFiles:
             if below is None:  # the directory is unreadable, so the state of its files is unknown
                 return None
             current |= {directory + path: signature for path, signature in below.items()}
-        if current != self._found or not self._since:
-            self._found, self._since, self._since_wall = current, now.steady, now.wall
-        if current == self._told or (is_known and now.steady - self._since < self._watch.settle_s):
+        if current != self._scanned or not self._since:
+            self._scanned, self._since, self._since_wall = current, now.steady, now.wall
+        if current == self._reported or (is_known and now.steady - self._since < self._watch.settle_s):
             return None
-        previous, self._told = self._told, current
+        previous, self._reported = self._reported, current
         changed = {
             path
             for path in {**current, **(previous or {})}
@@ -106,10 +106,10 @@ class FileWatcher:
     def start(self, state: State) -> None:
         """Start and cancel tasks to match the configuration."""
         units = state.spec.units.items() if state.spec is not None else ()
-        wanted = {(name, unit.watch) for name, unit in units if unit.watch is not None}
-        for key in self._tasks.keys() - wanted:
+        desired = {(name, unit.watch) for name, unit in units if unit.watch is not None}
+        for key in self._tasks.keys() - desired:
             self._tasks.pop(key).cancel()
-        for key in wanted - self._tasks.keys():
+        for key in desired - self._tasks.keys():
             self._tasks[key] = start_task(self._follow(*key))
 
     def on_commit(self, state: State, keys: set[str]) -> None:

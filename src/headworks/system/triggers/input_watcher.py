@@ -90,16 +90,16 @@ class InputWatcher:
             if streams != self._streams.for_unit(state.unit(key[0])):  # its topic location has changed
                 self._drop(key)
         self._event_tasks = event_tasks(state.spec.units) if state.spec is not None else frozenset()
-        wanted = {
+        desired = {
             (unit.full_name, trigger) for unit in units for trigger in unit.triggers if isinstance(trigger, Data | File)
         }
-        if wanted and self._notices is None:
+        if desired and self._notices is None:
             self._notices = Inotify()
             asyncio.get_running_loop().add_reader(self._notices.fd, self._noticed)
             self._writing_offsets = start_task(self._write_offsets())
-        for key in self._tasks.keys() - wanted:
+        for key in self._tasks.keys() - desired:
             self._drop(key)
-        for key in wanted - self._tasks.keys():
+        for key in desired - self._tasks.keys():
             self._wakes[key] = asyncio.Event()
             if isinstance(key[1], Data):
                 self._read_at[key] = self._streams.for_unit(state.unit(key[0]))

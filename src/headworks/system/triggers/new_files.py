@@ -74,7 +74,7 @@ class FolderWatch:
             if not self._folder.is_unchanged(unescape(item.place), item.number)
         )
         new_items = [InputItem(escape(item.path), item.mark, min(item.at, now.wall)) for item in complete]
-        put_away = self._put_away(known)
+        put_away = self._spill(known)
         if not new_items and not gone and put_away is None and known.last_at:
             return None
         return DataArrived(self._unit, self._trigger, self._fitting(known, new_items), gone=gone, put_away=put_away)
@@ -120,7 +120,7 @@ class FolderWatch:
             log(f"{self._unit} cannot read its list of processed files ({error}); existing files will trigger it again")
             return NumberSet()
 
-    def _put_away(self, known: WatchedInput) -> MovedMarks | None:
+    def _spill(self, known: WatchedInput) -> MovedMarks | None:
         """Move marks from the store to a file."""
         if self._next is None and len(known.places) > PLACES_MAX:
             waiting = {mark(item.number) for item in known.pending}

@@ -41,13 +41,13 @@ class StoreWatcher:
 
     def start(self, state: State) -> None:
         """Start and cancel watches to match the configuration."""
-        wanted = _prefixes(state)
-        for prefix in self._watches.keys() - wanted.keys():
+        desired = _prefixes(state)
+        for prefix in self._watches.keys() - desired.keys():
             self._watches.pop(prefix).cancel()
             self._known.pop(prefix, None)
-        for prefix in wanted:
+        for prefix in desired:
             if prefix not in self._watches:
-                self._watches[prefix] = start_task(self._watch(prefix, wanted[prefix]))
+                self._watches[prefix] = start_task(self._watch(prefix, desired[prefix]))
             elif prefix in self._known:  # another unit may now watch it
                 self._controller.report(PrefixWatched(prefix, self._known[prefix]))
 

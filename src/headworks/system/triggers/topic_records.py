@@ -83,8 +83,8 @@ class TopicWatch:
         self._since_ms = 0  # time of the first poll
         self._points: dict[str, bytes] = {}  # each partition's point when it was last read to the end
         self._passed: dict[str, int] = {}  # offsets before which all matches are committed
-        self._heard: InputItem | None = None  # for absence triggers: the last match not yet reported
-        self._told_at = float("-inf")
+        self._last_match: InputItem | None = None  # for absence triggers: the last match not yet reported
+        self._reported_at = float("-inf")
         self.reached: dict[tuple[str, int], int] = {}  # by topic and partition: the first record not passed to a run
         self._begun: tuple[WatchedInput | None, DataArrived] | None = None
         self.news: tuple[HistoryEvent, ...] = ()
@@ -178,7 +178,7 @@ class TopicWatch:
             room = INPUT_ITEMS_MAX - len(watched.pending) - len(matched)
             items, end = self._matching(partition, start, room) if room > 0 else ([], start)
             if items and self._trigger.absent_s is not None:
-                self._heard, items = items[-1], []
+                self._last_match, items = items[-1], []
             if not items:
                 self._passed[partition] = end
             matched += items
@@ -189,9 +189,9 @@ class TopicWatch:
         }
         self.reached = {(self._trigger.topic, int(partition)): offset for partition, offset in firsts.items()}
         must_commit = sum(end - first for first, end in places.values()) >= PASSED_RECORDS_MAX
-        is_due = watched.silent or now.steady - self._told_at >= quiet_s(self._trigger)
-        if self._heard is not None and (must_commit or is_due):
-            matched, self._heard, self._told_at = [self._heard], None, now.steady
+        is_due = watched.silent or now.steady - self._reported_at >= quiet_s(self._trigger)
+        if self._last_match is not None and (must_commit or is_due):
+            matched, self._last_match, self._reported_at = [self._last_match], None, now.steady
         return DataArrived(self._unit, self._trigger, tuple(matched), places) if matched or must_commit else None
 
     def _matching(self, partition: str, start: int, room: int) -> tuple[list[InputItem], int]:
@@ -258,17 +258,17 @@ def read_again(streams: StreamsEngine, trigger_input: TriggerInput) -> Iterator[
         source.close()
 
 
-def _records(partition: str, source: TopicSource, wanted: list[int]) -> Iterator[Record]:
-    """Yield the records at the sorted offsets in `wanted`, skipping the ranges between them."""
+def _records(partition: str, source: TopicSource, offsets: list[int]) -> Iterator[Record]:
+    """Yield the records at the sorted offsets in `offsets`, skipping the ranges between them."""
     index = 0
-    while index < len(wanted):
+    while index < len(offsets):
         try:
-            records, following = source.read(partition, wanted[index])
+            records, following = source.read(partition, offsets[index])
         except NotFound as error:
-            records, following = [], int(error.detail.get("first", wanted[-1] + 1))
-        if following <= wanted[index]:  # an older log was restored
+            records, following = [], int(error.detail.get("first", offsets[-1] + 1))
+        if following <= offsets[index]:  # an older log was restored
             return
-        end = bisect_left(wanted, following)
-        chosen = set(wanted[index:end])
+        end = bisect_left(offsets, following)
+        chosen = set(offsets[index:end])
         yield from (record for record in records if record.offset in chosen)
         index = end

@@ -137,7 +137,7 @@ class Reporter:
         self._home = home
         self._writer = JournalWriter(self._write, late_s=GATHER_S)
         self._late: dict[str, list[Report]] = {}  # reports from failed writes, by instance
-        self._told: dict[str, list[str]] = {}  # instance: IDs of the last derived reports
+        self._derived_ids: dict[str, list[str]] = {}  # instance: IDs of the last derived reports
         self._used: dict[str, tuple[float | None, int]] = {}  # run: last measured usage
 
     def path(self, instance: str) -> Path:
@@ -149,13 +149,13 @@ class Reporter:
         for name in names:
             instance = state.instances.get(name)
             if instance is None:
-                self._told.pop(name, None)
+                self._derived_ids.pop(name, None)
                 continue
             reports = derived(instance, now)
-            reported_ids = self._told.get(name, [])
+            reported_ids = self._derived_ids.get(name, [])
             if fresh := [report for report in reports if report.id not in reported_ids]:
                 self.add(name, fresh)
-                self._told[name] = [report.id for report in reports]
+                self._derived_ids[name] = [report.id for report in reports]
 
     def add_usage(self, used: Mapping[str, tuple[float | None, int]], now: Now) -> None:
         """Report the CPU percentage and resident bytes of all active runs."""

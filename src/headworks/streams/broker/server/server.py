@@ -14,7 +14,7 @@ from headworks.streams.log.open_files import own_shares
 
 RECEIVE_BYTES = 256 * 1024
 PAUSE_MS = 1000
-TOLD_MS = 10_000  # clients that had to wait are reported for this long
+REPORT_MS = 10_000  # clients that had to wait are reported for this long
 REJECTED_MS, REJECTED_MAX = 60_000, 3  # how long rejected clients are reported, and how many
 
 
@@ -27,7 +27,7 @@ class Server:
         self.connections: set[SocketConnection] = set()
         self.on_connect: list[Callable[[SocketConnection], None]] = []
         self._connections_max = own_shares().connections
-        self._paused_ms = -TOLD_MS
+        self._paused_ms = -REPORT_MS
         self._rejected: dict[str, int] = {}  # the time of the last attempt, oldest first
         listener.setblocking(False)
         loop.watch(listener.fileno(), READ, self._accept)
@@ -89,7 +89,7 @@ class Server:
 
     def shortage(self) -> str:
         """The reason why new clients have to wait; empty when they do not."""
-        if self._loop.now_ms() - self._paused_ms > TOLD_MS:
+        if self._loop.now_ms() - self._paused_ms > REPORT_MS:
             return ""
         return f"new clients have to wait: the open file limit is reached at {len(self.connections)} connections"
 

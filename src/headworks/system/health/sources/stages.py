@@ -16,7 +16,7 @@ from headworks.model.stages import TargetState
 from headworks.model.state import Now, State
 from headworks.names import short, unit_of
 
-BLOCKED, LATE, DOUBTFUL = "stage", "stage-delay", "stage-warning"  # prefixes of IDs
+BLOCKED, LATE, WARNING = "stage", "stage-delay", "stage-warning"  # prefixes of IDs
 FALLBACK = "stage-worker"  # one condition for all stages
 BACKLOG_S = 900.0  # the default `max_delay` of a stage that is not blocked
 StageTargets = Mapping[str, list[TargetState]]
@@ -48,7 +48,7 @@ class StageConditions:
                     else:
                         lines[prefix].append(_describe(instance, report, now.wall))
             warnings = dict.fromkeys(report.warning for report in reports if report.warning)
-            lines[DOUBTFUL] = [f"{instance} warns: {warning}" for warning in warnings]
+            lines[WARNING] = [f"{instance} warns: {warning}" for warning in warnings]
             conditions += _conditions(instance, lines)
         return [*conditions, *_fallback_conditions(targets)]
 
@@ -60,7 +60,7 @@ class StageConditions:
             return f"{name} is no longer in the configuration"
         if name not in self._reporting:
             return "" if instance.up and not instance.held else f"{name} was stopped"
-        return f"{name} no longer warns" if prefix == DOUBTFUL else f"{name} is delivering records again"
+        return f"{name} no longer warns" if prefix == WARNING else f"{name} is delivering records again"
 
 
 def _fallback_conditions(targets: StageTargets) -> Iterator[Condition]:

@@ -108,9 +108,11 @@ class ListenerHook(RunHook):
         self._listeners, self._connection = listeners, connection
 
     async def acquire(self, run: PendingRun) -> None:
-        wanted = {spawn_request.listener_name(run.unit, name): address for name, address in run.launch.listen.items()}
-        names = await self._listeners.listen(self._connection.boot, run.id, wanted)
-        run.request.listeners = [names[name] for name in wanted]
+        addresses = {
+            spawn_request.listener_name(run.unit, name): address for name, address in run.launch.listen.items()
+        }
+        names = await self._listeners.listen(self._connection.boot, run.id, addresses)
+        run.request.listeners = [names[name] for name in addresses]
 
     async def cleanup(self, runs: Sequence[str]) -> None:
         await self._listeners.ended(self._connection.boot, runs)
