@@ -38,7 +38,9 @@ def _as_snapshot(value: Any) -> Any:
 
 
 class Data(Section):
-    """Persistent data of a unit. `data: true` uses the defaults. See [backups](../guides/backup.md)."""
+    """Persistent data of a unit. `data: true` uses the defaults. See
+    [data directories](../guides/volumes.md#data-directories).
+    """
 
     directory: Constant = Field(
         default="",
