@@ -43,6 +43,8 @@ async def check_cache(here: Site, patch: pytest.MonkeyPatch) -> None:
     assert (await visitors.who(request_with(bob))).name == "bob"
     with pytest.raises(Unavailable):
         await visitors.who(request_with(alice))
+    await asyncio.wait([unverified := asyncio.create_task(visitors.until_ended(request_with("new")))], timeout=0.5)
+    assert unverified.cancel(), "an outage is not a revocation"
     assert connection.cancel(), "a connection with a valid token stays open"
 
 

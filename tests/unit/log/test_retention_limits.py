@@ -50,6 +50,13 @@ def test_the_size_limit_keeps_at_least_its_size(log: Log, kept_segments: int, ex
     assert partition.log_start == start
 
 
+def test_old_records_outlast_their_write_by_the_grace_period(log: Log) -> None:
+    partition, written_ms = partition_of(log, {"retention.ms": "1000"}, segments=1), NOW_MS + 60_000
+    for path in partition.folder.glob("*.log"):
+        os.utime(path, (written_ms / 1000, written_ms / 1000))
+    assert [apply_retention(partition, written_ms + age_ms) for age_ms in (0, 999, 1000)] == [0, 0, 1]
+
+
 def test_the_size_limit_spares_a_compacted_topic(log: Log) -> None:
     partition = partition_of(log, {"cleanup.policy": "compact", "retention.bytes": "1"}, segments=3)
     assert (apply_size_limit(partition), partition.log_start) == (0, 0)
