@@ -29,6 +29,7 @@ BROKER = (
     "names.py",
     "polling.py",
     "procfs.py",
+    "redact.py",
     "regexes.py",
     "sd_notify.py",
     "sockets.py",
