@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
+import tempfile
 import threading
 from collections.abc import Iterator
 from functools import partial
@@ -27,6 +29,13 @@ service: {command: [sh, -c, "lz4 --version && exec sleep 86400"], ready: spawned
 """
 PACKAGE = "lz4-c=1"
 PLATFORM = f"{SLEEPER}  tool: {{use: ./tool}}\n"
+INSTALL_AS_NOBODY = """
+import bz2, encodings.idna, pathlib, pwd, sys
+from headworks.host.accounts import become
+from headworks.operations.services.packages import install
+become(pwd.getpwnam("nobody"))
+install(pathlib.Path(sys.argv[1]), sys.argv[2:], print)
+"""
 
 
 class Mirror(ThreadingHTTPServer):
@@ -80,6 +89,20 @@ def test_a_shipped_recipe_is_fetched_without_a_configuration(here: Site) -> None
     assert "cannot find the recipe" in here.hw("service", "fetch", "usb", "--recipe", "../etcd").err
     here.hw("service", "fetch", "usb", "--recipe", "etcd").good()
     assert list(here.folder.glob("usb/*/etcd-*"))
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_an_installation_needs_no_access_to_the_current_directory(
+    mirror: Mirror, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As with `sudo hw apply` in /root."""
+    tmp_path.chmod(0o700)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HEADWORKS_PACKAGES", mirror.env["HEADWORKS_PACKAGES"])
+    with tempfile.TemporaryDirectory(dir="/tmp") as home:
+        shutil.chown(home, "nobody")
+        subprocess.run([sys.executable, "-c", INSTALL_AS_NOBODY, home, PACKAGE], check=True)
+        assert Path(home, "runtime/packages/lz4-c-1/bin/lz4").exists()
 
 
 def test_packages_are_announced_installed_once_and_restored(here: Site) -> None:

@@ -114,12 +114,13 @@ class CondaChannel:
         command = [str(self._micromamba), "create", "--yes", "--no-rc", "--override-channels", "--prefix", str(prefix)]
         command += ["--root-prefix", str(self._scratch / "root")]
         if certificates := os.environ.get("SSL_CERT_FILE"):
-            command += ["--ssl-verify", certificates]
+            command += ["--ssl-verify", os.path.abspath(certificates)]
         env = {name: value for name, value in os.environ.items() if not name.startswith(("CONDA", "MAMBA", "XDG_"))}
         try:
             result = subprocess.run(
                 [*command, *arguments],
                 env={**env, **variables, "HOME": str(self._scratch)},
+                cwd=self._scratch,  # after `sudo hw`, the platform's user may have no access to the current directory
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
                 errors="replace",
