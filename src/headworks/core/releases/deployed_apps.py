@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
+from headworks.core.releases.stage_addresses import with_current_members
 from headworks.model import bindings
 from headworks.model.offsite import TASK as BACKUP_TASK
 from headworks.model.provisions import Client
@@ -125,6 +126,7 @@ def with_deployed(
     if replicas:
         replicated = bindings.provisions_of(replicas)
         units = {name: bindings.bound(unit, replicated) for name, unit in units.items()} | dict(replicas)
+        units = with_current_members(units, replicated)
     return msgspec.structs.replace(files, units=units, topics=files.topics | topics)
 
 
