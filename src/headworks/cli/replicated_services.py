@@ -60,6 +60,12 @@ def replica_lines(changes: list[Answer]) -> list[str]:
 
 def submit_replicas(cli: CliContext, loaded: Loaded) -> list[Answer]:
     """Send the changed definitions to the cluster, and return the changes."""
+    from headworks.model.offsite import offsite_settings
+
+    if offsite_settings(loaded.spec):
+        from headworks.operations.services.replicated import record_backup_source
+
+        record_backup_source(cli.home)
     changes = planned_replicas(cli, loaded)
     for definition in loaded.provisioning.replicated.values():
         from headworks.operations.services.replicated import submit

@@ -7,6 +7,8 @@ import shutil
 
 import pytest
 
+from headworks.config.recipes.definitions import read_definitions
+from support import conda
 from support.cli import SLEEPER, Site
 from support.machines import machines, power_off
 from support.waiting import wait_for
@@ -32,6 +34,8 @@ def test_all_servers_follow_one_block_and_one_of_them_restores_the_cluster(tmp_p
         (b.home / "volumes/main/notes/page").write_text("on b")
         a.hw("store", "put", KEY, "saved").good()
         wait_for(lambda: has_task(b) and has_task(c), "the tasks on the other servers")
+        source = read_definitions(c.home, with_backup=True)["backup"].download_env
+        assert source["HEADWORKS_PACKAGES"] == str(conda.CHANNEL)
         assert not has_task(box) and not (box.home / "secrets/backup.admin.password").exists()
         for node in (a, b):
             node.hw("backup").good()

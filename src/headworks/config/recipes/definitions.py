@@ -12,6 +12,8 @@ from headworks.errors import Corrupt
 from headworks.home import Layout
 from headworks.model.replication import Definition
 
+BACKUP_SOURCE_FILE = "backup.source"  # the `download_env` of the command that applied this node's `backup:`
+
 
 def read_definitions(home: str | Path, *, with_backup: bool = False) -> dict[str, Definition]:
     """All definitions by name, including those of removed services. Raises Corrupt."""

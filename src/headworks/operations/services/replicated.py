@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from headworks.client import Client
 from headworks.client.responses import ReplicatedServices
-from headworks.config.recipes.definitions import read_definitions
+from headworks.config.recipes.definitions import BACKUP_SOURCE_FILE, read_definitions, read_record, write_record
 from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.model import provisions
@@ -128,6 +128,12 @@ def submit(client: Client, definition: Definition, *, managed_by: str = "", forc
     )
     client.call("PUT", f"/v1/replicated/{name}", msgspec.to_builtins(definition), timeout_s=REQUEST_S)
     return read_definitions(client.home)[name]
+
+
+def record_backup_source(home: Path) -> None:
+    """Save this shell's package source, from which the other servers install the programs for `backup:`."""
+    if (env := _download_env()) and env != read_record(home, BACKUP_SOURCE_FILE, dict[str, str]):
+        write_record(home, BACKUP_SOURCE_FILE, env)
 
 
 def health(client: Client, name: str) -> ServiceHealth:

@@ -13,7 +13,7 @@ import os
 
 from msgspec.structs import replace
 
-from headworks.config.recipes.definitions import read_record, write_record
+from headworks.config.recipes.definitions import BACKUP_SOURCE_FILE, read_record, write_record
 from headworks.config.recipes.pins import admin_secret
 from headworks.model.offsite import RECIPE, TASK, OffsiteSettings, offsite_settings
 from headworks.model.provisions import Provision
@@ -21,7 +21,7 @@ from headworks.model.replication import Definition, ReplicaMember
 from headworks.model.state import State
 from headworks.system.replicas.member import LocalMember, MemberCatalog
 
-PUBLISHED_FILE = f"{TASK}.published"  # the settings that this server has published last
+PUBLISHED_FILE = f"{TASK}.published"  # the settings and the package source that this server has published last
 
 
 def declared_backup(state: State) -> OffsiteSettings | None:
@@ -37,19 +37,21 @@ async def publish_backup(catalog: MemberCatalog) -> None:
         return
     own, old = declared_backup(catalog.context.controller.state), catalog.current().get(TASK)
     text, published = _declaration(own) if own else "", read_record(home, PUBLISHED_FILE, str) or ""
+    source = read_record(home, BACKUP_SOURCE_FILE, dict[str, str]) or {}
+    record = f"{text}\n{json.dumps(source, sort_keys=True)}" if own and source else text
     is_live = old is not None and not old.removed
-    if (text == published and (old is not None or not text)) or (old is not None and not old.is_backup and is_live):
+    if (record == published and (old is not None or not text)) or (old is not None and not old.is_backup and is_live):
         return
     files, key = catalog.secrets.files, admin_secret(TASK)
     if own is not None and not is_live:
         await asyncio.to_thread(files.share, key)
     # A server with a key of its own keeps its settings to itself, since its kit would not open the other backups.
-    if files.copy(key).version is not None if own else old is not None and old.settings == published:
+    if files.copy(key).version is not None if own else old is not None and old.settings == published.split("\n")[0]:
         provision = Provision(RECIPE, units=(f"main/{TASK}", f"main/{TASK}-drill"))
         new = Definition(TASK, "", (), (), settings=text, provision=provision, is_backup=True, removed=own is None)
         stamp = {"revision": old.revision + 1 if old else 1, "change_id": os.urandom(8).hex()}
-        await catalog.accept(replace(new, authority=files.new_lineage(), **stamp))
-    await asyncio.to_thread(write_record, home, PUBLISHED_FILE, text)
+        await catalog.accept(replace(new, authority=files.new_lineage(), download_env=source, **stamp))
+    await asyncio.to_thread(write_record, home, PUBLISHED_FILE, record)
 
 
 def _declaration(settings: OffsiteSettings) -> str:
