@@ -220,6 +220,7 @@ def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster)
     result = first.hw("backup", archive, "--json").good().json
     assert (result["complete"], result["topics"]) == (True, [])
     append(first, "too-late")
+    uplink = cluster["e"].until("uplink", "ready")["pid"]
     for name in "abc":
         power_off(cluster[name])
     shutil.rmtree(first.home)
@@ -233,6 +234,7 @@ def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster)
     with client_of(first) as client:
         assert client.committed("reader") == {("gaps", 0): (5, "note")}
     cluster["b"].hw("up", "-d")
+    wait_for(lambda: cluster["e"].until("uplink", "ready")["pid"] != uplink, "a restart with the new ports")
     produce(cluster, 6)
     assert_delivered_once(cluster, 6)
 

@@ -180,7 +180,7 @@ class ClusterTopics:
             self._is_free = has_ended and not self._broker.process.run
             if location != before:
                 self._moved(before, location)
-            is_switch = location.role != "own" and bool(location.kafka_url) != bool(before.kafka_url)
+            is_switch = location.role != "own" and _kafka_ports(location) != _kafka_ports(before)
             self._restart_stages(location, is_new=is_switch or location.shared_address != before.shared_address)
             self.process.wake.set()
             self._ask.set()
@@ -212,7 +212,7 @@ class ClusterTopics:
             location = replace(
                 location, kafka=kafka, kafka_url=hosted_topics.prepare_access(identity, kafka) or known.kafka_url
             )
-        if bool(location.kafka_url) != bool(before.kafka_url) or (location.kafka_url and role != before.role):
+        if _kafka_ports(location) != _kafka_ports(before) or (location.kafka_url and role != before.role):
             clients = running_clients(self._broker.controller.state, only_shared=role == before.role == "own")
             location = replace(location, stale_runs=tuple(clients))
         if location != topic_location.read(self._home):
@@ -491,6 +491,11 @@ class MovingTopics:
             specs = [with_converted_schemas(self._home, topic) for topic in desired.values()]
             for name, fault in declare(client, specs, embedded=not location.kafka_url).items():
                 log(f"shared topic {name} differs from its declaration: {fault}")
+
+
+def _kafka_ports(location: TopicLocation) -> tuple[int, ...]:
+    """The bootstrap ports that units receive. Units restart when these change, as all old ones may be gone."""
+    return location.kafka.ports if location.kafka and location.kafka_url else ()
 
 
 def _outage_text(place: TopicLocation, reason: str) -> str:
