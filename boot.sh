@@ -301,7 +301,10 @@ start_service() {
 
 start_platform() {
     if [ -z "$folder" ]; then
-        [ ! -e "$home/runtime/platform" ] && [ ! -e "$home/runtime/node/certificate.pem" ] || return 0
+        if [ -e "$home/runtime/platform" ] || [ -e "$home/runtime/node/certificate.pem" ]; then
+            hw up -d  # installs the programs that a restored home lacks
+            return
+        fi
         folder=/etc/headworks
         mkdir -p "$folder"
         [ -s "$folder/platform.yaml" ] || printf 'version: 1\nplatform: headworks\nshared_topics: []\n' > "$folder/platform.yaml"
@@ -332,6 +335,10 @@ invite() {  # options
         code=$?
         case $(hw node invite --json "$@" 2>/dev/null || :) in
         *'"not_first"'* | *'"edge"'*) say "node: already joined" ;;
+        *'"unavailable"'*)  # as on a restored member of a hosted store, which still needs nginx
+            cat "$work/refusal" >&2
+            [ -e "$home/runtime/node/certificate.pem" ] || exit "$code"
+            say "node: already joined; a join token needs the cluster store, see: sudo hw status" ;;
         *) cat "$work/refusal" >&2 && exit "$code" ;;
         esac
     fi

@@ -19,7 +19,7 @@ import pytest
 
 from headworks.exit_codes import Exit
 from headworks.host.cgroups.delegation import holder_name
-from support import exclusive
+from support import conda, exclusive
 from support.debian_machines import Machine, debian_machines, only_443, traffic
 from support.debian_programs import fetched, unpacked
 from support.node_topics import WRITER, lines
@@ -686,6 +686,21 @@ def test_servers_recover_from_a_lost_first_node_as_documented(tmp_path: Path, ki
         first.run(f"systemctl stop headworks nginx-headworks && rm -r /{HOME} /etc/headworks")
         recover("server-backup")
         recover("no-backup")
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+def test_a_restored_server_gets_its_programs_and_nginx_without_the_store(tmp_path: Path, kit: Path) -> None:
+    with pair(tmp_path, kit) as (node, _):
+        shutil.copytree(conda.channel("restic"), node.root / "opt/packages")
+        shutil.copy(conda.installed("etcd") / "etcd", node.root / "opt/etcd")
+        node.run("rm -f /usr/bin/restic; systemd-run --unit store /opt/etcd && /opt/kit/boot.sh")
+        node.run("hw store move etcd://127.0.0.1:2379")
+        offline = "HEADWORKS_PACKAGES=/opt/packages"
+        node.run(f"echo 'backup: {{to: /tmp/repository}}' >> {PLATFORM} && {offline} hw apply {PLATFORM}")
+        node.run(f"systemctl stop headworks nginx-headworks store && rm -r /{HOME}/runtime/packages")
+        assert "a join token needs the cluster store" in node.run(f"{offline} /opt/kit/boot.sh")
+        node.run(f"systemctl is-active nginx-headworks && /{HOME}/runtime/packages/restic/bin/restic version")
 
 
 def blocks(page: str, after: str = "") -> list[str]:
