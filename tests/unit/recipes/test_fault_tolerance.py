@@ -8,7 +8,7 @@ from typing import get_args
 from msgspec.structs import replace
 
 from headworks.model.fault_tolerance import Dependency, Redundancy, SingleCopy, assess
-from headworks.model.replication import Definition, MemberReport, MemberState, ReplicaMember, health_of
+from headworks.model.replication import Definition, MemberReport, MemberState, ReplicaMember, health_of, unsafe_change
 
 MEMBERS = tuple(ReplicaMember(number, node, {}) for number, node in enumerate("abc", 1))
 SERVICE = Definition("db", "id", MEMBERS, MEMBERS)
@@ -37,6 +37,12 @@ def test_only_three_synced_members_tolerate_a_loss() -> None:
 def test_a_former_member_does_not_count() -> None:
     newer = replace(SERVICE, members=(*MEMBERS[:2], ReplicaMember(4, "c", {})), revision=1)
     assert not assess({**healthy(), "d": facts(service=newer)}, "a", ALL).survives_node_loss
+
+
+def test_a_change_must_keep_half_of_the_members() -> None:
+    health = health_of(SERVICE, [MemberReport(item.node, item.id, "synced") for item in MEMBERS])
+    assert not unsafe_change(health, replace(SERVICE, members=MEMBERS[:2]))
+    assert "more than half" in unsafe_change(health, replace(SERVICE, members=MEMBERS[:1]))
 
 
 def test_an_app_is_as_fragile_as_the_services_that_it_binds() -> None:
