@@ -5,12 +5,17 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import socket
 import subprocess
+import threading
+import time
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from headworks.config.recipes.definitions import read_definitions
+from headworks.config.recipes.definitions import read_definitions, write_record
 from headworks.errors import Denied, Unavailable
 from headworks.store import open_cluster
 from support import conda
@@ -55,6 +60,12 @@ def advance(node: Site, before: str, after: str) -> None:
 
 def ensembles(node: Site) -> list[str]:
     return sorted(path.name for path in node.home.glob("volumes/main/store-*"))
+
+
+def respond_endlessly(server: socket.socket) -> None:
+    with suppress(OSError), server.accept()[0] as connection:
+        while connection.send(b" "):
+            time.sleep(1)
 
 
 def refusal(node: Site, *arguments: str) -> str:
@@ -128,8 +139,13 @@ def test_an_interrupted_command_resumes_and_one_backup_restores_the_store(engine
             power_off(node)
         shutil.rmtree(b.home)
         b.hw("restore", backup).good()
-        b.hw("up", "-d")
-        b.hw("store", "recover", "--yes").good()
+        with socket.create_server(("127.0.0.1", 0)) as mirror:  # the recovery must not wait for the programs
+            threading.Thread(target=respond_endlessly, args=(mirror,), daemon=True).start()
+            shutil.rmtree(b.home / "runtime/packages", ignore_errors=True)
+            source = {"HEADWORKS_PACKAGES": f"http://127.0.0.1:{mirror.getsockname()[1]}"}
+            write_record(b.home, "store-1.json", replace(read_definitions(b.home)["store-1"], download_env=source))
+            b.hw("up", "-d", env={"HEADWORKS_PACKAGES": str(b.root / "missing")})
+            b.hw("store", "recover", "--yes", timeout_s=SLOW_S).good()
         advance(b, "saved", "restored")
         assert ensembles(b) == []
         b.hw("node", "invite").good()

@@ -334,11 +334,18 @@ class LocalMember:
         argv = [sys.executable, "-m", "headworks.operations.services.member", self._context.home, self._name]
         env = {**os.environ, "PATH": self._context.installation.path}
         forget_error = asyncio.get_running_loop().call_later(FAILED_S, setattr, self, "_error", "")
+        job = asyncio.create_task(_execute([*argv, str(member_id)], PREPARE_S, env=env, cwd="/"))
         try:  # a retry that lasts is making progress
-            if failure := await _execute([*argv, str(member_id)], PREPARE_S, env=env, cwd="/"):
+            while not job.done():
+                if member_id and self._definition.removed:  # a slow download must not delay the removal
+                    raise Refused("the service was removed during the installation")
+                await asyncio.wait([job], timeout=RETRY_S)
+            if failure := job.result():
                 raise Refused(failure)
         finally:
             forget_error.cancel()
+            job.cancel()
+            await asyncio.wait([job])
 
     async def _update(self, desired: Units, clients: Sequence[Client]) -> bool:
         """Apply the units, and return True, unless a restart has to wait for other members."""
