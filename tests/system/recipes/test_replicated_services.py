@@ -126,6 +126,20 @@ def test_each_restart_waits_for_the_previous_member(cluster: Cluster, operation:
     wait(client, "db")
 
 
+def test_a_scheduled_backup_waits_for_the_local_member(cluster: Cluster, tmp_path: Path) -> None:
+    node, lag = cluster["a"], shared(cluster) / "lag.1"
+    node.up(f"{IDLE}backup: {{to: {tmp_path}/repository, every: 36500d, keep_for: 36500d, drill_every: 0s}}\n")
+    lag.touch()
+    node.hw("restart", "db", "--force").good()
+    node.hw("run", "-d", "backup").good()
+    wait_for(lambda: "waiting for db to catch up" in node.hw("logs", "backup").out)
+    assert not node.hw("backup", "--list", "--json").json.get("backups")
+    lag.unlink()
+    node.until("backup", "done")
+    node.up(IDLE)
+    wait_for(lambda: all("backup" not in other.units() for other in cluster.values()))
+
+
 def test_the_quorum_is_protected_and_reported(cluster: Cluster) -> None:
     first, second = cluster["a"], cluster["b"]
     assert "db has 3 of 3 members in sync" in first.hw("status").good().out

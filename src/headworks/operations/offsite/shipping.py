@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from headworks import files
+from headworks.client import Client
 from headworks.client.boot import pid_of
 from headworks.errors import Conflict, Error, Unavailable
 from headworks.home import Layout
@@ -27,6 +28,7 @@ from headworks.operations.offsite.catalog import SHORT, Catalog, Cut, first_sequ
 from headworks.operations.offsite.cut_archive import CutArchive
 from headworks.operations.offsite.kit import Offsite
 from headworks.operations.services.removal import delete
+from headworks.operations.services.replicated import await_local_members
 from headworks.timeline import timeline_of
 
 CUT_FILE = "cut.tar"
@@ -34,6 +36,7 @@ SURVEY_S, PRUNE_S = 3600.0, 86400.0
 STALE_LOCK_S = 31 * 60.0
 YOUNG_BACKUPS = 4  # a new lineage looks for its original before each of its first backups
 HOLD_S_MAX = 900.0
+CATCH_UP_S_MAX = 300.0
 FORCE_HINT = "if this platform replaces the original, stop the original and run `hw backup --force`"
 
 
@@ -93,6 +96,9 @@ class _Shipment:
         is_due = self._is_older(status.surveyed_at, SURVEY_S)
         catalog = self._survey(force=force) if is_due or is_young or status.error else None
         self._restic.tags = (f"lineage={status.lineage}",)
+        if self._is_scheduled:  # a backup that was missed during an outage starts together with the members
+            patience_s = min(self._settings.every_s / 2, CATCH_UP_S_MAX)
+            await_local_members(Client(self._home), self._progress.announce, patience_s)
         written, cut = self._write()
         status.error, status.last_at, status.gap = "", cut.at, _first_gap(written.report)
         status.complete_at = cut.at if cut.complete else status.complete_at

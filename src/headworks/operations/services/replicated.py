@@ -7,6 +7,7 @@ import os
 import tempfile
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -164,6 +165,21 @@ def wait(client: Client, name: str, progress: Progress = lambda _: None, timeout
                 shown.add(line)
                 progress(line)
         time.sleep(POLL_S)
+
+
+def await_local_members(client: Client, progress: Progress, timeout_s: float) -> None:
+    """Give this node's members time to start and catch up. The caller must still check their state."""
+    deadline, here = time.monotonic() + timeout_s, topic_location.read(client.home).here
+
+    def is_catching_up(name: str) -> bool:
+        return any(item.node == here and item.state in ("starting", "syncing") for item in health(client, name).members)
+
+    with suppress(Error):
+        for name, definition in read_definitions(client.home).items():
+            if not definition.removed and is_catching_up(name):
+                progress(f"waiting for {name} to catch up")
+                while time.monotonic() < deadline and is_catching_up(name):
+                    time.sleep(POLL_S)
 
 
 def remove(client: Client, name: str, progress: Progress = lambda _: None, managed_by: str = "") -> list[str]:
