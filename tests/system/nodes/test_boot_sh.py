@@ -697,7 +697,7 @@ def test_a_restored_server_gets_its_programs_and_nginx_without_the_store(tmp_pat
         node.run("rm -f /usr/bin/restic; systemd-run --unit store /opt/etcd && /opt/kit/boot.sh")
         node.run("hw store move etcd://127.0.0.1:2379")
         offline = "HEADWORKS_PACKAGES=/opt/packages"
-        node.run(f"echo 'backup: {{to: /tmp/repository}}' >> {PLATFORM} && {offline} hw apply {PLATFORM}")
+        node.run(f"echo 'backup: {{to: /srv/repository}}' >> {PLATFORM} && {offline} hw apply {PLATFORM}")
         node.run(f"systemctl stop headworks nginx-headworks store && rm -r /{HOME}/runtime/packages")
         assert "a join token needs the cluster store" in node.run(f"{offline} /opt/kit/boot.sh")
         node.run(f"systemctl is-active nginx-headworks && /{HOME}/runtime/packages/restic/bin/restic version")
