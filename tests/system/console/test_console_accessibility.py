@@ -99,8 +99,10 @@ def test_the_keyboard_reaches_all_controls_and_no_state_needs_its_colour(platfor
                 assert word and shapes.setdefault(shape, kind) == kind, place
             tab.page.evaluate(NOTE_FOCUS)
             controls = tab.page.evaluate_handle(CONTROLS)
-            for _ in range(controls.evaluate("all => all.length") + 30):  # a field for a time has several parts
-                tab.page.keyboard.press("Tab")
             missed = "all => all.filter((one) => one.isConnected && !one.reached).map((one) => one.outerHTML)"
+            for presses in range(2000):  # a long table draws more rows as the focus advances
+                if presses % 20 == 0 and not controls.evaluate(missed):
+                    break
+                tab.page.keyboard.press("Tab")
             assert controls.evaluate(missed) == [], place
     assert {"fine", "held", "trouble"} <= set(shapes.values())

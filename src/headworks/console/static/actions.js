@@ -116,7 +116,7 @@ export function runAgain(unit, failed) {
   const [name, run] = [exactly(unit), withoutNode(failed)];
   const line = `hw run ${short(name)} --again ${short(run)}`;
   return button("Run again", line, () => confirm({ title: `Run ${short(name)} again`, label: "Run again", text: `The new run receives the same records, files, arguments and scheduled time as ${short(run)}.`, line: command(line) },
-    () => carryOut({ verb: "run", targets: [name], args: { again: run } }, short(name))), { class: "small", "aria-label": `Run ${short(run)} again` });
+    () => carryOut({ verb: "run", targets: [name], args: { again: run } }, short(name))), { class: "small", "aria-label": `Run again: ${short(run)}` });
 }
 
 /** Show a confirmation dialog, whose `body` may contain fields, and call `then` on confirmation. Returns a function that sets
