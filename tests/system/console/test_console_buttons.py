@@ -81,7 +81,7 @@ BUTTONS = {
     "resume": Button(HOURLY, "main/hourly", (ask("pause", "main/hourly"),)),
     "backfill": Button(HOURLY, "main/hourly", (ask("resume", "main/hourly"),), "done", "Backfill …"),
     "cancel": Button("unit/main%2Fslow", "main/slow", WAITING),
-    "Run again": Button(IMPORT, "main/import", (FAIL,), "failed", "Run import#"),
+    "Run again": Button(IMPORT, "main/import", (FAIL,), "failed", "Run again: import#"),
     "Try again": Button("units?filter=pump", "main/pump-1", (ask("hold", "main/pump-1"),)),
     "Acknowledge": Button(IMPORT, "main/import", (Call(CARE, {"release": True}),)),
     "Unacknowledge": Button(IMPORT, "main/import", (Call(CARE, {}),)),
