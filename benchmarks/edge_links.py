@@ -37,9 +37,9 @@ from headworks.nodes import calls, certificates, identity
 from headworks.nodes import nginx as front
 from headworks.store import Store
 from headworks.store.remote import Remote
+from headworks.system.nodes.edge.tunnels import keep_tunnel
 from headworks.system.nodes.members import ALIVE, EDGE_ALIVE_S, NODES, Alive, Member, Members, last_seen, node_key
 from headworks.system.nodes.mirror import Mirror, encode
-from headworks.system.nodes.tunnels import keep_tunnel
 from support import etcd, nginx
 from support.cli import Site, site
 from support.edge_nodes import deploy

@@ -29,7 +29,10 @@ OPAQUE = ("PlatformSpec", "UnitSpec", "TopicSpec")  # commands convert these to 
 # Optional fields that are added after encoding.
 ADDED = {
     **{name: {"stale": "str"} for name in ("HealthReport", "Platform", "Units")},  # by `client/offline.py`
-    "Request": {"unreachable": "list[Unreachable]", "incomplete": "bool"},  # by `system/api/node_requests.py`
+    "Request": {
+        "unreachable": "list[Unreachable]",
+        "incomplete": "bool",
+    },  # by `system/api/forwarding/node_requests.py`
     "UnitDetail": {"faults": "list[Fault]", "conditions": "list[Condition]"},  # by `hw status`
     "UnitShape": {"next_at": "float | None"},  # by `hw ps`
 }

@@ -14,13 +14,14 @@ import pytest
 from greenlet import getcurrent, greenlet
 
 from headworks.errors import Unavailable
-from headworks.stage import chain, delivery
-from headworks.stage.chain import Chain
+from headworks.stage import delivery
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Ends
-from headworks.stage.topic_target import TopicTarget, Way
-from headworks.stage.topics import TopicSource
-from headworks.stage.transform import Result
+from headworks.stage.kafka import chain
+from headworks.stage.kafka.chain import Chain
+from headworks.stage.kafka.topic_target import TopicTarget, Way
+from headworks.stage.kafka.topics import TopicSource
+from headworks.stage.transforms.transform import Result
 from headworks.streams.log.record_batch import Record
 from support.arrivals import KEYS, Arrivals
 from support.listed_source import ListedDeadLetters
@@ -151,7 +152,7 @@ class World:
 def simulate(seed, patch):
     world = World(seed)
     chance = world.chance
-    for module in ("chain", "delivery", "topics", "topic_target"):
+    for module in ("kafka.chain", "delivery", "kafka.topics", "kafka.topic_target"):
         patch.setattr(f"headworks.stage.{module}.time", world)
     patch.setattr(chain, "random", chance)
     orders = ["".join(chance.sample(NAMES, chance.randint(0, 4))) for _ in range(3)]
@@ -188,7 +189,7 @@ def test_each_record_arrives_once_and_in_order(part, monkeypatch):
 
 
 def test_the_simulation_notices_stages_that_do_not_wait_for_those_before_them(monkeypatch):
-    monkeypatch.setattr("headworks.stage.chain_state.ChainState.upstream", lambda *_: "")
+    monkeypatch.setattr("headworks.stage.kafka.chain_state.ChainState.upstream", lambda *_: "")
     with pytest.raises(AssertionError):
         for seed in range(100):
             simulate(seed, monkeypatch)

@@ -24,11 +24,11 @@ from headworks.model.releases import Release
 from headworks.model.specs import PlatformSpec, Ready, UnitSpec, Upgrade
 from headworks.model.triggers import OnStart
 from headworks.names import instance_of
-from headworks.system.api.platform import unmet
-from headworks.system.api.snapshot import Snapshot
+from headworks.system.api.monitoring.platform import unmet
 from headworks.system.health.sources.units import UnitConditions
-from headworks.system.nodes.release_fetch import BACKOFF_S_MAX
+from headworks.system.nodes.apps.release_fetch import BACKOFF_S_MAX
 from headworks.system.requests.validate_release import named
+from headworks.system.views.snapshot import Snapshot
 from support.simulated_deployments import Builds, DeployingSystem
 from support.simulated_nodes import APP, Behaviour, World, simulated_time
 from support.sizes import SIMULATIONS, seeds

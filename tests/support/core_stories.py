@@ -32,6 +32,7 @@ import msgspec
 
 from headworks.core.decide import decide
 from headworks.core.fold import fold
+from headworks.foundation.timeline import SETTLE_S
 from headworks.model import actions as a
 from headworks.model import events as e
 from headworks.model.specs import FinishBy, PlatformSpec, Probe, Ready, Restart, Stop, UnitSpec, Watch
@@ -40,7 +41,6 @@ from headworks.model.trigger_input import InputItem
 from headworks.model.triggers import After, Cron, Data, Every, File, Hours, Manual, OnStart, StoreChange, Trigger
 from headworks.schedules.calendar import Blackout, DayRule, Window, time_of_day, weekdays
 from headworks.schedules.clock_change import ClockChange
-from headworks.timeline import SETTLE_S
 
 START = 1_750_000_000.0  # a Sunday in June 2025, 15:06:40 UTC
 

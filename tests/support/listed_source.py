@@ -10,7 +10,7 @@ from typing import Any
 from headworks.errors import Error
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Backlog, Batch, Ends, Position, Target
-from headworks.stage.transform import Transform, Unchanged
+from headworks.stage.transforms.transform import Transform, Unchanged
 from headworks.streams.log.record_batch import Record
 
 TIME_MS = 1_700_000_000_500

@@ -17,7 +17,7 @@ from headworks.cli.top.listing import listing
 from headworks.cli.top.model import Choice, OutputLine, OutputText, PlatformState, Scene
 from headworks.cli.top.picture import picture
 from headworks.client import name_of
-from headworks.control_characters import plain
+from headworks.foundation.control_characters import plain
 
 NOW = 1000.0
 Unit = dict[str, Any]

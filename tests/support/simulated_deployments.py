@@ -27,8 +27,8 @@ from headworks.model.specs import PlatformSpec
 from headworks.model.state import State
 from headworks.store import Store
 from headworks.system.loop.loop import run
-from headworks.system.nodes.app_registry import ThisNode
-from headworks.system.nodes.cluster_apps import ClusterApps
+from headworks.system.nodes.apps.app_registry import ThisNode
+from headworks.system.nodes.apps.cluster_apps import ClusterApps
 from headworks.system.nodes.members import ALIVE, NODES, Alive, Members
 from support.simulated_nodes import SimulatedNode, SimulatedSystem
 

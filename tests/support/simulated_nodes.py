@@ -38,11 +38,11 @@ from headworks.store import Store
 from headworks.store.errors import Unknown
 from headworks.store.types import Batch, Grant, GrantedLease, KeepAlive, Revoke, Token, Txn
 from headworks.system.loop.loop import run
-from headworks.system.nodes.app_registry import ThisNode
-from headworks.system.nodes.awaited_units import AwaitedUnits
+from headworks.system.nodes.apps.app_registry import ThisNode
+from headworks.system.nodes.apps.awaited_units import AwaitedUnits
+from headworks.system.nodes.leases.unit_leases import UnitLeases
 from headworks.system.nodes.members import ALIVE, NODES, Alive, Member, Members, node_key
 from headworks.system.nodes.mirror import encode
-from headworks.system.nodes.unit_leases import UnitLeases
 from headworks.system.runs.start_permits import LeasedStarts
 from support.store_memory import Memory
 
@@ -428,7 +428,7 @@ class SimulatedSystem:
         self._apply_share()
 
     def _apply_share(self) -> None:
-        """As `system/nodes/assignment.py`: tasks that move stay until they were given back."""
+        """As `system/nodes/apps/assignment.py`: tasks that move stay until they were given back."""
         share = self.node.share
         kept = self.leases.keep_for_now(APP, [name for name in self.world.units if name not in share])
         wanted = share | dict.fromkeys(kept)

@@ -106,9 +106,9 @@ def stages_by_hand(bootstrap: str, patch: pytest.MonkeyPatch) -> Iterator[Callab
 def without_window_delays(patch: pytest.MonkeyPatch) -> None:
     """Let barriers advance in every step."""
     for name in ("SETTLE_S", "BACKFILL_SETTLE_S", "HANDOVER_CHECK_S"):
-        patch.setattr(f"headworks.stage.window_delivery.{name}", 0.0)
+        patch.setattr(f"headworks.stage.windowing.window_delivery.{name}", 0.0)
     for name in ("barrier.CHECK_S_MAX", "barrier_responder.POLL_S_MIN", "barrier_responder.POLL_S_MAX"):
-        patch.setattr(f"headworks.stage.{name}", 0.0)
+        patch.setattr(f"headworks.stage.windowing.{name}", 0.0)
 
 
 def catch_up(one: Delivery) -> Delivery:

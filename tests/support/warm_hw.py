@@ -28,9 +28,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from headworks import GARBAGE_OBJECTS, polling
+from headworks import GARBAGE_OBJECTS
 from headworks.cli.entry_point import end_quickly
 from headworks.cli.main import run
+from headworks.foundation import polling
 
 REQUEST_MAX = 100_000
 IMPORTED = ("headworks.cli", "headworks.client", "headworks.config")
@@ -114,7 +115,9 @@ def serve(control: socket.socket) -> None:
     for name in IMPORTED:
         package = importlib.import_module(name)
         for module in pkgutil.walk_packages(package.__path__, f"{name}."):
-            uses_arrow = ".cli.query." in module.name or module.name.endswith(".archive_scan")  # which starts threads
+            uses_arrow = ".cli.query_output" in module.name or module.name.endswith(
+                ".archive_scan"
+            )  # which starts threads
             if not module.name.endswith("__main__") and not uses_arrow:
                 with suppress(ImportError):  # of an extra that is not installed
                     importlib.import_module(module.name)

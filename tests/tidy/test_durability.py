@@ -30,7 +30,7 @@ USER_REQUESTS = ("operations/plugin_packages.py", "operations/machine/", "cli/co
 UNSYNCED = {
     "kernel interfaces": ("host/cgroups/*", "stage/worker_threads.py:enter"),
     "temporary files and probes": (
-        "nodes/bootstrap.py:main", "disk_space.py:is_full",
+        "nodes/bootstrap.py:main", "foundation/disk_space.py:is_full",
         "operations/doctor/homes.py:home_writable", "operations/plugin_packages.py:_own_constraint",
         "operations/platform_start.py:_see_that_there_is_room", "operations/self_update/rehearsal.py:*",
         "config/importers/__init__.py:_check", "host/releases/signatures.py:*",
@@ -39,11 +39,12 @@ UNSYNCED = {
         "operations/offsite/sandbox.py:*", "*/extraction.py:import_database", "operations/offsite/shipping.py:_fill",
         "operations/self_update/cluster.py:*", "nodes/openssh.py:start_*", "operations/releases/fetching.py:_download",
         "operations/hosted_store/dump.py:_read_local_copy", "operations/services/replicated.py:_load",
-        "cli/query/tables.py:_archive", "cli/query/conversion.py:_add",
+        "operations/query/tables.py:_archive", "operations/query/conversion.py:_add",
     ),
     "locks, sockets and requests to a running process": (
         "cli/topics/manage.py:repair_topic", "host/boot_process.py:__init__", "host/launcher.py:locked",
-        "operations/releases/git_hooks.py:_one_at_a_time", "sockets.py:listen", "stage/parquet.py:open",
+        "operations/releases/git_hooks.py:_one_at_a_time", "foundation/sockets.py:listen",
+        "stage/archives/parquet.py:open",
         "stage/positions/parquet_slots.py:swap_claim",
         "streams/log/journal.py:_take_folder", "streams/log/log.py:open", "*/redo_replay.py:recover",
         "operations/topics/migration.py:_paused",
@@ -55,7 +56,8 @@ UNSYNCED = {
     ),
     "the caller syncs the finished file or tree": (
         "operations/plugin_packages.py:_install", "operations/self_update/environment.py:_install",
-        "operations/self_update/packages.py:_link", "files.py:_rename_without_replacing", "files.py:link",
+        "operations/self_update/packages.py:_link", "foundation/files.py:_rename_without_replacing",
+        "foundation/files.py:link",
         "host/boot_process.py:_copy_file", "host/releases/build_records.py:copy_release", "host/releases/folders.py:*",
         "host/releases/sources.py:*", "operations/backup/restoring.py:_write", "operations/offsite/fetching.py:_move",
         "operations/releases/preparation.py:_link_shared", "operations/releases/rebuilding.py:_copy*",
@@ -68,8 +70,8 @@ UNSYNCED = {
         "streams/log/segments.py:_set_aside", "recipes/etcd/member.py:_write_peer_certificate",
         "recipes/zookeeper/member.py:_exec_server", "recipes/zookeeper/member.py:run",
     ),
-    "calls a `replace` method that is not Path.replace": ("system/nodes/published_ports.py:_use_*",),
-    "preallocated space without content": ("disk_reserve.py:take", "store/sqlite/file_space.py:maintain"),
+    "calls a `replace` method that is not Path.replace": ("system/nodes/ports/published_ports.py:_use_*",),
+    "preallocated space without content": ("foundation/disk_reserve.py:take", "store/sqlite/file_space.py:maintain"),
     "development tools": ("cli/reference.py:*", "config/schema/describe.py:*", "host/failpoints.py:*"),
 }  # fmt: skip
 

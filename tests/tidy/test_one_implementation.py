@@ -22,12 +22,16 @@ class Concern(NamedTuple):
 
 NODE_SCRIPT = "operations/self_update/node_script.py"
 CONCERNS = {
-    "HTTP on the wire": Concern(r'HTTP/1\.1\\r|startswith\(b?"HTTP/|b"transfer-encoding"', ("http_client.py",)),
+    "HTTP on the wire": Concern(
+        r'HTTP/1\.1\\r|startswith\(b?"HTTP/|b"transfer-encoding"', ("foundation/http_client.py",)
+    ),
     "replacing a file": Concern(
         r"os\.replace\((new|temporary)|os\.fsync\(file|(new|fresh)\.replace\(",
-        ("files.py", "disk_reserve.py", "sockets.py", "host/launcher.py"),
+        ("foundation/files.py", "foundation/disk_reserve.py", "foundation/sockets.py", "host/launcher.py"),
     ),
-    "tables of the machine": Concern(r'"/proc/(net/tcp|self/mountinfo|sys/kernel/random/boot_id)', ("procfs.py",)),
+    "tables of the machine": Concern(
+        r'"/proc/(net/tcp|self/mountinfo|sys/kernel/random/boot_id)', ("foundation/procfs.py",)
+    ),
     "the state of a process": Concern(r'/proc/{\w+}/stat"', ("host/processes.py",)),
     "the command line of a process": Concern(r'/proc/{\w+}/cmdline|[/,] "cmdline"', ("host/processes.py", NODE_SCRIPT)),
     "the environment of a process": Concern(r'[/"]environ"', ("host/processes.py", "host/terminal_relay.py")),
@@ -36,12 +40,16 @@ CONCERNS = {
         r'(?<!open_store\(home / )(?<!open_values\(home / )("|}/)runtime[/"]',
         ("home.py", "host/launcher.py", NODE_SCRIPT),
     ),
-    "sending to NOTIFY_SOCKET": Concern(r'environ\S*[(\[]"NOTIFY_SOCKET"', ("sd_notify.py",)),
+    "sending to NOTIFY_SOCKET": Concern(r'environ\S*[(\[]"NOTIFY_SOCKET"', ("foundation/sd_notify.py",)),
     "the variables that own processes keep": Concern(r'"LANG", "LC_ALL", "TZ"', ("host/boot_process.py",)),
-    "durations for people": Concern(r'\(3_?600, "h"', ("durations.py",)),
-    "waits that double": Concern(r"(\w+_s) = min\((2 \* \1|\1 \* 2)|_[sS] \* 2(\.0)? \*\*", ("durations.py",)),
-    "a host before a port": Concern(r'f"\[{[^}]+}\][^"]*" if ":" in', ("addresses.py",)),
-    "a URL without its password": Concern(r'url\.rpartition\("@"\)|\[0\]\.rpartition\("@"\)', ("addresses.py",)),
+    "durations for people": Concern(r'\(3_?600, "h"', ("foundation/durations.py",)),
+    "waits that double": Concern(
+        r"(\w+_s) = min\((2 \* \1|\1 \* 2)|_[sS] \* 2(\.0)? \*\*", ("foundation/durations.py",)
+    ),
+    "a host before a port": Concern(r'f"\[{[^}]+}\][^"]*" if ":" in', ("foundation/addresses.py",)),
+    "a URL without its password": Concern(
+        r'url\.rpartition\("@"\)|\[0\]\.rpartition\("@"\)', ("foundation/addresses.py",)
+    ),
     "the number of a run": Concern(r'(run|word|name|id)\.r?partition\("#"\)', ("names.py",)),
     "the app of a unit": Concern(
         r'app, _, \w+ = \S+\.partition\("/"|(unit|instance|full)\.partition\("/"', ("names.py",)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from headworks.durations import backoff_s
+from headworks.foundation.durations import backoff_s
 
 
 def test_the_wait_doubles_up_to_the_longest() -> None:

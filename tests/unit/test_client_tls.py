@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from headworks.client_tls import ClientTls
 from headworks.connectors.table import SOURCES, parse_address
+from headworks.foundation.client_tls import ClientTls
 from headworks.stage.tls import client_context
 from headworks.store.etcd.address import EtcdAddress
 from headworks.store.zookeeper.address import ZookeeperAddress

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from headworks.disk_space import MIB, DiskSpace
+from headworks.foundation.disk_space import MIB, DiskSpace
 
 
 @pytest.mark.parametrize(

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from headworks import http_client
 from headworks.client.calls import exchange
 from headworks.errors import Corrupt, Unavailable
-from headworks.http_client import HEAD_BYTES_MAX, answer_of
+from headworks.foundation import http_client
+from headworks.foundation.http_client import HEAD_BYTES_MAX, answer_of
 
 CHUNKED = b'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\n{"a"\r\n6;x=y\r\n: [1]}\r\n0\r\n\r\n'
 

@@ -6,7 +6,7 @@ import asyncio
 import socket
 from typing import Any
 
-from headworks.http_server import HttpServer, json_response
+from headworks.foundation.http_server import HttpServer, json_response
 
 REQUEST = b"GET / HTTP/1.1\r\nHost: here\r\n\r\n"
 

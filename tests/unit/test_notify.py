@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.sd_notify import Notify
+from headworks.foundation.sd_notify import Notify
 from support.waiting import TIMEOUT_S
 
 

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from headworks import polling
 from headworks.client.boot import wait_gone
+from headworks.foundation import polling
 from headworks.host.releases.build_commands import BuildContext, run_command
 from support.waiting import TIMEOUT_S
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.sockets import connect, is_loopback, listen
+from headworks.foundation.sockets import connect, is_loopback, listen
 
 
 @pytest.mark.parametrize("folder", ["short", "long/" + 200 * "x"])

@@ -8,8 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from headworks.home import Layout
-from headworks.timeline import (
+from headworks.foundation.timeline import (
     DOWNTIME_SETTLE_S,
     PERIODS_MAX,
     SETTLE_S,
@@ -19,6 +18,7 @@ from headworks.timeline import (
     advance,
     sample_clocks,
 )
+from headworks.home import Layout
 
 HOUR, DAY, YEAR = 3600.0, 86_400.0, 365 * 86_400.0
 START = 1_800_000_000.0

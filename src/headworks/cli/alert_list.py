@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from headworks.cli.text import Display, age, cut, wrapped
 from headworks.client.responses import Alerts, AlertShape
-from headworks.control_characters import without_controls
+from headworks.foundation.control_characters import without_controls
 from headworks.names import short, short_names
 from headworks.operations.times import clock
 

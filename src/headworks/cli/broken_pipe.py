@@ -16,8 +16,8 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from headworks import polling
 from headworks.exit_codes import OutputClosed
+from headworks.foundation import polling
 
 AGAIN_S = 0.1  # the signal is repeated, because one that arrives just before a system call is missed
 

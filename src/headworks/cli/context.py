@@ -20,9 +20,9 @@ from headworks.client import AWAY_S, Client, Shape
 from headworks.client.find_home import find_home, label
 from headworks.client.responses import Unreachable
 from headworks.client.waiting import trouble_of
-from headworks.control_characters import json_text, one_line, terminal_line
 from headworks.errors import Unavailable
 from headworks.exit_codes import Exit
+from headworks.foundation.control_characters import json_text, one_line, terminal_line
 from headworks.home import Layout
 from headworks.host.accounts import become, closed_code, user_of
 from headworks.names import EVERY

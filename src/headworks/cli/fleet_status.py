@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from headworks.cli.text import Display, columns
 from headworks.client.responses import Fleet, FleetRelease
-from headworks.control_characters import one_line
-from headworks.durations import span
+from headworks.foundation.control_characters import one_line
+from headworks.foundation.durations import span
 
 
 def fleet_view(response: Fleet, display: Display) -> list[str]:

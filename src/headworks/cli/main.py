@@ -25,9 +25,9 @@ from headworks import deprecations
 from headworks.cli.context import CliContext, format_answer, is_terminal, print_lines, terminal_width, wants_colour
 from headworks.cli.options import of_node, of_platform
 from headworks.cli.text import wrapped
-from headworks.control_characters import without_controls
 from headworks.errors import Denied, Error
 from headworks.exit_codes import Exit, OutputClosed
+from headworks.foundation.control_characters import without_controls
 
 # group: {command: (module, short help)}
 COMMANDS: dict[str, dict[str, tuple[str, str]]] = {

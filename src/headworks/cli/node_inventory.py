@@ -11,8 +11,8 @@ import yaml
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.responses import InventoryList, NodeShape
+from headworks.foundation.sizes import size
 from headworks.nodes.identity import host_and_port
-from headworks.sizes import size
 
 
 def inventory_view(response: InventoryList, display: Display) -> Iterator[str]:

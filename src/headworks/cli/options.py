@@ -13,8 +13,8 @@ from headworks.cli.context import CliContext
 from headworks.client import Client
 from headworks.client.find_home import home_with_node, known_homes, name_of
 from headworks.client.responses import Units
-from headworks.durations import duration
 from headworks.errors import Error
+from headworks.foundation.durations import duration
 from headworks.model.selection import Selector, read_label
 from headworks.names import unit_of
 

@@ -20,10 +20,10 @@ from headworks.cli.text import cut
 from headworks.client import Client, name_of
 from headworks.client.responses import Request, UnitShape, Why
 from headworks.client.waiting import check_writable, retry_unavailable
-from headworks.control_characters import one_line
-from headworks.durations import span
 from headworks.errors import Error
 from headworks.exit_codes import Exit
+from headworks.foundation.control_characters import one_line
+from headworks.foundation.durations import span
 from headworks.names import instance_of, short
 from headworks.operations.listener import WORD_MAX, Listener, print_output_of, state_phrase
 

@@ -12,13 +12,13 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from headworks.control_characters import (
+from headworks.foundation.control_characters import (
     SGR,
     plain,
 )
-from headworks.durations import span
-from headworks.regexes import regex
-from headworks.sizes import many
+from headworks.foundation.durations import span
+from headworks.foundation.regexes import regex
+from headworks.foundation.sizes import many
 
 CELL_MIN, LAST_MIN = 20, 30  # minimum column widths on a narrow terminal
 _COLOURS = {"red": 31, "green": 32, "yellow": 33, "blue": 34, "magenta": 35, "cyan": 36, "dim": 2, "bold": 1}

@@ -42,13 +42,13 @@ from headworks.client.responses import (
     Why,
 )
 from headworks.errors import Corrupt, Unavailable, from_dict
+from headworks.foundation.http_client import with_query
 from headworks.home import Layout
-from headworks.http_client import with_query
 from headworks.names import EVERY, is_instance, named_run, on_node, resolve_all, split_node
 
 if TYPE_CHECKING:
+    from headworks.foundation.redact import Redactor
     from headworks.host.output.lines import Line
-    from headworks.redact import Redactor
 
 __all__ = ["ANY_BYTES", "CHANGE_S", "Answer", "Client", "find_home"]
 

@@ -9,9 +9,9 @@ import os
 import time
 from pathlib import Path
 
-from headworks import polling
 from headworks.client.calls import connect
 from headworks.errors import Unavailable
+from headworks.foundation import polling
 from headworks.home import Layout
 from headworks.host.boot_client_blocking import BootConnection
 from headworks.host.processes import is_running, running_pid, stat

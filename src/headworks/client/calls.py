@@ -1,4 +1,6 @@
-"""Requests to the platform API, with errors that include a hint for the user. Read next: `headworks/http_client.py`.
+"""Requests to the platform API, with errors that include a hint for the user.
+
+Read next: `headworks/foundation/http_client.py`.
 
 While boot replaces the system process, a request waits in the socket's backlog until the new process serves it. A busy
 process looks the same as an absent one, so `SystemWait` (`__init__.py`) asks boot which it is.
@@ -11,8 +13,8 @@ import socket
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from headworks import http_client, sockets
 from headworks.errors import Denied, Unavailable, from_dict
+from headworks.foundation import http_client, sockets
 
 SILENCE_S = 60.0  # streams send data more often than this, if only an empty line
 

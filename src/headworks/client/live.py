@@ -3,8 +3,8 @@
     async for message in follow(home, subscribe=["units", "events"]):
         …                                     # {"type": "units", "units": […], "gone": […]}, {"type": "event", …}
 
-It raises Unavailable when the system process exits; call it again to reconnect. See `system/api/live.py` for the
-message types.
+It raises Unavailable when the system process exits; call it again to reconnect. See `system/api/supervision/live.py`
+for the message types.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from typing import Any
 from websockets.asyncio.client import unix_connect
 from websockets.exceptions import WebSocketException
 
-from headworks import sockets
 from headworks.errors import Unavailable, from_dict
+from headworks.foundation import sockets
 from headworks.home import Layout
 
 CONNECT_S = 5.0

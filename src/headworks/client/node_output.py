@@ -24,8 +24,8 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import Any, NamedTuple
 
-from headworks import http_client, polling
 from headworks.errors import Error, NotFound, Unavailable, from_dict
+from headworks.foundation import http_client, polling
 from headworks.host.output.follower import Follower
 from headworks.host.output.lines import Line
 from headworks.host.output.stream import whole_frames

@@ -13,9 +13,9 @@ from typing import NamedTuple
 from headworks.config.certificates import Certificate, read_certificate
 from headworks.config.cluster_connection import connection_of
 from headworks.connectors.table import parse_address
-from headworks.durations import span
 from headworks.errors import Error
-from headworks.file_timeouts import each_in_time
+from headworks.foundation.durations import span
+from headworks.foundation.file_timeouts import each_in_time
 from headworks.home import Layout
 from headworks.model.conditions import Condition, Kind
 from headworks.model.proxy import certificate_secret

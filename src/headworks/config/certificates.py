@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
-from headworks.durations import span
+from headworks.foundation.durations import span
 
 CERTIFICATE_BYTES_MAX = 1024 * 1024
 

@@ -14,7 +14,7 @@ from headworks.config.reading.env_file_syntax import EnvFileError, parse_env
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import Reference, VariableError, expand
 from headworks.errors import Error
-from headworks.file_timeouts import each_in_time
+from headworks.foundation.file_timeouts import each_in_time
 from headworks.model.specs import EnvFile, UnitSpec
 from headworks.names import number_of
 

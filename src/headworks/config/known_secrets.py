@@ -1,7 +1,7 @@
 """Known secrets: the single source of the values that alerts, the console, bundles and other nodes must not receive.
 
 They are the values that runs have received (`secret_history.py`), the files in `secrets`, and the secrets in the
-current configuration, which cover units that have not run yet. `headworks/redact.py` removes them from text.
+current configuration, which cover units that have not run yet. `headworks/foundation/redact.py` removes them from text.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from headworks.config.reading.variables import VariableError, late_references
 from headworks.config.run_environment import release_folders
 from headworks.config.secret_history import Revision, secret_history
 from headworks.errors import Error
-from headworks.file_timeouts import each_in_time
+from headworks.foundation.file_timeouts import each_in_time
+from headworks.foundation.redact import Redactor
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec
-from headworks.redact import Redactor
 
 FRESH_S = 10.0  # how long a secret that no run has received yet may go unnoticed
 

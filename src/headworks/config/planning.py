@@ -27,7 +27,7 @@ import msgspec
 
 from headworks.config.reading.value_parsers import size_text
 from headworks.connectors.table import shown_address
-from headworks.durations import duration_text
+from headworks.foundation.durations import duration_text
 from headworks.home import Layout
 from headworks.model.bindings import ACCOUNTS
 from headworks.model.containers import Container

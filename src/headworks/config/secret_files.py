@@ -17,11 +17,11 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.config.reading.text_files import FILE_BYTES_MAX
 from headworks.config.reading.variables import SECRET_NAME
 from headworks.config.secrets import GENERATED_BYTES, read_secret
 from headworks.errors import NotFound, Refused
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.secrets import SecretCopy, SecretVersion, next_version
 

@@ -16,7 +16,7 @@ from functools import lru_cache
 from pathlib import Path
 from threading import Lock
 
-from headworks import files
+from headworks.foundation import files
 from headworks.home import Layout
 
 CHANGES_MAX = 100  # per instance, so that one short-lived token does not evict the secrets of other units

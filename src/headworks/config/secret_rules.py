@@ -13,10 +13,10 @@ from itertools import pairwise
 from urllib.parse import unquote
 
 from headworks.config.reading.private_values import possible_secrets
+from headworks.foundation.redact import is_secret_name
+from headworks.foundation.regexes import regex
 from headworks.model.specs import Probe
 from headworks.model.stages import StageSpec
-from headworks.redact import is_secret_name
-from headworks.regexes import regex
 
 AMBIGUOUS_CHARS_MIN = 8  # `SORT_KEY=name` is not a secret, but `APP_KEY=c2VjcmV0` is
 _ABBREVIATION = regex(r"(?:^|[_.-]|db|pg|ssh|require)pass$|[_.-]pwd?$", re.IGNORECASE)

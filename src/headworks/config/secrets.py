@@ -11,10 +11,10 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
-from headworks import files
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import Reference, VariableError, expand, parse
 from headworks.errors import Refused
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from headworks import deprecations
-from headworks.durations import duration
+from headworks.foundation.durations import duration
 from headworks.model.stages import Address
 
 UNRESOLVED = "x"  # replaces each `${…}` while the configuration is validated

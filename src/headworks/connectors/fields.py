@@ -2,7 +2,7 @@
 
     NAME: [PATH] [TYPE] [* FACTOR] [± OFFSET] [null=A|B] [zone=ZONE] [format=FORMAT] [age=DURATION]
 
-Read next: `stage/fields.py`, which applies the rules.
+Read next: `stage/transforms/fields.py`, which applies the rules.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from decimal import Decimal
 from typing import NamedTuple
 
 from headworks.connectors.declaration import FieldProblem
-from headworks.durations import duration
+from headworks.foundation.durations import duration
 from headworks.model.device_values import UNITS_PER_S, parse_zone
 from headworks.model.field_types import FLOAT64, FRACTIONAL, INTEGER_BITS, TEXT, FieldType, parse_type
 from headworks.model.stages import Address

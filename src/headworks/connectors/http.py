@@ -1,4 +1,4 @@
-"""HTTP connectors. Implemented in `stage/webhook.py`, `stage/http_poller.py` and `stage/http_target.py`."""
+"""HTTP connectors. Implemented in `stage/web/webhook.py`, `stage/web/http_poller.py` and `stage/web/http_target.py`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from headworks.connectors.declaration import (
     split_path,
 )
 from headworks.connectors.servers import TLS_OPTIONS, server_problem
-from headworks.durations import duration
+from headworks.foundation.durations import duration
 from headworks.model.stages import Address
 
 BATCH_MAX = 10_000
@@ -257,7 +257,7 @@ _TARGET_OPTIONS: dict[str, OptionCheck] = {
 _SCHEMES = [Scheme(name, "HTTP", partial(_parse_url, name)) for name in ("http", "https")]
 WEBHOOK = Connector(
     Scheme("webhook", "a webhook", _parse_webhook),
-    "headworks.stage.webhook:WebhookSource",
+    "headworks.stage.web.webhook:WebhookSource",
     _WEBHOOK_OPTIONS,
     _validate_webhook,
     guarantee="durable before the 200 response; a repeated request is stored again",
@@ -266,7 +266,7 @@ WEBHOOK = Connector(
 POLLERS = tuple(
     Connector(
         scheme,
-        "headworks.stage.http_poller:HttpPoller",
+        "headworks.stage.web.http_poller:HttpPoller",
         _POLLER_OPTIONS | _OPTIONS,
         _validate_poller,
         guarantee="samples; a failed poll leaves a gap",
@@ -278,7 +278,7 @@ POLLERS = tuple(
 TARGETS = tuple(
     Connector(
         scheme,
-        "headworks.stage.http_target:HttpTarget",
+        "headworks.stage.web.http_target:HttpTarget",
         _TARGET_OPTIONS | _OPTIONS,
         _validate_url,
         guarantee="at least once, in order within a partition",

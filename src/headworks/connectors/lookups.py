@@ -1,4 +1,4 @@
-"""The addresses of a stage's `lookup` tables. Implemented in `stage/lookup_sources.py`."""
+"""The addresses of a stage's `lookup` tables. Implemented in `stage/transforms/lookup_sources.py`."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _CSV_OPTIONS = {
     **dict.fromkeys(("header_line", "data_line", "last_line"), _line_number),
     "decimal": choice("decimal", ".", ","),
 }
-_MODULE = "headworks.stage.lookup_sources"
+_MODULE = "headworks.stage.transforms.lookup_sources"
 LOOKUPS = {
     "topic": Connector(TOPIC, f"{_MODULE}:TopicLookup", _OPTIONS),
     "csv": Connector(Scheme("csv", "a CSV file", _parse_csv), f"{_MODULE}:CsvLookup", _OPTIONS | _CSV_OPTIONS),

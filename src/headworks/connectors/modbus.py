@@ -1,4 +1,4 @@
-"""The devices on a Modbus connection. See `stage/modbus.py`, and `modbus_fields.py` for the register map."""
+"""The devices on a Modbus connection. See `stage/devices/modbus.py`, and `modbus_fields.py` for the register map."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from headworks.connectors.modbus_fields import (
     parse_field,
 )
 from headworks.connectors.servers import server_problem
-from headworks.durations import duration
+from headworks.foundation.durations import duration
 from headworks.model.stages import Address
 
 NUMBERS_WARNED = 3  # 40001 to 40003; the readings of SunSpec and SMA devices really have higher addresses
@@ -162,7 +162,7 @@ _OPTIONS = {
 }
 SOURCE = Connector(
     Scheme("modbus", "Modbus", _parse, extra="modbus"),
-    "headworks.stage.modbus:ModbusSource",
+    "headworks.stage.devices.modbus:ModbusSource",
     {**_OPTIONS, **_SERIAL_OPTIONS},
     _validate,
     guarantee="samples; a failed poll is recorded as bad",
@@ -170,5 +170,5 @@ SOURCE = Connector(
     commit_interval_s=COMMIT_INTERVAL_S,
     more_extras=lambda address: ("serial",) if is_serial(address) else (),
     check_fields=_check_fields,
-    preview="headworks.stage.modbus:preview",
+    preview="headworks.stage.devices.modbus:preview",
 )

@@ -1,4 +1,4 @@
-"""MQTT connectors. Implemented in `stage/mqtt.py` and `stage/mqtt_target.py`."""
+"""MQTT connectors. Implemented in `stage/devices/mqtt.py` and `stage/devices/mqtt_target.py`."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ _OPTIONS: dict[str, OptionCheck] = {
 SOURCES = tuple(
     Connector(
         scheme,
-        "headworks.stage.mqtt:MqttSource",
+        "headworks.stage.devices.mqtt:MqttSource",
         {**_OPTIONS, "also": Option(any_text, "For a source, further filters, separated by commas")},
         _validate_source,
         guarantee="at least once for QoS 1 and 2, within the MQTT broker's queue limit",
@@ -107,7 +107,7 @@ SOURCES = tuple(
 TARGETS = tuple(
     Connector(
         scheme,
-        "headworks.stage.mqtt_target:MqttTarget",
+        "headworks.stage.devices.mqtt_target:MqttTarget",
         {
             **{name: option for name, option in _OPTIONS.items() if name != "client_id"},
             "retain": Option(choice("retain", "true", "false"), "For a target, publish retained messages", "`false`"),

@@ -1,4 +1,4 @@
-"""A subscription to an OPC UA server as a source. Implemented in `stage/opcua.py`."""
+"""A subscription to an OPC UA server as a source. Implemented in `stage/devices/opcua.py`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from headworks.connectors.declaration import (
     split_path,
 )
 from headworks.connectors.servers import file_name, server_problem
-from headworks.durations import duration
+from headworks.foundation.durations import duration
 from headworks.model.stages import Address
 
 FIELDS_MAX = 1000
@@ -76,7 +76,7 @@ def _check_fields(_: Address, fields: Mapping[str, str]) -> Iterator[FieldProble
 
 SOURCE = Connector(
     Scheme("opc.tcp", "OPC UA", _parse, extra="opcua"),
-    "headworks.stage.opcua:OpcUaSource",
+    "headworks.stage.devices.opcua:OpcUaSource",
     {
         "every": Option(_check_every, "The sampling and publishing interval, from `10ms` to `1m`", "`1s`"),
         "namespace": Option(any_text, "The namespace URI of node ids without `ns=` or `nsu=`", "namespace 0"),
@@ -92,5 +92,5 @@ SOURCE = Connector(
     replayable=False,
     commit_interval_s=COMMIT_INTERVAL_S,
     check_fields=_check_fields,
-    preview="headworks.stage.opcua:preview",
+    preview="headworks.stage.devices.opcua:preview",
 )

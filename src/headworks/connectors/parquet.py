@@ -1,4 +1,4 @@
-"""A directory of Parquet files as a target. Implemented in `stage/parquet.py`."""
+"""A directory of Parquet files as a target. Implemented in `stage/archives/parquet.py`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def _parse(text: str, declared: Collection[str]) -> Address:
 
 TARGET = Connector(
     Scheme("parquet", "Parquet", _parse, extra="parquet", slots="headworks.stage.positions.parquet_slots:ParquetSlots"),
-    "headworks.stage.parquet:create_target",
+    "headworks.stage.archives.parquet:create_target",
     {"every": interval},
     single_instance="only one process can write to a directory",
 )

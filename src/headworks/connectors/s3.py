@@ -1,4 +1,4 @@
-"""Parquet files in an S3 bucket as a target. Implemented in `stage/parquet_s3.py`."""
+"""Parquet files in an S3 bucket as a target. Implemented in `stage/archives/parquet_s3.py`."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ OPTIONS: dict[str, OptionCheck] = {
 }
 TARGET = Connector(
     Scheme("s3", "Parquet on S3", _parse, extra="s3", slots="headworks.stage.positions.s3_slots:S3Slots"),
-    "headworks.stage.parquet_s3:create_target",
+    "headworks.stage.archives.parquet_s3:create_target",
     OPTIONS,
     _validate,
     single_instance="only one process can write a sequence of files",

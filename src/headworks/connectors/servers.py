@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from urllib.parse import urlsplit
 
-from headworks.client_tls import FILE_OPTIONS, ClientTls
 from headworks.connectors.declaration import Problem
+from headworks.foundation.client_tls import FILE_OPTIONS, ClientTls
 from headworks.model.stages import Address
 
 _HOST = re.compile(r"(?:[\w-]{1,63}\.)*[\w-]{0,63}|[0-9a-f.]*:[0-9a-f:.]+", re.ASCII)

@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 
-from headworks.addresses import without_login
 from headworks.connectors import http, modbus, mqtt, opcua, parquet, s3, table_sources, table_targets, topics
 from headworks.connectors.declaration import (
     Connector,
@@ -14,7 +13,8 @@ from headworks.connectors.declaration import (
     interval,
     split_path,
 )
-from headworks.durations import duration
+from headworks.foundation.addresses import without_login
+from headworks.foundation.durations import duration
 from headworks.model.stages import SHARED, Address, StageSpec, shared_name
 
 SOURCES = {

@@ -1,4 +1,7 @@
-"""PostgreSQL and SQLite tables as sources. Implemented in `stage/table_source.py` and `stage/capture_source.py`."""
+"""PostgreSQL and SQLite tables as sources.
+
+Implemented in `stage/databases/table_source.py` and `stage/capture/capture_source.py`.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ def _validate(address: Address) -> Problem | None:
 OPTIONS = {"by": any_text, "key": _check_key, "delay": interval}
 _CAPTURING = Connector(
     POSTGRESQL,
-    "headworks.stage.capture_source:CaptureSource",
+    "headworks.stage.capture.capture_source:CaptureSource",
     {**OPTIONS, CAPTURE: choice(CAPTURE, "changes")},
     _validate,
     _SINGLE,
@@ -52,9 +55,9 @@ _CAPTURING = Connector(
 )
 SOURCES = (
     _CAPTURING._replace(
-        constructor="headworks.stage.postgresql_reader:create_source",
+        constructor="headworks.stage.databases.postgresql_reader:create_source",
         guarantee=_GUARANTEE,
         variant=(CAPTURE, _CAPTURING),
     ),
-    Connector(SQLITE, "headworks.stage.sqlite_reader:create_source", OPTIONS, _validate, _SINGLE, _GUARANTEE),
+    Connector(SQLITE, "headworks.stage.databases.sqlite_reader:create_source", OPTIONS, _validate, _SINGLE, _GUARANTEE),
 )

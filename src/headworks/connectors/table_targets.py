@@ -1,4 +1,4 @@
-"""PostgreSQL and SQLite tables as targets. Implemented in `stage/tables.py`."""
+"""PostgreSQL and SQLite tables as targets. Implemented in `stage/databases/tables.py`."""
 
 from __future__ import annotations
 
@@ -36,6 +36,8 @@ def _check_epoch(option: str) -> Problem | None:
 
 _OPTIONS = {"upsert": _check_upsert, "truncate": choice("truncate", "true", "false")}
 TARGETS = (
-    Connector(POSTGRESQL, "headworks.stage.postgresql_writer:create_target", {**_OPTIONS, "epoch": _check_epoch}),
-    Connector(SQLITE, "headworks.stage.sqlite_writer:create_target", _OPTIONS),
+    Connector(
+        POSTGRESQL, "headworks.stage.databases.postgresql_writer:create_target", {**_OPTIONS, "epoch": _check_epoch}
+    ),
+    Connector(SQLITE, "headworks.stage.databases.sqlite_writer:create_target", _OPTIONS),
 )

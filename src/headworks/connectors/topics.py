@@ -1,6 +1,6 @@
 """Topics of the platform, of all nodes (`shared:`) and of other Kafka clusters.
 
-Implemented in `stage/topics.py` and `stage/topic_target.py`.
+Implemented in `stage/kafka/topics.py` and `stage/kafka/topic_target.py`.
 """
 
 from __future__ import annotations
@@ -74,12 +74,15 @@ TOPIC = Scheme("topic", "a topic", _parse_topic, slots=_SLOTS)
 KAFKA = Scheme("kafka", "Kafka", _parse_kafka, extra="kafka", slots=_SLOTS)
 _GUARANTEE = "exactly once, within the topic's retention"
 SOURCES = (
-    Connector(TOPIC, "headworks.stage.topics:create_source", guarantee=_GUARANTEE),
-    Connector(KAFKA, "headworks.stage.topics:create_source", validate=_validate_connection, guarantee=_GUARANTEE),
+    Connector(TOPIC, "headworks.stage.kafka.topics:create_source", guarantee=_GUARANTEE),
+    Connector(KAFKA, "headworks.stage.kafka.topics:create_source", validate=_validate_connection, guarantee=_GUARANTEE),
 )
 TARGETS = (
-    Connector(TOPIC, "headworks.stage.topic_target:create_target", {"compression": _codec}),
+    Connector(TOPIC, "headworks.stage.kafka.topic_target:create_target", {"compression": _codec}),
     Connector(
-        KAFKA, "headworks.stage.topic_target:create_target", {"compression": _codec}, validate=_validate_connection
+        KAFKA,
+        "headworks.stage.kafka.topic_target:create_target",
+        {"compression": _codec},
+        validate=_validate_connection,
     ),
 )

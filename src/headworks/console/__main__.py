@@ -14,14 +14,14 @@ from pathlib import Path
 
 import msgspec
 
-from headworks.addresses import bracketed
 from headworks.client import Client
 from headworks.console.application import Application
 from headworks.console.guard import Guard, OwnHosts
 from headworks.console.server import Server, listen
 from headworks.console.settings import Settings
 from headworks.errors import Error
-from headworks.sd_notify import Notify
+from headworks.foundation.addresses import bracketed
+from headworks.foundation.sd_notify import Notify
 
 OUTAGE_S = 10.0  # how long to wait for a system process that is being replaced
 THREADS = 64  # concurrent API calls; some block until a request completes

@@ -45,12 +45,12 @@ from headworks.console.settings import Settings, clocks, zone_of_machine, zones_
 from headworks.console.status_page import StatusPage
 from headworks.console.tab import Tab
 from headworks.errors import Denied, Error, NotFound
-from headworks.http_client import with_query
-from headworks.http_server import json_response
+from headworks.foundation.http_client import with_query
+from headworks.foundation.http_server import json_response
+from headworks.foundation.redact import digest_of
 from headworks.model.limits import CONSOLE_SESSION_S
 from headworks.model.unit_list import UnitQuery, select
 from headworks.names import EVERY
-from headworks.redact import digest_of
 
 TABS_MAX = 200
 KNOWN_S = 0.5  # after this, the page is served without its user, and requests `session` itself

@@ -20,7 +20,7 @@ from headworks.client import Client
 from headworks.console.error_responses import LOG_IN
 from headworks.console.settings import Proxy, Settings
 from headworks.errors import Denied, NotFound, Unavailable
-from headworks.redact import digest_of
+from headworks.foundation.redact import digest_of
 
 FRESH_S = 5.0  # longest time for which a revoked session or token is still accepted
 KNOWN_MAX = 2000

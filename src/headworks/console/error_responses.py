@@ -5,7 +5,7 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from headworks.errors import Error
-from headworks.http_server import error_response
+from headworks.foundation.http_server import error_response
 
 LOG_IN = "log_in"  # the error code that makes the page ask for a login
 

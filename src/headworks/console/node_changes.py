@@ -19,8 +19,8 @@ from msgspec.structs import replace
 
 from headworks.client import Client
 from headworks.errors import Error, from_dict
+from headworks.foundation.http_client import with_query
 from headworks.home import Layout
-from headworks.http_client import with_query
 from headworks.model.unit_list import UnitShape
 
 EVERY_S = 2.0

@@ -19,7 +19,7 @@ from starlette.responses import Response, StreamingResponse
 from headworks.client import Client
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Refused
-from headworks.http_server import json_response
+from headworks.foundation.http_server import json_response
 from headworks.names import short
 
 CHUNK_BYTES = 256 * 1024

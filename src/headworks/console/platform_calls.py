@@ -21,7 +21,7 @@ from headworks.console import output
 from headworks.console.authentication import Visitor
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Denied, NotFound, Refused
-from headworks.http_client import with_query
+from headworks.foundation.http_client import with_query
 from headworks.names import EVERY
 
 READ = re.compile(

@@ -9,7 +9,7 @@ import msgspec
 from headworks.client import Client
 from headworks.client.store_file import stored_units
 from headworks.config.known_secrets import KnownSecrets
-from headworks.redact import Redactor, mask_variables
+from headworks.foundation.redact import Redactor, mask_variables
 
 
 class SecretFilter:

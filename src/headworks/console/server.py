@@ -1,6 +1,6 @@
 """The console's web server and listening socket.
 
-Read next: `headworks/http_server.py`, which it shares with the system process.
+Read next: `headworks/foundation/http_server.py`, which it shares with the system process.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from headworks import files
-from headworks.addresses import bracketed
 from headworks.errors import Refused, Unavailable
+from headworks.foundation import files
+from headworks.foundation.addresses import bracketed
+from headworks.foundation.http_server import HttpServer
 from headworks.home import Layout
-from headworks.http_server import HttpServer
 
 OWN_HOST = "127.0.0.1"
 PORT_FIRST, PORTS = 8470, 500  # a machine's first platform usually gets the first port

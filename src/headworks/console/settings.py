@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo, available_timezones
 
 import msgspec
 
-from headworks.addresses import bracketed
+from headworks.foundation.addresses import bracketed
 from headworks.schedules import zones
 
 BEFORE_S, AFTER_S = 3 * 366 * 86400, 366 * 86400

@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Struct, field
 
 from headworks.core.draft import Draft, record_event
-from headworks.durations import span
+from headworks.foundation.durations import span
 from headworks.model.alerts import Alert, AlertAcknowledged, AlertsSeen, Problem
 from headworks.model.keys import ALERTS_KEY
 from headworks.model.specs import AlertSettings

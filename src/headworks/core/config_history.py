@@ -3,7 +3,7 @@
 They are stored as releases of the app `main`. The record of the current configuration has no units, because the state
 holds them; they are added when it is replaced. The programs next to the file are not kept.
 
-Called by `apply_config.py`; `system/api/file_rollback.py` reads the records.
+Called by `apply_config.py`; `system/api/deployment/file_rollback.py` reads the records.
 """
 
 from __future__ import annotations

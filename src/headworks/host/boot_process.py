@@ -24,11 +24,12 @@ from pathlib import Path
 from typing import Any
 
 import hwboot
-from headworks import disk_reserve, errors, files
+from headworks import errors
+from headworks.foundation import disk_reserve, files
+from headworks.foundation.timeline import timeline_above
 from headworks.home import Layout
 from headworks.host.boot_client_blocking import ask
 from headworks.host.processes import all_pids, arguments, is_running, running_pid, stat
-from headworks.timeline import timeline_above
 
 PRESERVED_ENVIRONMENT = ("PATH", "HOME", "USER", "LANG", "LC_ALL", "TZ", "TMPDIR")
 START_S = 90.0  # allows for a busy disk; a failed start is detected much earlier

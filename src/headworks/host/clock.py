@@ -23,11 +23,11 @@ from typing import Any
 
 import msgspec
 
-from headworks import files
+from headworks.foundation import files
+from headworks.foundation.procfs import boot_id
+from headworks.foundation.timeline import STEP_S_MIN, Timeline
 from headworks.home import Layout
 from headworks.model.state import Now
-from headworks.procfs import boot_id
-from headworks.timeline import STEP_S_MIN, Timeline
 
 _CLOCK_REALTIME = 0
 _TFD_FLAGS = os.O_NONBLOCK | os.O_CLOEXEC

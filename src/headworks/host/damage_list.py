@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote, unquote
 
-from headworks import files
-from headworks.files import lines_of
+from headworks.foundation import files
+from headworks.foundation.files import lines_of
 from headworks.home import Layout
 from headworks.host.output.files import instance_in
 from headworks.model.keys import ALERTS_KEY, OUTBOX, entry_of_chunk, request_in, split_app_key

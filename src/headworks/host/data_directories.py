@@ -26,8 +26,8 @@ from typing import Any
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Refused
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.containers.owned_files import reclaim, unshared
 from headworks.model.specs import UnitSpec

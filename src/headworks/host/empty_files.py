@@ -10,7 +10,7 @@ import csv
 from collections.abc import Iterator
 from pathlib import Path
 
-from headworks import files
+from headworks.foundation import files
 
 
 def is_empty(path: Path) -> bool:

@@ -16,24 +16,24 @@ from contextlib import suppress
 from pathlib import Path
 
 import headworks
-from headworks import files
+from headworks.foundation import files
 
 BROKER = (
-    "addresses.py",
-    "disk_reserve.py",
-    "disk_space.py",
-    "durations.py",
+    "foundation/addresses.py",
+    "foundation/disk_reserve.py",
+    "foundation/disk_space.py",
+    "foundation/durations.py",
     "errors.py",
-    "files.py",
+    "foundation/files.py",
     "home.py",
     "names.py",
-    "polling.py",
-    "procfs.py",
-    "redact.py",
-    "regexes.py",
-    "sd_notify.py",
-    "sockets.py",
-    "timeline.py",
+    "foundation/polling.py",
+    "foundation/procfs.py",
+    "foundation/redact.py",
+    "foundation/regexes.py",
+    "foundation/sd_notify.py",
+    "foundation/sockets.py",
+    "foundation/timeline.py",
     "model",
     "schedules",
     "streams",

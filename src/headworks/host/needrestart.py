@@ -12,8 +12,8 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Refused
+from headworks.foundation import files
 from headworks.host.systemd import SYSTEM_UNITS
 
 EXCEPTIONS = Path("/etc/needrestart/conf.d/headworks.conf")

@@ -14,7 +14,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from headworks import files
+from headworks.foundation import files
 
 NUMBER_BYTES = 8
 

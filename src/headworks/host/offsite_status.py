@@ -11,12 +11,12 @@ from typing import TypeVar
 
 import msgspec
 
-from headworks import files
-from headworks.durations import span
+from headworks.foundation import files
+from headworks.foundation.durations import span
+from headworks.foundation.timeline import Moment
 from headworks.home import Layout
 from headworks.model.conditions import Condition, Kind
 from headworks.model.offsite import TASK, OffsiteSettings
-from headworks.timeline import Moment
 
 GRACE_S = 600.0  # in addition to two intervals
 DRILL_GRACE_S = 3 * 3600.0

@@ -11,7 +11,7 @@ The version from before the first upgrade stays where it was installed: `python`
 `versions.json` boot starts the installation whose `hw up` started the platform.
 
 Updates preserve unknown fields. Used by `operations/self_update/`,
-`system/startup/version_trial.py`, `system/api/apps.py`.
+`system/startup/version_trial.py`, `system/api/deployment/apps.py`.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from typing import Any, Literal
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Conflict, Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host import launcher, processes
 from headworks.host.boot_process import interpreter, start_system_with

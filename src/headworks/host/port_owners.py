@@ -22,11 +22,11 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from headworks.foundation.procfs import TcpSocket, tcp_sockets
 from headworks.home import Layout
 from headworks.host.cgroups.interface_files import read_value
 from headworks.host.cgroups.run_group import group_of
 from headworks.host.processes import all_pids, arguments, environment, family, running_pid, stat
-from headworks.procfs import TcpSocket, tcp_sockets
 from hwboot.spawn import LOCK_FD
 
 LISTENING = "0A"  # TCP_LISTEN in /proc/net/tcp

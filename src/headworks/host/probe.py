@@ -27,11 +27,7 @@ from typing import NamedTuple
 from urllib.parse import quote, urlsplit
 
 from headworks.errors import Error
-from headworks.host.port_owners import CheckedRun, Processes, foreign_listener
-from headworks.host.process_exit import wait_for_exit
-from headworks.host.queries import query
-from headworks.host.run_connection import Address, connect, connect_to_run
-from headworks.http_client import (
+from headworks.foundation.http_client import (
     LINE_BYTES_MAX,
     header_problem,
     is_chunked,
@@ -41,6 +37,10 @@ from headworks.http_client import (
     request_head,
     status_of,
 )
+from headworks.host.port_owners import CheckedRun, Processes, foreign_listener
+from headworks.host.process_exit import wait_for_exit
+from headworks.host.queries import query
+from headworks.host.run_connection import Address, connect, connect_to_run
 from headworks.model.proxy import NO_SERVER_ERROR
 from headworks.model.specs import Probe
 from hwboot.linux import memory_file

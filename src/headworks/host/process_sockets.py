@@ -1,6 +1,6 @@
 """List and shut down the sockets of another process of the same user. All functions block: call them in a thread.
 
-Used by `system/nodes/nginx_control.py` and `system/nodes/dead_peers.py`.
+Used by `system/nodes/ports/nginx_control.py` and `system/nodes/ports/dead_peers.py`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from headworks.procfs import TcpSocket, tcp_sockets
+from headworks.foundation.procfs import TcpSocket, tcp_sockets
 from hwboot.linux import open_process, take_descriptor
 
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from headworks.procfs import boot_id
+from headworks.foundation.procfs import boot_id
 
 STAT_BYTES_MAX = 4096
 ARGUMENTS_BYTES_MAX = 16_384  # four of the longest paths

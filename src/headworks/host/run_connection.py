@@ -17,9 +17,9 @@ from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any, Literal
 
-from headworks.durations import backoff_s
+from headworks.foundation.durations import backoff_s
+from headworks.foundation.procfs import tcp_sockets
 from headworks.host.port_owners import CheckedRun, Processes
-from headworks.procfs import tcp_sockets
 
 CONNECTIONS_MAX = 100
 LOOK_S, LOOK_S_MAX = 0.001, 0.05  # backoff between checks for the accepting process

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from headworks import files
+from headworks.foundation import files
 
 NAME = "knew"
 CHANGES_MAX = 200  # older changes are dropped

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from headworks import files
-from headworks.durations import span
 from headworks.errors import Refused
+from headworks.foundation import files
+from headworks.foundation.durations import span
 from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
 from headworks.host.procedures import Record, read_record, unfinished

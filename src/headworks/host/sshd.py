@@ -18,10 +18,10 @@ from fnmatch import fnmatchcase
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Error
+from headworks.foundation import files
+from headworks.foundation.sockets import is_loopback
 from headworks.host.systemd import systemctl
-from headworks.sockets import is_loopback
 
 Address = tuple[str, int]
 USUAL = ("127.0.0.1", 22)

@@ -9,8 +9,8 @@ import os
 import subprocess
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Refused
+from headworks.foundation import files
 
 SYSTEM_UNITS = Path("/etc/systemd/system")
 

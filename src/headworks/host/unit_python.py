@@ -29,7 +29,7 @@ from pathlib import Path
 from msgspec import Struct
 
 import headworks
-from headworks import files
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.platform_versions import versions_of
 from headworks.host.process_log import log

@@ -1,6 +1,6 @@
 """Alert rules on data. Each runs as a stage that reports its alarms to the system process. Pure.
 
-Read next: `config/building/alert_rules.py`, `stage/alert_rule.py`.
+Read next: `config/building/alert_rules.py`, `stage/rules/alert_rule.py`.
 """
 
 from __future__ import annotations

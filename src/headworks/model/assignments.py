@@ -10,7 +10,7 @@
 Nodes may run different versions of Headworks. A node that reads an unknown field keeps its current assignment and
 reports that. Otherwise it could start a singleton as an ordinary unit.
 
-Other entries below `/app` are views of these: `system/nodes/cluster_tree.py`.
+Other entries below `/app` are views of these: `system/nodes/apps/cluster_tree.py`.
 
 Read next: `core/cluster/` decides, `system/nodes/` writes.
 """

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from headworks.regexes import regex
+from headworks.foundation.regexes import regex
 
 EDGE_LABELS = {"role": "edge"}
 NODE_VARIABLE = regex(r"\$\{(?:node|label:([^}]*))\}")

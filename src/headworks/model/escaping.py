@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from headworks.regexes import regex
+from headworks.foundation.regexes import regex
 
 T = TypeVar("T")
 _TO_ESCAPE = regex("[\udc80-\udcff]|\\\\(?=x(?:5c|[89a-f][0-9a-f]))")

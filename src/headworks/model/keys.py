@@ -13,8 +13,8 @@ import unicodedata
 from collections.abc import Iterable
 from functools import lru_cache
 
+from headworks.foundation.regexes import regex
 from headworks.names import split_app
-from headworks.regexes import regex
 
 KEY_BYTES_MAX = 512
 SEGMENT_BYTES_MAX = 200

@@ -5,7 +5,7 @@
 
 The creation revision of the first entry is the unit's fencing token.
 
-Read next: `system/nodes/unit_leases.py` writes them, and `core/cluster/leases.py` applies them on a node.
+Read next: `system/nodes/leases/unit_leases.py` writes them, and `core/cluster/leases.py` applies them on a node.
 """
 
 from __future__ import annotations

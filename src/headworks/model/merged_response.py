@@ -1,6 +1,6 @@
 """Base types for API responses that combine several nodes. Each subclass defines its own merge.
 
-`system/api/all_nodes.py` queries the nodes. On a single-node platform, these fields are omitted.
+`system/api/forwarding/all_nodes.py` queries the nodes. On a single-node platform, these fields are omitted.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any
 
-from headworks.regexes import regex
+from headworks.foundation.regexes import regex
 
 NAMES = ("key", "value", "headers", "partition", "offset", "time")
 LENGTH_MAX = 2000

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from headworks.addresses import joined
+from headworks.foundation.addresses import joined
 
 PORT_VARIABLE = "$PORT"  # replaced in the commands and checks of a run
 PRIVATE_PORTS = range(61000, 65536)  # above the ephemeral ports of Linux

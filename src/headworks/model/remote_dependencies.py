@@ -7,8 +7,8 @@
 The first is state, which a node replaces as a whole. The second is an event: it outlives its node and its unit, and
 each trigger remembers the last one that it handled.
 
-Read next: `system/nodes/awaited_units.py` writes and reads them, and `core/cluster/remote_dependencies.py` applies them
-on a node.
+Read next: `system/nodes/apps/awaited_units.py` writes and reads them, and `core/cluster/remote_dependencies.py` applies
+them on a node.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from headworks.addresses import joined
+from headworks.foundation.addresses import joined
 from headworks.model.proxy import ServiceProxy
 from headworks.model.specs import UnitSpec
 

@@ -3,7 +3,7 @@
 A selection starts no unit unexpectedly. For `restart` and `reload` it covers the running services, for `start` the
 services that start with the platform, for `run` and `backfill` the tasks, and for all other verbs every unit.
 
-Used by `cli/options.py` and `system/api/requests.py`.
+Used by `cli/options.py` and `system/api/supervision/requests.py`.
 """
 
 from __future__ import annotations

@@ -144,7 +144,7 @@ class Publish(msgspec.Struct, frozen=True):
     port: int  # nodes reach it at 127.0.0.1 with this number
     name: str = ""  # browsers reach it at https://NAME; empty: not served to browsers
     rate_limit: int = 1000  # browser requests per second and client address; 0: unlimited
-    # Only in the announcements of nodes (`system/nodes/published_ports.py`):
+    # Only in the announcements of nodes (`system/nodes/ports/published_ports.py`):
     proxy: ServiceProxy | msgspec.UnsetType = msgspec.UNSET  # `port` then stands for the router of this service
     thumbprint: str | msgspec.UnsetType = msgspec.UNSET  # of the node's ACME account
     member: bool | msgspec.UnsetType = msgspec.UNSET  # a port of a quorum member
@@ -252,7 +252,7 @@ class UnitSpec(msgspec.Struct, frozen=True):
 
     @property
     def capabilities(self) -> frozenset[str]:
-        """The capabilities that its node must have. The probes are in `system/nodes/capabilities.py`."""
+        """The capabilities that its node must have. The probes are in `system/nodes/apps/capabilities.py`."""
         limits = self.resources or ResourceLimits()
         settings = {
             "images": self.container,

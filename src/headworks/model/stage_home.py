@@ -7,7 +7,7 @@ from typing import Literal
 
 import msgspec
 
-from headworks.addresses import without_login
+from headworks.foundation.addresses import without_login
 from headworks.model.stages import Address
 
 SourceChange = Literal["none", "address", "table"]

@@ -18,7 +18,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from headworks.addresses import without_login
+from headworks.foundation.addresses import without_login
 from headworks.model.alert_rules import Alarms, RuleSpec
 
 Start = Literal["oldest", "newest"]
@@ -26,7 +26,7 @@ PayloadFormat = Literal["json", "text", "form", "influx"]
 SHARED = "shared"  # in place of a cluster
 READS_HERE = "stage"  # the first word of the offset metadata that marks a stage's position
 HANDS_OVER = ("leaving", "paused", "joining")  # likewise, while its chain is being changed
-READS_NO_MORE = ("left", "closed", "retired")  # likewise, after its chain was changed: `stage/notes.py`
+READS_NO_MORE = ("left", "closed", "retired")  # likewise, after its chain was changed: `stage/kafka/notes.py`
 FORMAT_FIELD = "$format"  # a new attribute of `StageSpec` would change the digest of every stage
 _TO = ".to."  # between stage and target
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}", re.ASCII)

@@ -16,8 +16,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from headworks import http_client
 from headworks.errors import Denied, Unavailable
+from headworks.foundation import http_client
 from headworks.home import Layout
 from headworks.nodes import host_addresses
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name

@@ -8,9 +8,9 @@ from contextlib import suppress
 from io import BufferedReader
 from pathlib import Path
 
-from headworks import files, http_client
-from headworks.disk_space import DISK_FULL
 from headworks.errors import Unavailable, from_dict
+from headworks.foundation import files, http_client
+from headworks.foundation.disk_space import DISK_FULL
 from headworks.nodes.calls import context_of, open_tls, unreachable
 from headworks.nodes.identity import Identity, Peer
 

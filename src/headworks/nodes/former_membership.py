@@ -2,7 +2,7 @@
 
 `hw node invite` and `hw node join` use the settings as defaults, so a node behind nginx stays on port 443.
 
-Read next: `system/nodes/orphaned_apps.py`.
+Read next: `system/nodes/apps/orphaned_apps.py`.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Corrupt
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.assignments import AppAssignment
 

@@ -15,8 +15,8 @@ import socket
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from headworks import files
 from headworks.errors import Corrupt, Denied, Refused
+from headworks.foundation import files
 from headworks.home import Layout
 
 SCHEMA = "hw.node/1"

@@ -1,7 +1,7 @@
 """The client side of joining: the requests that a machine makes before it has a certificate.
 
 `hw node join` first validates the request, so that an error changes nothing. The new node's system process then
-requests the certificate (`system/nodes/membership.py`). The server side is `system/api/nodes.py`.
+requests the certificate (`system/nodes/membership.py`). The server side is `system/api/cluster/nodes.py`.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from headworks import http_client
 from headworks.errors import Conflict, Corrupt, Denied, Error, Unavailable, from_dict
+from headworks.foundation import http_client
+from headworks.foundation.sockets import is_loopback
 from headworks.home import Layout
 from headworks.nodes.calls import call, client_context, exchange
 from headworks.nodes.identity import Identity, Peer, host_and_port, load
 from headworks.nodes.invitation import Invitation, digest_of_authority
 from headworks.nodes.own_address import is_here
-from headworks.sockets import is_loopback
 
 AUTHORITY_PATH, NODES_PATH = "/v1/nodes/authority", "/v1/nodes"
 ASK_S = 15.0

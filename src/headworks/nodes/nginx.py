@@ -23,8 +23,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from headworks.addresses import joined
 from headworks.errors import NotFound
+from headworks.foundation.addresses import joined
 from headworks.home import Layout
 from headworks.nodes.identity import Identity, host_and_port, server_name
 

@@ -12,7 +12,7 @@ from itertools import chain
 from pathlib import Path
 
 from headworks.errors import Refused
-from headworks.files import lines_of
+from headworks.foundation.files import lines_of
 from headworks.nodes.host_addresses import chosen
 from headworks.nodes.identity import PORT, host_and_port
 

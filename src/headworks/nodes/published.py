@@ -16,7 +16,7 @@ the connections of clients that are gone for as long as a service hangs, up to a
 A service with `proxy:` is announced as `UNIT:proxy`. Its port is only a label for the socket of its router.
 
 The platform runs this nginx and reloads it when services move between nodes, not when they restart. Used by
-`system/nodes/published_ports.py`.
+`system/nodes/ports/published_ports.py`.
 """
 
 from __future__ import annotations

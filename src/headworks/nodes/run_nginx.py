@@ -10,8 +10,8 @@ import resource
 import sys
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import NotFound
+from headworks.foundation import files
 from headworks.nodes import nginx
 
 if __name__ == "__main__":

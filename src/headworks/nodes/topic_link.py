@@ -8,7 +8,7 @@ each. Records therefore bypass the system process, and connections survive its r
 
 The link stores no records: a producer gets its acknowledgement from the broker, or loses its connection and retries.
 
-Started by `system/nodes/cluster_topics.py`. The handshake is in `topic_calls.py`.
+Started by `system/nodes/topics/cluster_topics.py`. The handshake is in `topic_calls.py`.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from typing import Any
 import msgspec
 
 from headworks.errors import Error, NotFound
+from headworks.foundation.sd_notify import Notify
 from headworks.home import Layout
 from headworks.nodes import identity as identities
 from headworks.nodes.calls import EDGE_TIMEOUT_S, with_own_keys
 from headworks.nodes.identity import Identity, certified_node, host_and_port
 from headworks.nodes.topic_calls import OPEN_S, PROTOCOL, LinkSettings, calling_context, keep_alive, open_link
-from headworks.sd_notify import Notify
 from headworks.streams import handover
 from headworks.streams.access import BrokerUser, ChangingFile
 from headworks.streams.address import bind

@@ -1,8 +1,8 @@
 """Which node stores the cluster's embedded topics, and which topics this node uses.
 
 The location is saved in `runtime/node/topics.json`, so it survives a restart while the node is disconnected. A home
-without that file stores its own topics. `system/nodes/cluster_topics.py` writes it, and `topic_link.py` forwards the
-records.
+without that file stores its own topics. `system/nodes/topics/cluster_topics.py` writes it, and `topic_link.py` forwards
+the records.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Literal
 
 import msgspec
 
-from headworks import files
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.placement import may_move
 from headworks.model.provisions import Client

@@ -8,8 +8,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from headworks.durations import backoff_s
 from headworks.errors import Error
+from headworks.foundation.durations import backoff_s
 
 FIRST_WAIT_S, LONGEST_WAIT_S = 1.0, 15.0
 ATTEMPT_S = 20.0  # without a response

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from headworks.control_characters import last_state, one_line, plain, without_controls
+from headworks.foundation.control_characters import last_state, one_line, plain, without_controls
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.names import instance_of, short, short_names
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import ssl
 
-from headworks.client_tls import ClientTls
 from headworks.errors import Refused
+from headworks.foundation.client_tls import ClientTls
 from headworks.notifications.delivery import Undelivered
 
 

@@ -11,7 +11,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from headworks import disk_reserve, files
 from headworks.config.reading.applied_from import (
     AppliedFrom,
     FileState,
@@ -21,6 +20,7 @@ from headworks.config.reading.applied_from import (
     state_of,
 )
 from headworks.errors import Error
+from headworks.foundation import disk_reserve, files
 from headworks.home import Layout
 
 if TYPE_CHECKING:
@@ -62,7 +62,7 @@ def note_states(home: Path) -> None:
 
 def _states(paths: Iterable[str]) -> dict[str, FileState]:
     """The metadata of these files, omitting those on an unresponsive network drive."""
-    from headworks.file_timeouts import each_in_time  # slow to import
+    from headworks.foundation.file_timeouts import each_in_time  # slow to import
 
     path_list = list(paths)
     states = each_in_time(state_of, path_list, FILE_S_MAX)

@@ -49,7 +49,7 @@ class ParquetArchive:
         if not is_installed(extra := self._target.kind):
             message = f"cannot read {self._target.shown}: the extra `{extra}` is not installed"
             raise Refused(message, hint=install_command(extra))
-        from headworks.stage.parquet import file_prefix
+        from headworks.stage.archives.parquet import file_prefix
 
         prefix = re.escape(file_prefix(group_of(stage.position_name(*split_app(unit.full_name)), self._target)))
         self._pattern = re.compile(rf"(?P<date>date=[\d-]+/)?{prefix}(?P<writer>{TAG.pattern})?-\d+\.parquet")
@@ -63,8 +63,8 @@ class ParquetArchive:
             names = [str(path.relative_to(root)) for path in (*root.iterdir(), *root.glob("date=*/*"))]
             yield from (ArchiveFile(match["writer"], match[0], root / match[0]) for match in self._own(names)[::step])
             return
-        from headworks.stage.bucket import Bucket
-        from headworks.stage.parquet_s3 import date_directory
+        from headworks.stage.archives.bucket import Bucket
+        from headworks.stage.archives.parquet_s3 import date_directory
 
         bucket, first, last = Bucket(self._target), date_directory(period[0]), date_directory(period[-1])
         with chdir(self._directory):  # the address may name a relative certificate file

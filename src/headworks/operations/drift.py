@@ -87,7 +87,7 @@ def _read_by_apps(client: Client) -> dict[str, list[str]]:
 
 def sentences(noted: AppliedFrom, units: Iterable[UnitShape], restarted: Collection[str]) -> Iterator[str]:
     """The warnings of `outdated` for these entries of `hw.ps/1`."""
-    from headworks.file_timeouts import each_in_time  # slow to import
+    from headworks.foundation.file_timeouts import each_in_time  # slow to import
 
     started: dict[str, float] = {}  # the earliest start among each unit's running instances
     for unit in units:

@@ -7,7 +7,7 @@ from typing import Protocol
 
 from headworks.client import Answer, Client
 from headworks.client.responses import LogLines
-from headworks.control_characters import (
+from headworks.foundation.control_characters import (
     one_line,
 )
 from headworks.names import instance_of, short, split_node

@@ -29,7 +29,7 @@ _OF_A_SHELL = re.compile(r"/(~|\$(\w+))/")
 
 def missing_folders(folders: Mapping[str, Sequence[str]], unit: str = "") -> Iterator[str]:
     """A hint for each directory that does not exist, optionally limited to one unit."""
-    from headworks.file_timeouts import each_in_time  # slow to import
+    from headworks.foundation.file_timeouts import each_in_time  # slow to import
 
     selected = [directory for directory, names in folders.items() if not unit or unit in names]
     for directory, exists in zip(
@@ -48,7 +48,7 @@ def missing_folders(folders: Mapping[str, Sequence[str]], unit: str = "") -> Ite
 
 def other_cases(patterns: Iterable[tuple[str, str]]) -> Iterator[str]:
     """A hint for each pattern that misses a file only because of letter case, as is common with devices and Windows."""
-    from headworks.file_timeouts import each_in_time  # slow to import
+    from headworks.foundation.file_timeouts import each_in_time  # slow to import
 
     for mismatch in each_in_time(_case_mismatch, list(patterns), LOOK_S):
         if isinstance(mismatch, str) and mismatch:

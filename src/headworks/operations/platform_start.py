@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING
 from headworks.client import Client, new_config
 from headworks.client.boot import connect_to_boot, pid_of
 from headworks.client.responses import Config, Platform
-from headworks.disk_space import DISK_FULL
 from headworks.errors import Error, Refused, Unavailable
+from headworks.foundation.disk_space import DISK_FULL
 from headworks.home import Layout
 from headworks.operations.listener import Reporter
 
@@ -45,7 +45,7 @@ def start_with(client: Client, loaded: Loaded, by: str, early: EarlyBoot | None)
     """Like `start`, but a platform that is down, or that `early` is starting, begins with this configuration."""
     import msgspec
 
-    from headworks import files
+    from headworks.foundation import files
 
     file = client.home / Layout.NEXT_CONFIG
     handed = early is not None or (pid_of(client.home) is None and file.parent.is_dir())

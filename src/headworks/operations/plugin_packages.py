@@ -14,7 +14,7 @@ import headworks
 from headworks import plugins
 from headworks.client import Client, find_home, name_of
 from headworks.errors import Conflict, Error, NotFound, Refused
-from headworks.files import sync, sync_tree
+from headworks.foundation.files import sync, sync_tree
 from headworks.home import Layout
 from headworks.host.releases.build_commands import BuildContext, run_command
 from headworks.host.releases.folders import ReleaseFolder, lock_of, remove_interrupted

@@ -19,11 +19,11 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from headworks import files
 from headworks.client import Client
 from headworks.client.responses import Request
 from headworks.client.waiting import check_writable, retry_unavailable
 from headworks.errors import NotFound
+from headworks.foundation import files
 from headworks.host.procedures import Record, exclusive, read_record
 
 State = TypeVar("State", bound=Record)

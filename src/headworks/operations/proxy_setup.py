@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import NotFound, Refused
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec
 

@@ -1,8 +1,8 @@
 """Writes the support archive of `hw bundle`.
 
-All content is text and passes through `redact.py`, which also removes the `env:` values of units. The archive stays
-below 20 MB so that it can be emailed; an oversized part loses its beginning and is marked as truncated. The command
-works in any state of the platform: a part that cannot be retrieved is replaced by the error.
+All content is text and passes through `foundation/redact.py`, which also removes the `env:` values of units. The
+archive stays below 20 MB so that it can be emailed; an oversized part loses its beginning and is marked as truncated.
+The command works in any state of the platform: a part that cannot be retrieved is replaced by the error.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import headworks
-from headworks import files
 from headworks.client import Client
 from headworks.client.find_home import not_running, shown_name
 from headworks.client.store_file import stored_units
 from headworks.config.known_secrets import load_redactor
 from headworks.errors import Error, Refused
+from headworks.foundation import files
+from headworks.foundation.redact import Redactor, mask_variables
 from headworks.home import Layout
 from headworks.operations.doctor import CheckedPlatform
 from headworks.operations.doctor.catalog import all_checks, examine
-from headworks.redact import Redactor, mask_variables
 
 if TYPE_CHECKING:
     from headworks.host.output.lines import Line

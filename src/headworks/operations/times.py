@@ -6,8 +6,8 @@ import re
 from contextlib import suppress
 from datetime import datetime, timedelta
 
-from headworks.durations import duration
 from headworks.errors import Refused
+from headworks.foundation.durations import duration
 
 _DATE = re.compile(r"\d{4}-?\d\d-?\d\d")
 # `21` is an hour. No UTC offset is -21:00, so `20:00-21:00` is a range rather than a time.

@@ -17,7 +17,7 @@ from typing import Literal
 
 import msgspec
 
-from headworks.regexes import regex
+from headworks.foundation.regexes import regex
 from headworks.schedules.cron_expression import weekday_mask
 
 Roll = Literal["none", "next", "previous", "nearest"]

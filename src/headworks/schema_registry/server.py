@@ -14,7 +14,7 @@ from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from headworks.errors import Error, Unavailable
-from headworks.http_client import read_chunks
+from headworks.foundation.http_client import read_chunks
 from headworks.schema_registry.registry import Problem
 from headworks.schema_registry.requests import Request
 from headworks.schema_registry.topic import StoredRegistry

@@ -18,8 +18,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from headworks import files
 from headworks.errors import Error
+from headworks.foundation import files
 from headworks.host.clock import Clock
 from headworks.host.process_log import log, log_error
 from headworks.session.builtins import Builtins

@@ -29,10 +29,10 @@ from pathlib import Path
 from typing import Any
 
 from headworks.errors import Error
+from headworks.foundation.sockets import listen
 from headworks.host.process_exit import wait_for_exit
 from headworks.session.command import CommandContext
 from headworks.session.state import SessionRequest
-from headworks.sockets import listen
 
 LINE_BYTES_MAX = 1 << 20
 RETURN_S = 1.0  # time allowed for reconnecting

@@ -17,7 +17,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from headworks import files
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.model.state import REQUEST_TTL

@@ -9,8 +9,8 @@ from typing import Any
 
 from headworks.client.calls import connect
 from headworks.errors import Unavailable, from_dict
+from headworks.foundation.http_client import ANSWER_BYTES_MAX, answer_of, request, with_query
 from headworks.home import Layout
-from headworks.http_client import ANSWER_BYTES_MAX, answer_of, request, with_query
 
 CONNECT_S = 5.0
 ANSWER_S = 10.0

@@ -2,14 +2,21 @@
 
     python -m headworks.stage          # runs as a unit, configured by HEADWORKS_STAGE
 
-    interface.py    the source and target interfaces, and positions
+    interface.py    the source and target interfaces
     assemble.py     creates sources and targets from their declarations in `headworks/connectors/`
     delivery.py     the read-transform-write loop
-    transform.py    SQL and program transforms; `plugin.py` calls plugins
-    topics.py       topic sources; `topic_target.py` has topic targets
-    chain.py        live insertion, removal and reordering of stages, with `chain_steps.py`
     running.py      runs the deliveries and reports their status; `incidents.py` reports data loss
     worker.py       runs many stages in one process; `placeholder.py` is the process of each of them
+    transforms/     decoding, and SQL and program transforms; `plugin.py` calls plugins
+    windowing/      event-time windows
+    rules/          alert rules
+    positions/      which of the positions in a target belong to a stage
+    kafka/          topics, and live insertion, removal and reordering of stages
+    databases/      PostgreSQL and SQLite tables
+    capture/        PostgreSQL change data capture
+    devices/        MQTT, Modbus and OPC UA
+    web/            webhooks, HTTP pollers and HTTP targets
+    archives/       Parquet files
 
 Each target has its own delivery and position, so a slow target does not delay the others. Records and position are
 committed in one transaction of the target, so a killed stage neither loses nor duplicates records.

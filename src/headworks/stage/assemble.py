@@ -23,20 +23,20 @@ from headworks.model.field_types import FieldTypes
 from headworks.model.stages import Address, StageSpec, group_of
 from headworks.names import split_app
 from headworks.stage import incidents
-from headworks.stage.barrier_setup import responder_of
-from headworks.stage.chain import Chain
-from headworks.stage.chain_state import Wiring
 from headworks.stage.dead_letters import DeadLetters
-from headworks.stage.decoding import RecordDecoder, target_types
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Ends, Source, Target
+from headworks.stage.kafka.chain import Chain
+from headworks.stage.kafka.chain_state import Wiring
+from headworks.stage.kafka.topics import TopicSource
 from headworks.stage.live_source import LiveSource
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.route import Route
-from headworks.stage.state_store import StateStore
-from headworks.stage.stateful import StatefulDelivery, StatefulSql
-from headworks.stage.topics import TopicSource
-from headworks.stage.transform import Program, Sql, Transform, Unchanged, WithOffsets
+from headworks.stage.transforms.decoding import RecordDecoder, target_types
+from headworks.stage.transforms.state_store import StateStore
+from headworks.stage.transforms.stateful import StatefulDelivery, StatefulSql
+from headworks.stage.transforms.transform import Program, Sql, Transform, Unchanged, WithOffsets
+from headworks.stage.windowing.barrier_setup import responder_of
 from headworks.streams.client.connect import ClusterAddress, connect
 from headworks.streams.client.dead_letters import BEFORE_TOPIC, TABLE
 from headworks.streams.client.interface import KafkaClient
@@ -73,12 +73,12 @@ def _delivery_of(title: str, ends: Ends, route: Route) -> Delivery:
     if is_stateful and (problem := spec.state_problem()):  # the query's file has changed
         raise Refused(f"cannot use the query: {problem}")
     if spec.window_s:
-        from headworks.stage.window_delivery import WindowDelivery
+        from headworks.stage.windowing.window_delivery import WindowDelivery
 
         return WindowDelivery(title, ends, route)
     if spec.rule is not None:
-        from headworks.stage.alert_rule import AlertRule
-        from headworks.stage.rule_delivery import RuleDelivery
+        from headworks.stage.rules.alert_rule import AlertRule
+        from headworks.stage.rules.rule_delivery import RuleDelivery
 
         return RuleDelivery(title, ends, AlertRule(spec.rule, route.source.name), route)
     home, store = os.environ.get("HEADWORKS_HOME", ""), StateStore("sql")
@@ -136,7 +136,7 @@ def transform_of(
     elif stage.sql:
         lookups = None
         if stage.lookups:
-            from headworks.stage.lookups import Lookups
+            from headworks.stage.transforms.lookups import Lookups
 
             lookups = Lookups(stage, clients or client_of)
         if state_references(stage.sql, stage.lookups).names:
@@ -144,11 +144,11 @@ def transform_of(
         else:
             transform = Sql(stage.sql, types, lookups)
     elif stage.rule is not None:
-        from headworks.stage.alert_rule import AlertRule
+        from headworks.stage.rules.alert_rule import AlertRule
 
         transform = AlertRule(stage.rule, stage.source)
     if stage.fields and not SOURCES[parse_address(stage.source).kind].check_fields:
-        from headworks.stage.fields import Interpreted
+        from headworks.stage.transforms.fields import Interpreted
 
         return Interpreted(dict(stage.fields), stage_zone(os.environ), transform)
     return transform

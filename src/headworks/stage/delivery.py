@@ -18,8 +18,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 
-from headworks.durations import backoff_s
 from headworks.errors import Conflict, Error, Refused, Unavailable
+from headworks.foundation.durations import backoff_s
 from headworks.model.alert_rules import Alarms
 from headworks.stage import incidents
 from headworks.stage.interface import (
@@ -34,7 +34,7 @@ from headworks.stage.interface import (
     RolledBack,
     Suspendable,
 )
-from headworks.stage.transform import Result, Sql, Transform, Unchanged
+from headworks.stage.transforms.transform import Result, Sql, Transform, Unchanged
 from headworks.streams.log.record_batch import Record
 from headworks.unit.storing_node import StoringNode
 

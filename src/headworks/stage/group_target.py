@@ -8,8 +8,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from headworks.errors import Refused, Unavailable
-from headworks.stage import notes
 from headworks.stage.interface import Position
+from headworks.stage.kafka import notes
 from headworks.stage.positions.claims import digest
 from headworks.stage.positions.topic_slots import committed_positions
 from headworks.stage.route import Route

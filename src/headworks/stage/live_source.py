@@ -16,12 +16,12 @@ from contextlib import suppress
 from math import inf
 
 from headworks.connectors.table import commit_interval_s
-from headworks.durations import span
 from headworks.errors import Error, Refused
+from headworks.foundation.durations import span
 from headworks.stage.interface import Backlog, Batch, Position
+from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.notices import Notices
 from headworks.stage.route import Route
-from headworks.stage.topics import OffsetPositions
 from headworks.streams.client.interface import END, START
 from headworks.streams.log.record_batch import Record
 

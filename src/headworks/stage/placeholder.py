@@ -26,7 +26,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 import headworks
-from headworks import sockets
+from headworks.foundation import sockets
 from headworks.host import installed_code
 from headworks.host.stage_workers import RESTARTS_VARIABLE, WORKER_ARGUMENT, inherited_listeners
 

@@ -17,8 +17,8 @@ from headworks.errors import Conflict, Error, Refused
 from headworks.model.stage_home import StageHome
 from headworks.model.stages import StageSpec
 from headworks.stage.assemble import routes_of, source_of, target_of
-from headworks.stage.chain_state import id_of
 from headworks.stage.interface import Position, Rewirable, Source
+from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.route import Route
 from headworks.streams.client.group_offsets import offsets_at

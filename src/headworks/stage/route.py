@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from headworks.model.stages import Address, StageSpec
-from headworks.stage.chain import Chain
+from headworks.stage.kafka.chain import Chain
 from headworks.streams.client.interface import KafkaClient
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import ssl
 from collections.abc import Mapping
 
-from headworks.client_tls import ClientTls
 from headworks.errors import Refused, Unavailable
+from headworks.foundation.client_tls import ClientTls
 
 
 def client_context(options: Mapping[str, str]) -> ssl.SSLContext:

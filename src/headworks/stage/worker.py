@@ -30,8 +30,8 @@ from collections import ChainMap
 from contextlib import suppress
 from typing import NoReturn
 
+from headworks.foundation.polling import is_hung_up, ready
 from headworks.host.stage_workers import THREAD_NAME
-from headworks.polling import is_hung_up, ready
 from headworks.stage import worker_threads
 from headworks.stage.placeholder import NUMBER, RESTART, START, receive_exactly
 from headworks.stage.pollable_event import PollableEvent

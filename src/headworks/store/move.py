@@ -9,7 +9,7 @@ cannot unseal it, the first node to connect does. Neither location accepts write
 Leased entries are copied too. Their holders find that the old lease has ended and request a new one. The copies live as
 long as a holder may rely on the old lease, so no other node can take what it protects, such as a singleton unit.
 
-Used by `system/nodes/cluster_store.py`. `move_state.py` describes the entries.
+Used by `system/nodes/store/cluster_store.py`. `move_state.py` describes the entries.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from contextlib import suppress
 from msgspec import Struct, structs
 
 from headworks.errors import Conflict, Error, Refused, Unavailable
-from headworks.sizes import batches
+from headworks.foundation.sizes import batches
 from headworks.store.engine import Engine
 from headworks.store.errors import LeaseNotFound, Unknown
 from headworks.store.lease import Lease

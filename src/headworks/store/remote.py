@@ -28,8 +28,8 @@ from typing import TypeVar
 
 import msgspec
 
-from headworks.durations import backoff_s
 from headworks.errors import Error, Unavailable
+from headworks.foundation.durations import backoff_s
 from headworks.store.errors import HistoryLost, NotSent, TooLarge, Unknown
 from headworks.store.link import Connection, Ended, close
 from headworks.store.messages import (

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from headworks.errors import Error
-from headworks.sd_notify import Notify
+from headworks.foundation.sd_notify import Notify
 from headworks.streams.address import listen, secure
 from headworks.streams.broker.broker import Broker
 from headworks.streams.broker.server.event_loop import READ, EventLoop

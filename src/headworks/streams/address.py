@@ -24,9 +24,9 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from headworks.addresses import joined
 from headworks.errors import Corrupt, Unavailable
-from headworks.files import replace
+from headworks.foundation.addresses import joined
+from headworks.foundation.files import replace
 from headworks.home import Layout
 
 SCHEMA = "hw.broker/1"

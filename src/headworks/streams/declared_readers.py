@@ -19,7 +19,7 @@ from headworks.model.trigger_input import TRIGGER_GROUP
 
 REDRIVE_GROUP = "hw.redrive"  # tracks which dead letters were redriven
 NODE_GROUP = "hw.readers."  # plus a node name; stores, per topic, a JSON list of the node's groups that read it
-BARRIER_REQUEST, BARRIER_REPLY = ".barrier-request", ".barrier-reply"  # suffixes: `stage/barrier_messages.py`
+BARRIER_REQUEST, BARRIER_REPLY = ".barrier-request", ".barrier-reply"  # suffixes: `stage/windowing/barrier_messages.py`
 _CHAIN_LOCK = ".stages:chain"  # the suffix of a transactional id that the stages of an app share
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
+from headworks.foundation import files
 from headworks.home import Layout
 
 EPOCHS_MAX = 256

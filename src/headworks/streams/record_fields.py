@@ -14,10 +14,10 @@ from typing import Any
 import msgspec
 
 from headworks.errors import Refused
+from headworks.foundation.redact import Redactor
 from headworks.model.escaping import encode_json
 from headworks.model.predicate import parse
 from headworks.model.wire_format import HEAD, without_schema_id
-from headworks.redact import Redactor
 from headworks.streams.log.record_batch import Record
 from headworks.streams.typed_records import decode_exact, encode_exact
 

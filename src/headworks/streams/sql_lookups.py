@@ -3,7 +3,7 @@
 Only the columns that the query names are stored, and each gets an index. A column's affinity follows its values, so the
 number 17 in a table matches the key '17' of a record.
 
-Read next: `stage/lookups.py`, which reads and refreshes the rows.
+Read next: `stage/transforms/lookups.py`, which reads and refreshes the rows.
 """
 
 from __future__ import annotations

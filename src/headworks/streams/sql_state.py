@@ -3,7 +3,7 @@
 They are not tables to SQLite. Each reference becomes a parameter of the statement, which is null if there is no such
 record. So a query needs no join, an unqualified name always means the current record, and `*` selects nothing extra.
 
-Read next: `stage/stateful.py`, which stores the earlier records.
+Read next: `stage/transforms/stateful.py`, which stores the earlier records.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The record by which change capture withdraws all earlier rows: after TRUNCATE, and before a repeated snapshot.
 
-It is a tombstone, so it passes through topics and transforms like a delete. `stage/tables.py` applies it.
+It is a tombstone, so it passes through topics and transforms like a delete. `stage/databases/tables.py` applies it.
 """
 
 from __future__ import annotations

@@ -26,12 +26,12 @@ from pathlib import Path
 from headworks import GARBAGE_OBJECTS
 from headworks.core.turn import step
 from headworks.errors import Error
+from headworks.foundation.sd_notify import Notify
 from headworks.home import Layout
 from headworks.host import installed_code
 from headworks.host.launcher import REHEARSAL
 from headworks.host.process_log import log, log_error
 from headworks.model.state import State
-from headworks.sd_notify import Notify
 from headworks.system.assemble import assemble, start
 from headworks.system.context import SystemContext
 from headworks.system.loop.loop import run

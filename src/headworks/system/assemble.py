@@ -16,8 +16,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from headworks import disk_reserve, files
 from headworks.core.apply_config import with_derived
+from headworks.foundation import disk_reserve, files
+from headworks.foundation.timeline import timeline_of
 from headworks.home import Layout
 from headworks.host import processes
 from headworks.host.cgroups.delegation import release_subtree
@@ -37,7 +38,7 @@ from headworks.system.loop.controller import Controller
 from headworks.system.loop.state_store import StateStore
 from headworks.system.loop.tasks import start_task
 from headworks.system.nodes.membership import Nodes
-from headworks.system.nodes.topics_start import NodeTopics
+from headworks.system.nodes.topics.topics_start import NodeTopics
 from headworks.system.processes.app_tree import AppTree
 from headworks.system.processes.broker import Broker
 from headworks.system.processes.console import Console
@@ -62,7 +63,6 @@ from headworks.system.triggers.changed_files import FileWatcher
 from headworks.system.triggers.input_watcher import InputWatcher
 from headworks.system.triggers.store_changes import StoreWatcher
 from headworks.system.unit_data.unit_data import UnitData
-from headworks.timeline import timeline_of
 
 
 async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:

@@ -1,6 +1,6 @@
 """Watches this machine's wall clock: records the timeline, wakes the schedules after a step, and reports conditions.
 
-The clocks of other nodes are compared in `system/nodes/check_ins.py`.
+The clocks of other nodes are compared in `system/nodes/fleet/check_ins.py`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ from pathlib import Path
 from headworks.core.scheduling.clock_steps import REWIND_S_MIN
 from headworks.core.scheduling.fire_times import next_instant
 from headworks.core.scheduling.fire_triggers import schedules_of
-from headworks.durations import span
+from headworks.foundation.durations import span
+from headworks.foundation.timeline import RECORD_EVERY_S, Moment, timeline_of
 from headworks.host.clock import Clock, ClockWatch
 from headworks.model.conditions import Condition, Kind
 from headworks.model.events import ClockSet
@@ -22,7 +23,6 @@ from headworks.model.state import State
 from headworks.names import short
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
-from headworks.timeline import RECORD_EVERY_S, Moment, timeline_of
 
 CHECK_S = 5.0  # while the clock settles
 SYNCHRONISE = "synchronise the clock with NTP"

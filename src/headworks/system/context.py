@@ -11,7 +11,7 @@ from headworks.system.journals.history import History
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.state_store import StateStore
 from headworks.system.nodes.membership import Nodes
-from headworks.system.nodes.topics_start import NodeTopics
+from headworks.system.nodes.topics.topics_start import NodeTopics
 from headworks.system.processes.broker import Broker
 from headworks.system.processes.console import Console
 from headworks.system.processes.declared_topics import DeclaredTopics

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
-from headworks.addresses import without_login
+from headworks.foundation import files
+from headworks.foundation.addresses import without_login
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.specs import UnitSpec

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 
 ENTRIES_MAX = 1000  # per stage; the least recently changed are evicted first

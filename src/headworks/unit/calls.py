@@ -13,10 +13,10 @@ from collections.abc import Mapping
 from contextvars import ContextVar
 from typing import Any
 
-from headworks.durations import backoff_s
 from headworks.errors import Unavailable, from_dict
-from headworks.http_client import exchange, request, with_query
-from headworks.sockets import connect
+from headworks.foundation.durations import backoff_s
+from headworks.foundation.http_client import exchange, request, with_query
+from headworks.foundation.sockets import connect
 
 PATIENCE_S = 300.0
 ANSWER_S = 30.0

@@ -22,10 +22,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from headworks import polling
 from headworks.errors import Denied, Error, Refused, Unavailable, from_dict
-from headworks.http_client import read_head, request_head
-from headworks.sockets import connect
+from headworks.foundation import polling
+from headworks.foundation.http_client import read_head, request_head
+from headworks.foundation.sockets import connect
 from headworks.unit.calls import Endpoint, call_once
 from headworks.unit.outbox import Outbox, Report
 from headworks.unit.websocket import CLOSE, PING, PONG, TEXT, UPGRADE, FrameParser, frame

@@ -1,7 +1,7 @@
 """Rewrites the errors of a unit's topic client to name the node that stores the topics.
 
 The client knows only the loopback address of the topic link, which is of no help to the user. The platform is queried
-each time (`system/api/topics.py`), because another node may take over while a unit runs.
+each time (`system/api/streaming/topics.py`), because another node may take over while a unit runs.
 """
 
 from __future__ import annotations

@@ -43,8 +43,8 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 import msgspec
 
-from headworks.durations import backoff_s
 from headworks.errors import Error, Refused, Unavailable
+from headworks.foundation.durations import backoff_s
 from headworks.model.specs import TopicSpec
 from headworks.model.wire_format import without_schema_id
 from headworks.streams.client import dead_letters

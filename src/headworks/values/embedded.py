@@ -19,8 +19,8 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Unavailable
+from headworks.foundation import files
 from headworks.model.report_limits import value_fault
 from headworks.streams.log.journal_writer import JournalWriter
 from headworks.values.types import Changes, Reading, SetResult, Value, matcher

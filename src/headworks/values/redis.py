@@ -28,8 +28,8 @@ import msgspec
 from redis.asyncio import Redis
 from redis.exceptions import AuthenticationError, RedisError
 
-from headworks.addresses import without_login
-from headworks.durations import backoff_s
+from headworks.foundation.addresses import without_login
+from headworks.foundation.durations import backoff_s
 from headworks.values.embedded import NAMES_MAX, Embedded
 from headworks.values.types import Quality, Reading, Scalar, Value
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from headworks.errors import Refused
-from headworks.stage.topic_target import FAULTS
+from headworks.stage.kafka.topic_target import FAULTS
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 

@@ -32,7 +32,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext, Se
 from headworks.errors import Refused, Unavailable
 from headworks.schema_registry.server import BODY_BYTES_MAX, RegistryServer
 from headworks.schema_registry.topic import StoredRegistry
-from headworks.stage.avro import AvroDecoder
+from headworks.stage.transforms.avro import AvroDecoder
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from headworks.streams.typed_records import declared_types

@@ -88,7 +88,7 @@ def test_an_incomplete_poll_is_reported(address: str, count: int, warning: str) 
 
 
 def test_a_failed_page_is_retried_and_reported_until_the_poll_is_complete(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headworks.stage.http_poller.RETRY_S_MAX", 0.0)
+    monkeypatch.setattr("headworks.stage.web.http_poller.RETRY_S_MAX", 0.0)
     failures = [b"", response(status=503)] * 2  # the first is sent on a reused connection, and retried at once
 
     def respond(request: Seen) -> bytes:

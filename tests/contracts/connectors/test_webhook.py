@@ -15,7 +15,7 @@ from http.client import HTTPConnection
 import pytest
 
 from headworks.errors import Refused
-from headworks.stage.webhook import signature_problem
+from headworks.stage.web.webhook import signature_problem
 from headworks.streams.log.record_batch import Record
 from support.routes import source_at
 from support.waiting import TIMEOUT_S
@@ -40,7 +40,7 @@ def webhook(address: str, patch: pytest.MonkeyPatch) -> Iterator[tuple[Callable[
             source.confirm()
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        patch.setattr("headworks.stage.webhook.inherited_listeners", lambda: [listener.fileno()])
+        patch.setattr("headworks.stage.web.webhook.inherited_listeners", lambda: [listener.fileno()])
         source = source_at(address, stopping=stopping)
         source.open()
         (thread := threading.Thread(target=store)).start()

@@ -14,7 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from headworks import errors, polling
+from headworks import errors
+from headworks.foundation import polling
 from support.boot import Node
 from support.waiting import wait_for
 

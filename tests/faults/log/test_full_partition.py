@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from headworks.disk_space import MIB, disk_space
 from headworks.errors import Unavailable
+from headworks.foundation.disk_space import MIB, disk_space
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
 from support.disks import fill, mounted, mounted_ext4

@@ -17,8 +17,8 @@ from headworks.errors import Denied
 from headworks.nodes import topic_location
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
-from headworks.system.nodes.hosted_topics import admin_connection
 from headworks.system.nodes.members import ALIVE_S
+from headworks.system.nodes.topics.hosted_topics import admin_connection
 from support import conda, exclusive
 from support.cli import Site, site
 from support.edge_nodes import deploy, with_store

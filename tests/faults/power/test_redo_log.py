@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks import files
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.streams.log.redo_format import decode
 from headworks.streams.log.segment import path_of

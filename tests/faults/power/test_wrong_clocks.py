@@ -8,9 +8,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from headworks.foundation.timeline import SETTLE_S
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
-from headworks.timeline import SETTLE_S
 from support.cli import Site
 from support.fake_clock import DAY, HOUR, YEAR
 from support.machines import machines

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 
 from headworks.errors import Conflict, Denied, Refused, Unavailable
 from headworks.model.stages import StageSpec
-from headworks.stage import capture_source, pgoutput
 from headworks.stage.assemble import target_of
+from headworks.stage.capture import capture_source, pgoutput
 from headworks.stage.interface import Position
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.positions.claims import Claim

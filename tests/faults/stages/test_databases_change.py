@@ -11,9 +11,9 @@ import psycopg
 import pytest
 
 from headworks.errors import Conflict
+from headworks.stage.databases.postgresql import PostgresqlDatabase
+from headworks.stage.databases.tables import TableTarget
 from headworks.stage.interface import Position
-from headworks.stage.postgresql import PostgresqlDatabase
-from headworks.stage.tables import TableTarget
 from headworks.streams.log.record_batch import Record
 from support.listed_source import ListedSource, deliver
 from support.postgresql import Server, postgresql

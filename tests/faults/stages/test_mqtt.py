@@ -18,8 +18,8 @@ from headworks.errors import Unavailable
 from headworks.model.stages import StageSpec
 from headworks.stage import live_source
 from headworks.stage.delivery import Delivery
+from headworks.stage.devices.mqtt_connection import PAYLOAD_BYTES_MAX
 from headworks.stage.interface import Position
-from headworks.stage.mqtt_connection import PAYLOAD_BYTES_MAX
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record, header_text
 from support.broker_server import Running, running
@@ -270,7 +270,7 @@ def test_a_lost_session_is_reported(hub: Mosquitto, start: Start, caplog: pytest
 
 
 def test_a_silent_broker_is_detected(hub: Mosquitto, start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headworks.stage.mqtt_connection.KEEPALIVE_S", 2)
+    monkeypatch.setattr("headworks.stage.devices.mqtt_connection.KEEPALIVE_S", 2)
     delivery = start(f"{hub.url}/#")
     hub.process.send_signal(signal.SIGSTOP)
     with pytest.raises(Unavailable, match="the connection was closed"):
@@ -354,7 +354,7 @@ def test_the_connection_outlasts_an_outage_of_the_target(
     broker: Running, hub: Mosquitto, topic: str, start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The outage lasts until the broker has given up on a silent client that connected later."""
-    monkeypatch.setattr("headworks.stage.mqtt_connection.KEEPALIVE_S", 5)
+    monkeypatch.setattr("headworks.stage.devices.mqtt_connection.KEEPALIVE_S", 5)
     delivery = start(f"{hub.url}/#")
     hub.publish("a", [1])
     wait_for(lambda: delivery._source.read(delivery._places, 0.1))

@@ -16,7 +16,7 @@ from asyncua.crypto.permission_rules import User, UserRole
 
 from headworks.errors import Unavailable
 from headworks.model.stages import StageSpec
-from headworks.stage.opcua import preview
+from headworks.stage.devices.opcua import preview
 from support.opcua import NAMESPACE, opcua_server
 from support.ports import free_port
 from support.routes import source_at
@@ -47,7 +47,7 @@ Read = Callable[..., Reader]
 
 @pytest.fixture
 def read(monkeypatch: pytest.MonkeyPatch) -> Iterator[Read]:
-    monkeypatch.setattr("headworks.stage.opcua_subscription.BACKOFF_S_MAX", 0.5)
+    monkeypatch.setattr("headworks.stage.devices.opcua_subscription.BACKOFF_S_MAX", 0.5)
     with ExitStack() as cleanup:
 
         def reader(port: int, options: str = "", login: str = "", **fields: str) -> Reader:
@@ -119,7 +119,7 @@ def test_changes_wait_for_the_topic_and_losses_are_reported(
         node.write_value(count)
     reader.expect("count", value=100)
     assert [reading["value"] for reading in reader.readings["count"]] == list(range(101)) and not reader.incidents
-    monkeypatch.setattr("headworks.stage.opcua.BUFFER_BYTES_MAX", 1)
+    monkeypatch.setattr("headworks.stage.devices.opcua.BUFFER_BYTES_MAX", 1)
     node.write_value(101)
     node.write_value(102)
     wait_for(lambda: (reader.source.suspend(), reader.incidents)[1], "the overflow")
@@ -128,7 +128,7 @@ def test_changes_wait_for_the_topic_and_losses_are_reported(
 
 
 def test_recovery_from_a_restart_and_from_late_and_replaced_nodes(read: Read, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headworks.stage.opcua_subscription.CHECK_S", 0.5)
+    monkeypatch.setattr("headworks.stage.devices.opcua_subscription.CHECK_S", 0.5)
     reader = read(port := free_port(), level="s=Level", strokes="s=Strokes")
     with opcua_server(port) as server:
         server.nodes.objects.add_variable("ns=2;s=Level", "Level", 1.5)
@@ -180,6 +180,6 @@ def test_certificates_and_passwords(tmp_path: Path, read: Read, monkeypatch: pyt
             with pytest.raises(Unavailable, match=message) as raised:
                 preview(read(port, options, user, level="s=Level").source, 1)
             assert "reader" not in str(raised.value)
-        monkeypatch.setattr("headworks.stage.opcua_session.TIMEOUT_S", 2)
+        monkeypatch.setattr("headworks.stage.devices.opcua_session.TIMEOUT_S", 2)
         with pytest.raises(Unavailable, match="another `server_certificate`"):
             preview(read(port, f"{client}client.pem", login, level="s=Level").source, 1)

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from headworks.errors import Error
-from headworks.stage.postgresql import PostgresqlDatabase
+from headworks.stage.databases.postgresql import PostgresqlDatabase
 from support.postgresql import postgresql
 
 

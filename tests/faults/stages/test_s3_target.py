@@ -17,9 +17,9 @@ from obstore.store import S3Store
 
 from headworks.connectors.table import parse_address
 from headworks.errors import Conflict, Refused, Unavailable
-from headworks.stage.bucket import Bucket
+from headworks.stage.archives.bucket import Bucket
+from headworks.stage.archives.parquet_s3 import DAY_MS
 from headworks.stage.interface import Position
-from headworks.stage.parquet_s3 import DAY_MS
 from headworks.streams.log.record_batch import Record
 from support import seaweedfs
 from support.ports import free_port
@@ -163,7 +163,7 @@ def test_the_credential_chain_on_request(endpoint: str, monkeypatch: pytest.Monk
         monkeypatch.delenv(name)
     with scripted(metadata) as (mock, _), scripted(lambda _: error(404, "NoSuchKey")) as (url, requests):
         monkeypatch.setenv("AWS_METADATA_ENDPOINT", mock)  # never the machine's own
-        monkeypatch.setattr("headworks.stage.bucket.S3Store", partial(S3Store, metadata_endpoint=mock))
+        monkeypatch.setattr("headworks.stage.archives.bucket.S3Store", partial(S3Store, metadata_endpoint=mock))
         assert Bucket(parse_address(f"s3://lake/a?endpoint={url}&credentials=aws")).read("b") == (b"", "")
         assert "Credential=role/" in requests[0].headers["Authorization"]
         assert requests[0].headers["x-amz-security-token"] == "t0ken"

@@ -6,7 +6,7 @@ import pytest
 
 from headworks.model.specs import TopicSchema, TopicSpec
 from headworks.stage.interface import Position, RefusedWrite
-from headworks.stage.topic_target import TopicTarget, Way
+from headworks.stage.kafka.topic_target import TopicTarget, Way
 from headworks.streams.client.connect import connect
 from headworks.streams.kafka.connection import ClusterConnection
 from headworks.streams.log.record_batch import Record

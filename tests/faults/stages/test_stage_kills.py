@@ -21,8 +21,8 @@ import pytest
 
 from headworks.errors import Conflict, Unavailable
 from headworks.model.stages import StageSpec
-from headworks.stage import postgresql as postgresql_driver
-from headworks.stage import sqlite as sqlite_driver
+from headworks.stage.databases import postgresql as postgresql_driver
+from headworks.stage.databases import sqlite as sqlite_driver
 from headworks.stage.interface import Position
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record

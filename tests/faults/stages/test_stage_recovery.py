@@ -10,9 +10,9 @@ import pytest
 
 from headworks.errors import Conflict, Unavailable
 from headworks.model.stages import StageSpec
-from headworks.stage import window_delivery
-from headworks.stage.chain import ALL
 from headworks.stage.delivery import Delivery
+from headworks.stage.kafka.chain import ALL
+from headworks.stage.windowing import window_delivery
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record

@@ -15,8 +15,8 @@ from confluent_kafka.admin import AdminClient
 from headworks.errors import Conflict, Error, Unavailable
 from headworks.model.stages import StageSpec
 from headworks.stage import delivery
-from headworks.stage.chain import ALL
 from headworks.stage.delivery import Delivery
+from headworks.stage.kafka.chain import ALL
 from headworks.streams.client.connect import connect
 from headworks.streams.kafka import producer
 from headworks.streams.kafka.handles import OurProducer

@@ -12,14 +12,14 @@ import pytest
 
 from headworks.model.stages import StageSpec
 from headworks.stage.assemble import deliveries_of
-from headworks.stage.chain import Chain
 from headworks.stage.delivery import SMALL_BYTES_MAX, SMALL_RECORDS_MAX, Delivery, Progress, is_small
-from headworks.stage.fetch_buffer import FetchBuffer
 from headworks.stage.interface import Batch, Ends, Position
+from headworks.stage.kafka.chain import Chain
+from headworks.stage.kafka.fetch_buffer import FetchBuffer
+from headworks.stage.kafka.topic_target import TopicTarget, Way
+from headworks.stage.kafka.topics import TopicSource
 from headworks.stage.pollable_event import PollableEvent
-from headworks.stage.topic_target import TopicTarget, Way
-from headworks.stage.topics import TopicSource
-from headworks.stage.transform import Unchanged
+from headworks.stage.transforms.transform import Unchanged
 from headworks.streams.broker.commit_throttle import CommitThrottle, FinishedCommit
 from headworks.streams.client.connect import connect
 from headworks.streams.client.embedded import EmbeddedClient

@@ -12,8 +12,9 @@ import pytest
 
 from headworks.errors import Refused
 from headworks.model.stages import StageSpec
-from headworks.stage import delivery, transform
+from headworks.stage import delivery
 from headworks.stage.dead_letters import DeadLetters
+from headworks.stage.transforms import transform
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.broker_server import Running

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from headworks.errors import Conflict, Unavailable
 from headworks.model.alert_rules import RuleSpec
 from headworks.model.stages import StageSpec, StateSpec
-from headworks.stage import lookups
+from headworks.stage.transforms import lookups
 from headworks.streams.client.connect import connect
 from headworks.streams.client.topics import empty
 from headworks.streams.log.record_batch import Record

@@ -16,7 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.errors import Conflict, Refused
-from headworks.stage import id_scan, row_audit, row_gaps, row_horizon, table_source
+from headworks.stage.databases import id_scan, row_audit, row_gaps, row_horizon, table_source
 from headworks.stage.interface import Position
 from headworks.streams.log.record_batch import Record
 from headworks.streams.typed_records import declared_types
@@ -226,7 +226,7 @@ def test_unreadable_rows_and_a_missing_index_cause_warnings(db: Follower, monkey
 @pytest.mark.parametrize("options", ["by=id", BY_TIME])
 def test_the_server_reads_each_row_about_once(pg: Follower, options: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(table_source, "AUDIT_S", 3600)
-    monkeypatch.setattr("headworks.stage.table_reader.PAGE_ROWS_MAX", 1000)
+    monkeypatch.setattr("headworks.stage.databases.table_reader.PAGE_ROWS_MAX", 1000)
     pg.sql(TIMED, "create index on t (at, id)", f"insert into t select 2 * n, '2024-01-01' from {series(40_000)}")
     pg.sql("analyze t")
     pg.start(options)

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from headworks import timeline
+from headworks.foundation import timeline
+from headworks.foundation.timeline import SETTLE_S, Sample, timeline_of
 from headworks.model.stages import StageSpec
 from headworks.stage.delivery import Delivery
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
-from headworks.timeline import SETTLE_S, Sample, timeline_of
 from support.broker_server import Running
 from support.fake_clock import HOUR, YEAR
 from support.stages import catch_up, consume, stages_by_hand

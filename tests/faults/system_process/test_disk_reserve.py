@@ -10,9 +10,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from headworks import disk_reserve
 from headworks.client import Client
-from headworks.disk_space import MIB
+from headworks.foundation import disk_reserve
+from headworks.foundation.disk_space import MIB
 from headworks.host.boot_process import boot_argv
 from headworks.streams.log.segment import size_of
 from support.cli import Site, site

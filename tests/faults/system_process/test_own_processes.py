@@ -31,7 +31,7 @@ from support.waiting import until
 
 PROBE = """
 import os, resource, signal, sys, time
-from headworks.sd_notify import Notify
+from headworks.foundation.sd_notify import Notify
 
 folder, action = sys.argv[1:]
 with open(folder + "/starts", "a") as file:

@@ -15,7 +15,7 @@ from headworks.config.reading.diagnostics import Report
 from headworks.config.reading.value_parsers import size_text
 from headworks.config.reading.variables import Scope, escape, expand
 from headworks.config.reading.yaml_nodes import read
-from headworks.durations import duration_text
+from headworks.foundation.durations import duration_text
 from headworks.model.specs import UnitSpec
 
 NAMES = st.from_regex(r"[a-z][a-z0-9_-]{0,10}[a-z0-9]", fullmatch=True)

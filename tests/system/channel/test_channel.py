@@ -19,8 +19,8 @@ import psutil
 import pytest
 
 from headworks.errors import Conflict, Denied, Error, NotFound, Refused
+from headworks.foundation.http_client import request_head
 from headworks.host.resource_usage import sample
-from headworks.http_client import request_head
 from headworks.model.specs import Ready, UnitSpec
 from headworks.model.triggers import OnStart
 from headworks.streams.log.reader import Reader

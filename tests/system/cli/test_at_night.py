@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from headworks.control_characters import plain
+from headworks.foundation.control_characters import plain
 from support.cli import Site, site, troubles
 from support.waiting import wait_for
 

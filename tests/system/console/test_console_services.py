@@ -12,8 +12,8 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from headworks.client import Client
-from headworks.redact import MARK
-from headworks.system.api.build_logs import LINE_CHARS_MAX, LINES_MAX, TAIL_BYTES_MAX
+from headworks.foundation.redact import MARK
+from headworks.system.api.deployment.build_logs import LINE_CHARS_MAX, LINES_MAX, TAIL_BYTES_MAX
 from support.browser import Tab, agree, new_tab
 from support.cli import Site
 from support.debian_programs import unpacked

@@ -6,8 +6,8 @@ import json
 import tarfile
 from subprocess import PIPE
 
+from headworks.foundation.redact import MARK
 from headworks.model.specs import Probe, Ready
-from headworks.redact import MARK
 from support.cli import HW, Site, site
 from support.console import Console
 from support.nodes import joined

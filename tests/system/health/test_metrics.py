@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from headworks.system.api.metrics import METRICS
+from headworks.system.api.monitoring.metrics import METRICS
 from support.cli import HW, SLEEPER, Site, site
 from support.docs import ROOT
 from support.ports import free_port

@@ -17,8 +17,8 @@ import psutil
 import pytest
 
 from headworks.errors import Unavailable
+from headworks.foundation.http_client import request
 from headworks.home import Layout
-from headworks.http_client import request
 from headworks.nodes.calls import call, client_context, context_of, exchange
 from headworks.nodes.identity import Identity, host_and_port, load
 from headworks.system.nodes.listener import GUESTS_MAX, HANDSHAKES_MAX

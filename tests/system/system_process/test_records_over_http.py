@@ -16,8 +16,8 @@ from headworks.streams.client.connect import connect
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import TopicPartition
 from headworks.streams.log.record_batch import Record
-from headworks.system.api.groups import page_of_groups
-from headworks.system.api.records import ALL_ASKED_MAX, GroupTopics
+from headworks.system.api.streaming.groups import page_of_groups
+from headworks.system.api.streaming.records import ALL_ASKED_MAX, GroupTopics
 from support.platform import Platform, running
 
 MANY = 1500

@@ -14,7 +14,7 @@ import pytest
 
 from headworks.connectors.table import parse_address
 from headworks.errors import Unavailable
-from headworks.stage.modbus_connection import ModbusConnection
+from headworks.stage.devices.modbus_connection import ModbusConnection
 from support.cli import Site, site
 from support.modbus import HOLDING, modbus_server
 from support.ports import free_port

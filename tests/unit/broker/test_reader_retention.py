@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from headworks.foundation.timeline import Moment, Sample, advance
 from headworks.home import Layout
 from headworks.streams.broker import group_coordinator
 from headworks.streams.broker.group_coordinator import GroupCoordinator
@@ -22,7 +23,6 @@ from headworks.streams.log.log import Log
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.record_batch import Record
 from headworks.streams.retention_report import Risk, read_report
-from headworks.timeline import Moment, Sample, advance
 
 DAY_MS = 24 * 3600 * 1000
 READERS = DeclaredReaders(

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from headworks.errors import NotFound, Unavailable
-from headworks.file_timeouts import each_in_time
+from headworks.foundation.file_timeouts import each_in_time
 
 
 @pytest.fixture

@@ -18,11 +18,11 @@ from headworks.cli.progress import Progress, pending
 from headworks.cli.text import Display
 from headworks.cli.topics.tables import list_view
 from headworks.errors import Refused
+from headworks.foundation.redact import MARK, Redactor
 from headworks.host.output.levels import LevelPattern
 from headworks.host.systemd import units_folder
 from headworks.operations.machine.systemd_service import next_steps, quoted, unit_file, unit_name
 from headworks.operations.times import instant
-from headworks.redact import MARK, Redactor
 
 NOW = datetime(2026, 5, 4, 12, 0).timestamp()
 

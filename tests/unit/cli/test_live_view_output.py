@@ -22,7 +22,7 @@ from headworks.cli.top.control import Effect
 from headworks.cli.top.model import FULL, Choice, OutputLine, OutputText, PlatformState, Scene
 from headworks.cli.top.output_reader import for_terminal
 from headworks.cli.top.panes import folded
-from headworks.control_characters import plain
+from headworks.foundation.control_characters import plain
 from support.live_scenes import NOW, a_problem, a_scene, a_unit, after, lines_of, listed, pressed, some_output
 
 CHOICE = Choice(selected="main/web", focus=FULL)

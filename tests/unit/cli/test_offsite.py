@@ -12,6 +12,7 @@ import pytest
 
 from headworks.config import Checks, ConfigError, load
 from headworks.errors import Corrupt
+from headworks.foundation.timeline import Moment
 from headworks.home import Layout
 from headworks.host.offsite_status import BackupStatus, DrillStatus, KitStatus, offsite_conditions, write_status
 from headworks.model.offsite import OffsiteSettings, offsite_settings
@@ -20,7 +21,6 @@ from headworks.operations.backup.scratch import scratch_directory
 from headworks.operations.offsite.catalog import Catalog, Cut
 from headworks.operations.offsite.cut_archive import covering_paths
 from headworks.operations.offsite.kit import SCHEMA, Kit, read_kit
-from headworks.timeline import Moment
 
 HOUR, DAY = 3600, 86400
 NOW = 1000.0 * DAY

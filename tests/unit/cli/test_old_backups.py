@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from headworks.foundation.timeline import Moment, Sample, advance
 from headworks.operations.backup.old_backups import mark_incomplete, mark_of, new_name, remove_old
-from headworks.timeline import Moment, Sample, advance
 
 DAY = 86400.0
 NOW = 1_800_000_000.0

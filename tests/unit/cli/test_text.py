@@ -14,10 +14,10 @@ from headworks.cli.context import print_lines
 from headworks.cli.text import Display, cells, columns, cut
 from headworks.cli.topics.records import line_of
 from headworks.cli.topics.tables import lag_view
-from headworks.control_characters import json_text, plain, spelled, without_controls
-from headworks.durations import span
+from headworks.foundation.control_characters import json_text, plain, spelled, without_controls
+from headworks.foundation.durations import span
+from headworks.foundation.sizes import size
 from headworks.session.builtins import HELP
-from headworks.sizes import size
 from headworks.streams.log.record_batch import Record
 
 PIPE = Display(now=1000.0)

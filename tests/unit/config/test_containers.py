@@ -20,7 +20,7 @@ from headworks.host.containers.network import listener_problem
 from headworks.host.containers.support import missing_range
 from headworks.model.containers import ENTRYPOINT, BindMount, Container, ImageReference
 from headworks.model.specs import PlatformSpec, UnitSpec, run_digest
-from headworks.system.api.output_hints import hint
+from headworks.system.api.supervision.output_hints import hint
 from headworks.system.runs.hooks.cgroup import check_enforceable
 from support.config import loaded_from
 
@@ -94,7 +94,7 @@ def test_a_new_image_restarts_the_service(tmp_path: Path) -> None:
 
 
 def test_containers_are_rejected_without_cgroup_v2(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headworks.procfs.CGROUP_MOUNT", tmp_path)
+    monkeypatch.setattr("headworks.foundation.procfs.CGROUP_MOUNT", tmp_path)
     with pytest.raises(Refused, match="container of main/web: this machine does not use cgroup v2"):
         check_enforceable(load(tmp_path, "image: web").units.values())
 

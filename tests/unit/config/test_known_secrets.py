@@ -11,9 +11,9 @@ import pytest
 from headworks.config import RunFacts, expand_unit
 from headworks.config.known_secrets import KnownSecrets, load_redactor
 from headworks.config.secret_history import CHANGES_MAX, FILE_BYTES_MAX, SecretHistory
+from headworks.foundation.redact import MARK, Redactor, mask_variables
 from headworks.home import Layout
 from headworks.model.specs import EnvFile, Probe, UnitSpec
-from headworks.redact import MARK, Redactor, mask_variables
 
 SECRET = "open-sesame"
 

@@ -63,7 +63,7 @@ def test_invalid_limits_are_rejected(tmp_path: Path, limits: str, hint: str) -> 
 
 
 def test_limits_are_rejected_without_cgroup_v2(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headworks.procfs.CGROUP_MOUNT", tmp_path)
+    monkeypatch.setattr("headworks.foundation.procfs.CGROUP_MOUNT", tmp_path)
     with pytest.raises(ConfigError) as caught:
         load(tmp_path, "pids: 5", Checks(machine=True))
     assert "unified_cgroup_hierarchy=1" in errors_of(caught.value)[0].hint

@@ -8,7 +8,7 @@ import pytest
 
 from headworks.config.reading import value_parsers
 from headworks.config.reading.value_parsers import size_text
-from headworks.durations import duration, duration_text
+from headworks.foundation.durations import duration, duration_text
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from headworks.model import events as e
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Now, Pause, Request, State
 from headworks.model.triggers import Cron, Trigger
-from headworks.system.api.pauses import pauses_in
+from headworks.system.api.supervision.pauses import pauses_in
 
 NOW = Now(1000.0, 1_777_896_000.0)
 LATER = Now(1060.0, NOW.wall + 60)

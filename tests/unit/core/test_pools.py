@@ -14,8 +14,8 @@ from headworks.model import codec
 from headworks.model import events as e
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Exit, Now, Request, State
-from headworks.system.api.pools import about_pool
 from headworks.system.requests.validate import check_config
+from headworks.system.views.pools import about_pool
 from support.core_stories import unit
 from support.effort import calls_of
 

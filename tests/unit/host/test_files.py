@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from headworks import files
+from headworks.foundation import files
 
 
 @pytest.mark.parametrize("shared", [False, True])

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
+from headworks.foundation.procfs import Mount, mount_of, mounts, mounts_in
 from headworks.host.machine import compute, control_groups, storage
 from headworks.host.machine.machine_reader import MachineReader
 from headworks.host.machine.storage import FileSystems, Question
-from headworks.procfs import Mount, mount_of, mounts, mounts_in
 from support.waiting import wait_for
 
 

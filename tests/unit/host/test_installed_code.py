@@ -9,14 +9,14 @@ import headworks
 from headworks.console.pages import TYPES
 from headworks.host.installed_code import BROKER, digest
 
-IMPORT = re.compile(r"^ *from headworks(?:\.(\w+)[\w.]*)? import (\w+)", re.MULTILINE)
+IMPORT = re.compile(r"^ *from headworks(?:\.foundation)?(?:\.(\w+)[\w.]*)? import (\w+)", re.MULTILINE)
 
 
 def test_the_digest_of_the_broker_covers_what_it_imports() -> None:
     root = Path(headworks.__path__[0])
     files = [file for package in ("model", "streams") for file in (root / package).rglob("*.py")]
     found = {module or name for file in files for module, name in IMPORT.findall(file.read_text("utf-8"))}
-    assert found == {part.removesuffix(".py") for part in BROKER}
+    assert found == {Path(part).stem for part in BROKER}
 
 
 def test_the_files_of_the_page_are_code(tmp_path: Path) -> None:

@@ -54,7 +54,7 @@ def test_a_system_service_finds_its_installed_holder() -> None:
 
 
 def test_a_node_without_cgroups_rejects_only_its_own_units(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headworks.procfs.CGROUP_MOUNT", tmp_path)
+    monkeypatch.setattr("headworks.foundation.procfs.CGROUP_MOUNT", tmp_path)
     unit = UnitSpec("main", "web", "service", ("sh",), "/", resources=ResourceLimits(pids=5))
     check_enforceable([replace(unit, here=())])
     with pytest.raises(Refused, match="limits of main/web: this machine does not use cgroup v2"):

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from headworks.errors import Refused, Unavailable
+from headworks.foundation.timeline import Moment
 from headworks.host.volumes.allocations import Allocator
 from headworks.host.volumes.contents import expire_files
 from headworks.host.volumes.local import LocalVolume
 from headworks.model.volumes import VolumeSpec
-from headworks.timeline import Moment
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from headworks.cli.commands.node import _until_empty
 from headworks.errors import Conflict
 from headworks.model.assignments import NodeReport
 from headworks.model.conditions import ConditionRegistry
-from headworks.system.nodes.check_ins import CheckIns
-from headworks.system.nodes.leader import PATIENCE_S, Leader
+from headworks.system.nodes.apps.leader import PATIENCE_S, Leader
+from headworks.system.nodes.fleet.check_ins import CheckIns
 from headworks.system.nodes.members import Alive, Member, Seen
 
 

@@ -20,7 +20,7 @@ from headworks.model.assignments import ClusterApp, ClusterRelease, NodeReport, 
 from headworks.model.edge_access import EdgeGrant, ReleaseAccess, UnitAccess
 from headworks.model.placement import Needs, Node, NodeChoice
 from headworks.model.state import Now
-from headworks.system.nodes.edge_keys import EdgeKeys
+from headworks.system.nodes.edge.edge_keys import EdgeKeys
 from headworks.system.nodes.mirror import decode, encode
 
 KEYS = EdgeKeys("box", EdgeGrant(apps=frozenset({"app"}), units=frozenset({"app/poll"})), "a".__eq__)

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from headworks.addresses import joined
 from headworks.errors import Corrupt, Refused
+from headworks.foundation.addresses import joined
 from headworks.nodes import identity
 from headworks.nodes.identity import Identity, KeyFiles, Peer, host_and_port, server_name
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from headworks.model.assignments import ClusterApp
-from headworks.system.api.all_nodes import why_nowhere
-from headworks.system.api.node_responses import Marks
+from headworks.system.api.forwarding.all_nodes import why_nowhere
+from headworks.system.api.forwarding.node_responses import Marks
 
 MARKS = Marks("edge-1", {"main", "shop"})
 

@@ -17,8 +17,8 @@ from headworks.model.specs import Publish
 from headworks.nodes.identity import host_and_port
 from headworks.nodes.nginx import BROWSERS, internal_address
 from headworks.nodes.published import Neighbour, Ports, configuration
-from headworks.system.nodes import dead_peers
-from headworks.system.nodes.nginx_control import NginxControl
+from headworks.system.nodes.ports import dead_peers
+from headworks.system.nodes.ports.nginx_control import NginxControl
 from support.nginx import Greeter, module, nginx, running, three_ports, tls_of
 from support.nodes import Authority
 from support.ports import free_port

@@ -11,7 +11,7 @@ from headworks.model.placement import Needs, NodeChoice
 from headworks.model.releases import Release
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.triggers import After, Data, Every, File, StoreChange
-from headworks.system.nodes.cluster_apps import problems
+from headworks.system.nodes.apps.cluster_apps import problems
 
 ANY, EACH, EDGE = NodeChoice(), NodeChoice(every=True), NodeChoice(names=("edge",))
 HOURLY, AFTER_DB = (Every(3600.0),), (After({"shop/db": "ready"}),)

@@ -23,9 +23,9 @@ from headworks.nodes import topic_location
 from headworks.nodes.identity import host_and_port
 from headworks.nodes.topic_location import TopicLocation
 from headworks.store import Store
-from headworks.system.nodes.cluster_topics import ClusterTopics, Named
 from headworks.system.nodes.members import Alive, Member, Seen
 from headworks.system.nodes.mirror import decode, encode
+from headworks.system.nodes.topics.cluster_topics import ClusterTopics, Named
 from headworks.system.processes.broker import Broker
 from headworks.system.triggers.streams_engine import StreamsEngine
 from support.nodes import Authority

@@ -12,8 +12,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from headworks import files
 from headworks.errors import Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.nodes import topic_link
 from headworks.nodes.identity import Identity, Peer

@@ -15,8 +15,8 @@ from headworks.model.specs import UnitSpec
 from headworks.model.triggers import Every, OnStart
 from headworks.store import Put
 from headworks.store.types import Txn
+from headworks.system.nodes.leases.unit_leases import OLD_BOOT
 from headworks.system.nodes.members import ALIVE
-from headworks.system.nodes.unit_leases import OLD_BOOT
 from support.simulated_nodes import Behaviour, SimulatedNode, SimulatedSystem, World, simulated_time, violations
 from support.store_memory import Memory
 

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from headworks.foundation.redact import Redactor
 from headworks.host.output import reader
 from headworks.host.output.files import folder_of
 from headworks.host.output.levels import LevelPattern
 from headworks.host.output.lines import Line, lines_in, pack_lines
 from headworks.host.output.reader import LogQuery, read_logs, required_text
-from headworks.redact import Redactor
 from headworks.streams.log.journal import Journal
 from support.sizes import seeds
 

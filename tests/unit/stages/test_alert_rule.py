@@ -7,7 +7,7 @@ import json
 import pytest
 
 from headworks.model.alert_rules import ALARMS_MAX, RuleSpec
-from headworks.stage.alert_rule import AlertRule
+from headworks.stage.rules.alert_rule import AlertRule
 from headworks.streams.log.record_batch import Record
 
 PUMPS = [f"pump-{number}" for number in range(20)]

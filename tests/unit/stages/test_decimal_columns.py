@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from headworks.model.field_types import FLOAT64, FieldType
-from headworks.stage.column_values import Binding, Inexact, TableColumn
-from headworks.stage.postgresql_values import DOUBLE, PostgresqlValues
-from headworks.stage.sqlite_values import SqliteValues
+from headworks.stage.databases.column_values import Binding, Inexact, TableColumn
+from headworks.stage.databases.postgresql_values import DOUBLE, PostgresqlValues
+from headworks.stage.databases.sqlite_values import SqliteValues
 
 DECIMAL, DIGITS = FieldType("decimal"), "0.032933265291584413"
 

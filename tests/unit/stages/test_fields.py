@@ -17,9 +17,9 @@ from headworks.errors import Refused
 from headworks.model.field_types import fits
 from headworks.operations.topics.field_proposal import proposal
 from headworks.stage import notices
-from headworks.stage.fields import Interpreted
-from headworks.stage.json_bodies import FORM, records_in
-from headworks.stage.transform import Sql, Unchanged
+from headworks.stage.transforms.fields import Interpreted
+from headworks.stage.transforms.transform import Sql, Unchanged
+from headworks.stage.web.json_bodies import FORM, records_in
 from headworks.streams.log.record_batch import Record
 from headworks.streams.typed_records import declared_types, decode_fields
 from headworks.streams.window_sql import WindowQuery

@@ -13,8 +13,8 @@ from headworks import extras
 from headworks.connectors.reference import PAGE, with_option_tables
 from headworks.connectors.table import SOURCES, TARGETS, commit_interval_s, parse_address
 from headworks.errors import Refused
-from headworks.stage.http_endpoint import retry_after_s
-from headworks.stage.json_bodies import records_in
+from headworks.stage.web.http_endpoint import retry_after_s
+from headworks.stage.web.json_bodies import records_in
 from support.config import loaded_from
 from support.tidy import ROOT
 

@@ -14,10 +14,10 @@ import pyarrow.parquet as pq
 import pytest
 
 from headworks.errors import Error
+from headworks.stage.archives.parquet import ParquetTarget
 from headworks.stage.delivery import Delivery, halves
 from headworks.stage.interface import Ends
-from headworks.stage.parquet import ParquetTarget
-from headworks.stage.transform import Program, Transform, Unchanged
+from headworks.stage.transforms.transform import Program, Transform, Unchanged
 from headworks.streams.log.record_batch import Record
 from support.listed_source import TIME_MS, ListedSource, deliver
 from support.routes import target_at
@@ -176,7 +176,7 @@ def test_a_column_has_its_declared_type_unless_that_would_change_a_value(
 def test_widening_never_rounds_a_number(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, numbers: list[str], boundary: str
 ) -> None:
-    monkeypatch.setattr("headworks.stage.parquet.GROUP_RECORDS_MAX", 1)
+    monkeypatch.setattr("headworks.stage.archives.parquet.GROUP_RECORDS_MAX", 1)
     records = [typed(f'{{"n":{number}}}') for number in numbers]
     for count in range(1 if boundary == "file" else len(records), len(records) + 1):
         files(tmp_path, records[:count])

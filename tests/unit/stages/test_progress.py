@@ -9,7 +9,7 @@ from headworks.model.stages import StageSpec, units_of_group
 from headworks.stage.delivery import Progress
 from headworks.stage.interface import Backlog
 from headworks.stage.running import state
-from headworks.system.api.graph import Edge, configured
+from headworks.system.api.supervision.graph import Edge, configured
 
 NOW = 1_700_000_000.0
 

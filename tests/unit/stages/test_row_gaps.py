@@ -7,10 +7,10 @@ from collections.abc import Iterable
 
 import pytest
 
+from headworks.stage.databases.row_audit import Tally
+from headworks.stage.databases.row_gaps import GAPS_MAX, OLD_GAPS_MAX, OPEN_S, Anchor, Gap, IdCursor
+from headworks.stage.databases.table_reader import Row
 from headworks.stage.interface import Position
-from headworks.stage.row_audit import Tally
-from headworks.stage.row_gaps import GAPS_MAX, OLD_GAPS_MAX, OPEN_S, Anchor, Gap, IdCursor
-from headworks.stage.table_reader import Row
 
 NOW = 1_800_000_000
 

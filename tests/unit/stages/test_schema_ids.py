@@ -3,7 +3,7 @@
 import pytest
 
 from headworks.model.wire_format import without_schema_id
-from headworks.stage.transform import Sql
+from headworks.stage.transforms.transform import Sql
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields, decoding_fault
 

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from headworks.model.field_types import BOOLEAN, INT64, FieldTypes
-from headworks.stage.transform import Sql
+from headworks.stage.transforms.transform import Sql
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.streams.record_sql import BATCH_RECORDS_MIN, RecordQuery
 

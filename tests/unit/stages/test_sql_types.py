@@ -11,8 +11,8 @@ import pytest
 from headworks.model.field_types import BOOLEAN, FLOAT64, FieldType, fits
 from headworks.model.schema_types import schema_types
 from headworks.model.specs import TopicSchema
-from headworks.stage.decoding import with_schema_types
-from headworks.stage.transform import Program, Sql, value_bytes
+from headworks.stage.transforms.decoding import with_schema_types
+from headworks.stage.transforms.transform import Program, Sql, value_bytes
 from headworks.streams.client.conversion import RecordConverter
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_sql import RecordQuery

@@ -9,7 +9,7 @@ import pytest
 
 from headworks.model.stages import StageSpec, StateSpec
 from headworks.stage.assemble import transform_of
-from headworks.stage.state_store import StateStore
+from headworks.stage.transforms.state_store import StateStore
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_statements import stage_query_problem, state_references
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from headworks.errors import Refused
-from headworks.stage.transform import Program, Sql, record_of_line
+from headworks.stage.transforms.transform import Program, Sql, record_of_line
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_statements import query_problem
 from headworks.streams.sql_text import groups_by_key

@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from headworks.errors import Refused
-from headworks.stage import window_buffer
 from headworks.stage.interface import Batch, Position
-from headworks.stage.window_grid import DAY_MS, WEEK_MS, WindowGrid, grid_of
-from headworks.stage.windows import Assignment, Mark, Windows, split_mark
+from headworks.stage.windowing import window_buffer
+from headworks.stage.windowing.window_grid import DAY_MS, WEEK_MS, WindowGrid, grid_of
+from headworks.stage.windowing.windows import Assignment, Mark, Windows, split_mark
 from headworks.streams.log.record_batch import Record
 from headworks.streams.window_sql import WindowQuery
 

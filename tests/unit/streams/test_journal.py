@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from headworks.errors import Conflict, Corrupt, NotFound, Refused, Unavailable
+from headworks.foundation.timeline import Moment, Sample, advance
 from headworks.streams.log.journal import Journal, Keep
 from headworks.streams.log.reader import Reader
 from headworks.streams.log.record_batch import Record, pack, seal
 from headworks.streams.log.recovery.recovery_point import decode_point
 from headworks.streams.log.segment import base_offsets, path_of, size_of
-from headworks.timeline import Moment, Sample, advance
 
 SMALL = Keep(segment_bytes_max=20_000)
 

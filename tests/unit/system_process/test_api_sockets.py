@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from headworks.http_client import answer_of
-from headworks.sockets import listen
+from headworks.foundation.http_client import answer_of
+from headworks.foundation.sockets import listen
 from headworks.system.transport.server import CONNECTIONS_MAX, Server
 from support.waiting import until
 

@@ -12,7 +12,7 @@ from starlette.requests import Request as Http
 
 from headworks.model.events import HistoryEvent
 from headworks.store import Store
-from headworks.system.api import store as store_api
+from headworks.system.api.data import store as store_api
 from headworks.system.journals import history as history_module
 from headworks.system.journals.history import Batch, History
 from support.store_memory import Memory

@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 from starlette.routing import Route
 
-from headworks.system.api import application, metrics, openapi
+from headworks.system.api import application, openapi
 from headworks.system.api.endpoints import endpoints
+from headworks.system.api.monitoring import metrics
 
 PAGES = Path(__file__).parents[3] / "docs/reference"
 

@@ -27,5 +27,5 @@ def test_the_api_does_not_load_what_only_commands_and_the_broker_need():
     """Calls wait for it after each restart of the system process."""
     program = "import sys, headworks.system.__main__, headworks.system.serving; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
-    assert "headworks.system.api.records" in loaded
+    assert "headworks.system.api.streaming.records" in loaded
     assert {"pydantic", "yaml", "headworks.streams.log.log"}.isdisjoint(loaded)

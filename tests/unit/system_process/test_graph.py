@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from headworks.model.specs import UnitSpec
 from headworks.model.triggers import After, Data
-from headworks.system.api.graph import NODES_MAX, Edge, configured, most_connected, near
+from headworks.system.api.supervision.graph import NODES_MAX, Edge, configured, most_connected, near
 
 
 def _unit(name: str, **more: object) -> UnitSpec:

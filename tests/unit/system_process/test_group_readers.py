@@ -7,7 +7,7 @@ import pytest
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stages import StageSpec
 from headworks.model.state import State
-from headworks.system.api.group_readers import Reader, described
+from headworks.system.api.streaming.group_readers import Reader, described
 
 UNITS = (
     UnitSpec("main", "web", "service", ("web",), "/"),

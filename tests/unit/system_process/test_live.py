@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 from starlette.websockets import WebSocket
 
-from headworks.sockets import listen
-from headworks.system.api.channel import UnitConnection
-from headworks.system.api.live import LiveConnection
+from headworks.foundation.sockets import listen
+from headworks.system.api.data.channel import UnitConnection
+from headworks.system.api.supervision.live import LiveConnection
 from headworks.system.api.websocket import QUEUE_MAX, WebSocketConnection
 from headworks.system.transport.server import Server
 from headworks.system.unit_data.unit_data import CallingRun

@@ -11,8 +11,8 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from headworks import files
 from headworks.client import Client
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.events import BootSeen
 from headworks.model.specs import PlatformSpec

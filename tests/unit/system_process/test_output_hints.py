@@ -9,7 +9,7 @@ import socket
 import pytest
 
 from headworks.model.specs import EnvFile, Probe, Ready, UnitSpec
-from headworks.system.api.output_hints import hint, port_of
+from headworks.system.api.supervision.output_hints import hint, port_of
 
 WEB = UnitSpec(
     "main", "web", "service", ("web",), "/",

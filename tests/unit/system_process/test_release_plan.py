@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from headworks.system.api.release_plan import plan_waves
+from headworks.system.api.deployment.release_plan import plan_waves
 from support.releases import release, service, task
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from headworks.model.events import HistoryEvent
-from headworks.system.api.schedule import PastRun, past_runs
+from headworks.system.api.supervision.schedule import PastRun, past_runs
 
 
 def _ended(number: int, at: float, kind: str = "RunEnded") -> HistoryEvent:

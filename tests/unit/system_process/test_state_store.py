@@ -22,9 +22,9 @@ from headworks.store.errors import DiskFull
 from headworks.streams.log.journal import Journal, Keep
 from headworks.streams.log.reader import Reader
 from headworks.streams.log.record_batch import Record
-from headworks.system.api import archives
-from headworks.system.api.archives import Archives, archive
-from headworks.system.api.requests import _old
+from headworks.system.api.history import archives
+from headworks.system.api.history.archives import Archives, archive
+from headworks.system.api.supervision.requests import _old
 from headworks.system.journals import history as history_module
 from headworks.system.journals.history import Batch, History, HistoryEntry
 from headworks.system.journals.process_folders import move_segments

@@ -12,12 +12,13 @@ from headworks.model import events as e
 from headworks.model.specs import PlatformSpec, Ready, Restart, Stop, UnitSpec
 from headworks.model.state import Exit, Now, Request, State, Status
 from headworks.model.triggers import After, Cron, Every, OnStart, StoreChange
-from headworks.system.api import explanations, metrics, platform
-from headworks.system.api.snapshot import Snapshot
-from headworks.system.api.units import list_units
+from headworks.system.api.monitoring import metrics, platform
+from headworks.system.api.supervision.units import list_units
 from headworks.system.boot import messages
 from headworks.system.health.sources.units import UnitConditions
 from headworks.system.runs.causes import _event_of
+from headworks.system.views import explanations
+from headworks.system.views.snapshot import Snapshot
 
 NOW = Now(1000.0, 5000.0)  # the wall clock was set since this process began
 

@@ -14,7 +14,7 @@ from headworks.model.state import Now, Request, State
 from headworks.model.triggers import Cron, Every, Hours, Manual, Trigger
 from headworks.schedules.calendar import Blackout, DayRule, Window, dates, weekdays
 from headworks.schedules.clock_change import ClockChange
-from headworks.system.api.upcoming import Range, next_of_each, upcoming
+from headworks.system.views.upcoming import Range, next_of_each, upcoming
 
 NOW = Now(5000.0, 5000.0)  # a Thursday in 1970, 01:23:20
 DAY_S = 86_400.0

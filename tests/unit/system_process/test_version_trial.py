@@ -24,7 +24,7 @@ from headworks.model.specs import PlatformSpec, Probe, UnitSpec
 from headworks.model.state import Request
 from headworks.store.sqlite.backup import format_of
 from headworks.streams.log.recovery.redo_replay import suspend
-from headworks.system.api.requests import committed
+from headworks.system.api.supervision.requests import committed
 from headworks.system.assemble import assemble
 from support.store import FORMAT_1, asynchronous
 

@@ -1,6 +1,6 @@
 """The volume list of a cluster."""
 
-from headworks.system.api.volumes import VolumeList, VolumeShape
+from headworks.system.api.deployment.volumes import VolumeList, VolumeShape
 
 
 def test_a_hint_for_a_remote_volume_names_its_node():

@@ -12,9 +12,9 @@ from headworks.cli.options import answer_options, known_names, of_platform
 from headworks.cli.text import Display
 from headworks.client import ANY_BYTES, Client
 from headworks.client.responses import Alerts, AlertShape, NotificationTest
-from headworks.control_characters import without_controls
 from headworks.errors import Error
 from headworks.exit_codes import Exit
+from headworks.foundation.control_characters import without_controls
 from headworks.notifications.message import Alert, Record
 
 Function = TypeVar("Function", bound=Callable[..., Any])

@@ -7,8 +7,8 @@ import msgspec
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
-from headworks.control_characters import without_controls
 from headworks.errors import NotFound
+from headworks.foundation.control_characters import without_controls
 from headworks.model.limits import NAME
 from headworks.model.releases import OF_FILES, OF_PLATFORM
 from headworks.operations.listener import Listener

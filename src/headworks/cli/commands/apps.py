@@ -27,9 +27,9 @@ from headworks.cli.options import allow_move, answer_options, timeout, upgrade_o
 from headworks.cli.text import Display, columns
 from headworks.client import CHANGE_S, Answer, Client
 from headworks.client.responses import Apps, AppShape, CandidateShape, Releases, ReleaseShape, Request, Upgrade
-from headworks.control_characters import without_controls
 from headworks.errors import Error, NotFound, Refused
 from headworks.exit_codes import Exit
+from headworks.foundation.control_characters import without_controls
 from headworks.home import Layout
 from headworks.host.platform_versions import history as platform_history
 from headworks.host.platform_versions import note, versions_of

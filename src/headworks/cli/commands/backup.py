@@ -22,12 +22,12 @@ from headworks.client import Answer
 from headworks.client.find_home import not_running, shown_name
 from headworks.errors import Refused
 from headworks.exit_codes import Exit
+from headworks.foundation.sizes import many, size
 from headworks.home import Layout
 from headworks.model.escaping import escape
 from headworks.names import short
 from headworks.operations.backup.progress import Progress
 from headworks.operations.times import clock, seconds_of
-from headworks.sizes import many, size
 
 LISTED_MAX = 20
 ARCHIVE_OPTIONS = ("overwrite", "keep", "keep_for", "exclude")
@@ -96,9 +96,9 @@ def backup(cli: CliContext, /, file: str | None, **options: Any) -> None:
 
 
 def _to_file(cli: CliContext, file: str, keep_s: float | None, options: dict[str, Any]) -> Answer:
+    from headworks.foundation.timeline import timeline_of
     from headworks.operations.backup.archive_file import back_up
     from headworks.operations.backup.old_backups import new_name, remove_old
-    from headworks.timeline import timeline_of
 
     home, platform, target, keep = cli.home, shown_name(cli.home), Path(file), options["keep"]
     if "://" in file and not target.parent.is_dir():

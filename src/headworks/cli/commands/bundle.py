@@ -6,10 +6,10 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import of_platform
+from headworks.foundation.sizes import size
 from headworks.operations.support_bundle import (
     write_bundle,
 )
-from headworks.sizes import size
 
 
 @click.command()

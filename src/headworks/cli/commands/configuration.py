@@ -33,13 +33,13 @@ from headworks.config.reading.locate import file_in, file_of
 from headworks.config.reading.platform_name import name_of_platform
 from headworks.errors import Conflict, NotFound, Refused, Unavailable
 from headworks.exit_codes import Exit
+from headworks.foundation.sizes import many
 from headworks.home import Layout
 from headworks.names import short
 from headworks.operations.applied_files import note_files
 from headworks.operations.drift import warn_of_outdated
 from headworks.operations.machine_hints import hints
 from headworks.operations.services.downloads import download_lines, install_programs, planned_downloads
-from headworks.sizes import many
 
 if TYPE_CHECKING:
     from headworks.config import Loaded, Plan

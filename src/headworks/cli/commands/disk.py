@@ -10,14 +10,14 @@ from pathlib import Path
 
 import click
 
-from headworks import files
 from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.responses import Disk, KeptItem
+from headworks.foundation import files
+from headworks.foundation.sizes import size
 from headworks.names import short
-from headworks.sizes import size
 
 
 @click.command()

@@ -13,9 +13,9 @@ from headworks.client import Answer
 from headworks.client.find_home import known_homes, not_running
 from headworks.errors import NotFound, Refused
 from headworks.exit_codes import Exit
+from headworks.foundation.sizes import many
 from headworks.operations.doctor import CheckedPlatform, machine
 from headworks.operations.doctor.catalog import all_checks, examine
-from headworks.sizes import many
 
 NOWHERE = Path("/nowhere")
 

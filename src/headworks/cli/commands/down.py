@@ -17,12 +17,12 @@ from headworks.client import Client
 from headworks.client.boot import connect_to_boot, pid_of, wait_gone
 from headworks.client.find_home import not_running
 from headworks.client.responses import NodeList
-from headworks.durations import span
 from headworks.errors import Error, Unavailable
 from headworks.exit_codes import Exit
+from headworks.foundation.durations import span
+from headworks.foundation.sizes import many
 from headworks.home import Layout
 from headworks.names import short
-from headworks.sizes import many
 
 LONGEST_S = 3600.0
 SLOW_S = 2.0

@@ -12,12 +12,12 @@ from headworks.cli.context import CliContext, unreachable_servers
 from headworks.cli.options import answer_options, which_node
 from headworks.cli.text import Display, age, wrapped
 from headworks.client.responses import HealthPart, HealthReport
-from headworks.control_characters import without_controls
 from headworks.errors import Refused
 from headworks.exit_codes import Exit
+from headworks.foundation.control_characters import without_controls
+from headworks.foundation.sizes import many
 from headworks.names import short, short_names, split_node
 from headworks.operations.times import clock, instant, is_time
-from headworks.sizes import many
 
 PROBLEMS_MAX = 10  # per group
 

@@ -17,8 +17,8 @@ from headworks.cli.options import answer_options, unit_name, which_node
 from headworks.cli.text import Display, columns
 from headworks.client import Client
 from headworks.client.responses import Archives, Events, EventShape, Request, Requests
-from headworks.control_characters import without_controls
 from headworks.errors import Error, Refused
+from headworks.foundation.control_characters import without_controls
 from headworks.names import instance_of, number_of, on_node, short, short_names, spellings, split_node, unit_of
 from headworks.operations.times import clock, instant
 

@@ -16,8 +16,8 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import answer_options
 from headworks.cli.text import Display
 from headworks.errors import Conflict
-from headworks.files import sync_tree
-from headworks.sizes import many
+from headworks.foundation.files import sync_tree
+from headworks.foundation.sizes import many
 
 WRITTEN = "platform.yaml"
 SCRIPTS = (".js", ".cjs", ".mjs")

@@ -27,7 +27,7 @@ from headworks.client import Answer
 from headworks.client.find_home import known_homes, name_of
 from headworks.config.reading.locate import FILE_NAME, FILE_NAMES
 from headworks.errors import Conflict
-from headworks.files import sync_tree
+from headworks.foundation.files import sync_tree
 
 SCHEMA = "platform.schema.json"
 FIRST = f"""\

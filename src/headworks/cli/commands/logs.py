@@ -27,9 +27,9 @@ from headworks.cli.text import Display
 from headworks.client import Client, name_of
 from headworks.client.boot import pid_of
 from headworks.client.find_home import not_running
-from headworks.control_characters import json_text, without_controls
 from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.exit_codes import Exit
+from headworks.foundation.control_characters import json_text, without_controls
 from headworks.host.output.levels import LEVELS, LevelPattern
 from headworks.model.selection import Selector
 from headworks.names import (

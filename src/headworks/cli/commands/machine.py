@@ -14,8 +14,8 @@ from headworks.cli.options import answer_options
 from headworks.cli.text import Display
 from headworks.client import Answer
 from headworks.exit_codes import Exit
+from headworks.foundation.sizes import many
 from headworks.operations.machine.configuration import MachineDescription
-from headworks.sizes import many
 
 
 def _users(_: click.Context, __: click.Parameter, names: tuple[str, ...]) -> list[pwd.struct_passwd]:

@@ -31,9 +31,9 @@ from headworks.client.responses import (
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import Conflict, Denied, NotFound, Unavailable
 from headworks.exit_codes import Exit
+from headworks.foundation.sizes import many
 from headworks.operations.platform_start import EarlyBoot, nothing_left, start, warn_if_outside_service
 from headworks.operations.times import clock
-from headworks.sizes import many
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 JOIN_S = 120.0

@@ -12,12 +12,12 @@ from headworks.cli.options import NO_UNIT, answer_options, fitting, selection_op
 from headworks.cli.text import Display, age, columns, times
 from headworks.client import Client, name_of
 from headworks.client.responses import ExitShape, Units, UnitShape
-from headworks.durations import span
 from headworks.errors import Error
+from headworks.foundation.durations import span
+from headworks.foundation.sizes import many, size
 from headworks.model.selection import Selector
 from headworks.names import resolve_all, short, unit_of
 from headworks.operations.times import clock
-from headworks.sizes import many, size
 
 SPARE = ("CPU", "MEMORY", "RESTARTS", "PID")  # columns dropped to make room for INFO
 STARTS_MAX = 1000  # with more instances, next starts are not fetched

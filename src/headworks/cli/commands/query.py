@@ -1,4 +1,4 @@
-"""`hw query`. Implemented in `cli/query/`."""
+"""`hw query`. Implemented in `operations/query/`."""
 
 from __future__ import annotations
 
@@ -39,7 +39,8 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
     if not is_installed("query"):
         message = "cannot run the query: the extra `query` is not installed"
         raise Refused(message, hint=install_command("query"), code="missing_package")
-    from headworks.cli.query import engine, output, scan, tables
+    from headworks.cli import query_output
+    from headworks.operations.query import engine, scan, tables
 
     now, period = time.time(), scan.ALL_TIME
     if start is not None:
@@ -49,5 +50,5 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
     if not period:
         raise Refused("cannot run the query: the time range is empty", hint="set --from to a time before --until")
     with tempfile.TemporaryDirectory(prefix="hw-query-") as scratch:
-        catalog = tables.Catalog(cli, Path(scratch), scan.Scan(period))
-        engine.run(sql, catalog, memory, output.print_csv if as_csv else partial(output.show, cli))
+        catalog = tables.TableCatalog(cli.client, cli.message, Path(scratch), scan.Scan(period))
+        engine.run(sql, catalog, memory, query_output.print_csv if as_csv else partial(query_output.show, cli))

@@ -25,8 +25,8 @@ from headworks.cli.progress import until_closed
 from headworks.cli.text import Display, columns
 from headworks.client import Client
 from headworks.client.responses import Next
-from headworks.durations import span
 from headworks.errors import Error, NotFound, Refused
+from headworks.foundation.durations import span
 from headworks.model.selection import Selector
 from headworks.names import short, unit_of
 from headworks.operations.drift import refuse_first_version

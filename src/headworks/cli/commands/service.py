@@ -17,8 +17,8 @@ from headworks.cli.text import Display, age, columns
 from headworks.client import Answer
 from headworks.client.responses import ReplicatedServices, ServiceList, ServiceShape, Units
 from headworks.errors import NotFound, Refused, Unavailable
+from headworks.foundation.sizes import size
 from headworks.names import short
-from headworks.sizes import size
 
 
 @click.group()

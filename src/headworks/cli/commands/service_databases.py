@@ -9,13 +9,13 @@ from typing import IO, TYPE_CHECKING
 
 import click
 
-from headworks import files
 from headworks.cli.context import CliContext
 from headworks.cli.options import of_platform
 from headworks.cli.service_lookup import find_service
 from headworks.client import name_of
 from headworks.client.responses import Units
 from headworks.errors import Error, Refused
+from headworks.foundation import files
 from headworks.model.limits import NAME
 from headworks.names import short
 

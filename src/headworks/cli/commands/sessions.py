@@ -15,7 +15,7 @@ from headworks.errors import Refused
 
 
 def _duration(_: click.Context, __: click.Parameter, text: str | None) -> float | None:
-    from headworks.durations import duration
+    from headworks.foundation.durations import duration
 
     try:
         return None if text is None else duration(text)

@@ -9,7 +9,7 @@ from headworks.cli.options import answer_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.responses import AcknowledgedIncidents
-from headworks.sizes import many
+from headworks.foundation.sizes import many
 
 
 @click.group()

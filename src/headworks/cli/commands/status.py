@@ -29,15 +29,15 @@ from headworks.client.responses import (
     Why,
 )
 from headworks.client.waiting import trouble_of
-from headworks.control_characters import without_controls
-from headworks.durations import span
 from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
+from headworks.foundation.control_characters import without_controls
+from headworks.foundation.durations import span
+from headworks.foundation.sizes import many
 from headworks.names import instance_of, short, short_names, split_node, unit_of
 from headworks.operations.applied_files import edited
 from headworks.operations.drift import older_system, outdated, without_folder
 from headworks.operations.times import clock
-from headworks.sizes import many
 
 EVENTS, LINES = 5, 5
 POOLS_MAX, SKIPPED_MAX, TARGETS_MAX = 3, 3, 3

@@ -22,8 +22,8 @@ from headworks.client.responses import Changed, Entries, StorePlaceShape
 from headworks.client.waiting import retry_unavailable
 from headworks.config.hosted_store import ADDRESSES, PORT
 from headworks.errors import from_dict
+from headworks.foundation.sizes import size
 from headworks.operations.times import clock
-from headworks.sizes import size
 
 SECONDS_MAX = 60.0
 LOOK_EVERY_S = 0.2

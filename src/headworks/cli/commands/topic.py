@@ -18,11 +18,11 @@ from headworks.cli.options import answer_options, of_platform
 from headworks.client import Answer
 from headworks.client.responses import AcknowledgedIncidents, Stages, Topics
 from headworks.errors import Error, NotFound, Refused
+from headworks.foundation.sizes import many
 from headworks.operations.topics.connection import (
     connected,
     shared_topics_node,
 )
-from headworks.sizes import many
 
 if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient

@@ -41,6 +41,7 @@ from headworks.client.responses import Platform, Units, UnitShape
 from headworks.client.waiting import check_writable, retry_unavailable
 from headworks.errors import NotFound, Refused
 from headworks.exit_codes import Exit
+from headworks.foundation.sizes import many
 from headworks.home import Layout
 from headworks.names import short, short_names
 from headworks.operations.applied_files import note_files
@@ -48,7 +49,6 @@ from headworks.operations.drift import older_system, other_version, warn_of_edit
 from headworks.operations.listener import state_phrase
 from headworks.operations.platform_start import EarlyBoot, nothing_left, start, start_with, warn_if_outside_service
 from headworks.operations.services.downloads import reinstall_programs
-from headworks.sizes import many
 
 if TYPE_CHECKING:
     from headworks.config import Loaded, Plan

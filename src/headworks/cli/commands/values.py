@@ -27,10 +27,10 @@ from headworks.client import Answer, Client
 from headworks.client.calls import stream
 from headworks.client.responses import SetResult, Value, Values
 from headworks.client.waiting import retry_unavailable
-from headworks.control_characters import without_controls
 from headworks.errors import Error, NotFound, Refused, Unavailable
+from headworks.foundation.control_characters import without_controls
+from headworks.foundation.http_client import with_query
 from headworks.home import Layout
-from headworks.http_client import with_query
 from headworks.operations.times import clock
 
 PAGE = 10_000

@@ -12,11 +12,11 @@ from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.responses import VolumeList, VolumeShape
 from headworks.config.reading import value_parsers
+from headworks.foundation.sizes import size
 from headworks.host import systemd
 from headworks.host.volumes.allocations import DEFAULT_ROOT
 from headworks.model.volumes import VolumeSpec
 from headworks.names import DEFAULT_APP, on_node, short
-from headworks.sizes import size
 
 _PAST_TENSE = {"create": "created", "grow": "grew", "attach": "attached", "keep": "kept"}
 

@@ -12,8 +12,8 @@ from headworks.cli.options import answer_options, unit_name, which_node
 from headworks.cli.text import Display, age, cut, wrapped
 from headworks.client import Client
 from headworks.client.responses import Apps, Condition, Fault, Why
-from headworks.control_characters import without_controls
 from headworks.errors import NotFound
+from headworks.foundation.control_characters import without_controls
 from headworks.names import EVERY, short, short_names, spellings, split_node, unit_of
 from headworks.operations.drift import missed_files, without_folder
 

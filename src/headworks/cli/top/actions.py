@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 from headworks.cli.top.model import PlatformState, UnitAction
 from headworks.client.responses import UnitShape
+from headworks.foundation.sizes import many
 from headworks.names import short, unit_of
-from headworks.sizes import many
 
 EFFECTS = {
     "start": "The unit runs until you stop it.",

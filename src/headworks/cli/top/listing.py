@@ -16,10 +16,10 @@ from headworks.cli.text import Display
 from headworks.cli.top.changes import keeps_failing
 from headworks.cli.top.model import Choice, PlatformState, Row
 from headworks.client.responses import Problem, UnitShape
-from headworks.control_characters import one_line
-from headworks.durations import span
+from headworks.foundation.control_characters import one_line
+from headworks.foundation.durations import span
+from headworks.foundation.sizes import many
 from headworks.names import app_of, number_of, short, short_names, unit_of
-from headworks.sizes import many
 
 TROUBLED = ("failed", "retrying", "backoff", "unknown", "degraded", "skipped")  # the worst first
 WAITING_MAX = 3  # waiting units that are listed by name

@@ -12,15 +12,15 @@ import time
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
-from headworks import polling
 from headworks.cli.node_logs import follower_of
 from headworks.cli.top.changes import NEW, OLDER, OLDEST, News, OutputRead, start_thread
 from headworks.cli.top.inbox import Inbox, Waker
 from headworks.cli.top.model import OutputLine
 from headworks.client import Client
 from headworks.client.responses import LogPart
-from headworks.control_characters import last_state, one_line, without_controls
 from headworks.errors import Error
+from headworks.foundation import polling
+from headworks.foundation.control_characters import last_state, one_line, without_controls
 
 if TYPE_CHECKING:
     from headworks.client.node_output import AllFollower

@@ -14,7 +14,7 @@ from headworks.cli.text import Display, cells, cut
 from headworks.cli.top.layout import divide
 from headworks.cli.top.model import FULL, HEALTH, LIST, OUTPUT, OutputLine, Scene
 from headworks.client.responses import EventShape, HealthReport, Why
-from headworks.control_characters import plain
+from headworks.foundation.control_characters import plain
 from headworks.names import instance_of, short, short_names
 from headworks.operations.times import clock
 

@@ -14,11 +14,11 @@ from headworks.cli.top.listing import about
 from headworks.cli.top.model import FULL, LIST, PANE, Choice, PlatformState, Row, Scene
 from headworks.cli.top.panes import pane
 from headworks.client.responses import UnitShape
-from headworks.control_characters import one_line, plain
-from headworks.durations import span
+from headworks.foundation.control_characters import one_line, plain
+from headworks.foundation.durations import span
+from headworks.foundation.sizes import many, size
 from headworks.names import short
 from headworks.operations.times import clock
-from headworks.sizes import many, size
 
 WIDE, NARROW, TINY = 100, 56, 34  # minimum widths for showing usage, times and reasons
 NAME_MIN, NAME_SHARE = 12, 3

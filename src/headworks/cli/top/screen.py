@@ -15,9 +15,9 @@ import termios
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from headworks import polling
 from headworks.cli.top.inbox import Waker
 from headworks.cli.top.keys import next_key
+from headworks.foundation import polling
 
 # Switch to the alternate screen, disable line wrapping and hide the cursor.
 TAKE = "\x1b[?1049h\x1b[?7l\x1b[?25l\x1b[2J"

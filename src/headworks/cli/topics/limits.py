@@ -10,9 +10,9 @@ import msgspec
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.responses import Topics
-from headworks.durations import span
 from headworks.errors import Refused
-from headworks.sizes import size
+from headworks.foundation.durations import span
+from headworks.foundation.sizes import size
 from headworks.streams.broker.usage import read_usage
 
 FIRST_S = 2.0  # a newly started broker needs a moment to report its usage

@@ -12,10 +12,10 @@ from headworks.cli.topics.tables import count_records
 from headworks.client import ANY_BYTES, Answer, Client
 from headworks.client.responses import Topics
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
+from headworks.foundation.sizes import many
 from headworks.home import Layout
 from headworks.operations.topics.positions import parse_position
 from headworks.operations.topics.records import partitions_of
-from headworks.sizes import many
 from headworks.streams.client import group_offsets, groups, topics
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import KafkaClient, TopicPartition

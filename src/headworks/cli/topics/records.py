@@ -16,8 +16,9 @@ from headworks.cli.broken_pipe import check_output, until_output_closes
 from headworks.cli.context import CliContext, print_lines
 from headworks.cli.text import Display, cut
 from headworks.client.responses import Topics
-from headworks.control_characters import spelled, spelled_json
 from headworks.errors import NotFound, Refused
+from headworks.foundation.control_characters import spelled, spelled_json
+from headworks.foundation.sizes import many
 from headworks.model.predicate import parse
 from headworks.operations.times import clock
 from headworks.operations.topics.as_read import TopicReader
@@ -31,7 +32,6 @@ from headworks.operations.topics.records import (
     partitions_of,
     writable_topic,
 )
-from headworks.sizes import many
 from headworks.stage.dead_letters import DeadLetters
 from headworks.streams.client import dead_letters, group_offsets
 from headworks.streams.client.consumer import instance_of_run

@@ -21,6 +21,7 @@ from headworks.cli.topics.records import line_of, print_records
 from headworks.config.run_environment import Launch, RunFacts, expand_unit
 from headworks.connectors.table import SOURCES, parse_address, shown_address
 from headworks.errors import NotFound, Refused
+from headworks.foundation.sizes import many
 from headworks.model.field_types import FieldTypes
 from headworks.model.schema_types import schema_types
 from headworks.model.specs import UnitSpec
@@ -32,12 +33,11 @@ from headworks.operations.topics.as_read import TopicReader
 from headworks.operations.topics.connection import connected
 from headworks.operations.topics.field_proposal import proposal
 from headworks.operations.topics.records import newest_records
-from headworks.sizes import many
 from headworks.stage.assemble import routes_of, source_of, transform_of
-from headworks.stage.decoding import avro_decoder, with_schema_types
 from headworks.stage.interface import Preview, Previewable
-from headworks.stage.transform import Transform
-from headworks.stage.window_grid import grid_of
+from headworks.stage.transforms.decoding import avro_decoder, with_schema_types
+from headworks.stage.transforms.transform import Transform
+from headworks.stage.windowing.window_grid import grid_of
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record

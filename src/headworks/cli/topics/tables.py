@@ -8,12 +8,12 @@ from collections.abc import Mapping, Sequence
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.responses import TargetState, Topics
-from headworks.control_characters import one_line
-from headworks.durations import span
 from headworks.errors import Corrupt, Error, NotFound
+from headworks.foundation.control_characters import one_line
+from headworks.foundation.durations import span
+from headworks.foundation.sizes import many
 from headworks.names import short
 from headworks.operations.topics.records import partitions_of, reported_damage
-from headworks.sizes import many
 from headworks.streams.client import group_offsets
 from headworks.streams.client.interface import COUNT, END, START, KafkaClient, TopicPartition
 from headworks.streams.client.replicas import copies_of

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from ipaddress import ip_address
 
-from headworks.regexes import regex
+from headworks.foundation.regexes import regex
 
 _HOST = r"\[[^\s\[\]]*\]|[^\s/?#:@\[\]]+"
 _SHAPES = {

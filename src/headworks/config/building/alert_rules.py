@@ -1,6 +1,6 @@
 """Expands each alert rule, and each trigger with a per-key `absent`, into a stage and the topic of its transitions.
 
-Such a stage is supervised, placed, monitored and backed up like any other. Read next: `stage/alert_rule.py`.
+Such a stage is supervised, placed, monitored and backed up like any other. Read next: `stage/rules/alert_rule.py`.
 """
 
 from __future__ import annotations

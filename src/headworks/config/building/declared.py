@@ -21,9 +21,9 @@ from headworks.config.schema.proxy import HttpProxy
 from headworks.config.schema.units import Service, Task
 from headworks.config.schema.validate import ValidationContext, find_node, report_variable, warn_of_passwords
 from headworks.deprecations import COMMANDS, TLS_OPTIONS, Replaced, deprecated_command
+from headworks.foundation.regexes import regex
 from headworks.model.proxy import PORT_VARIABLE
 from headworks.model.specs import Kind
-from headworks.regexes import regex
 from headworks.schedules.calendar import Blackout, Calendar, begins_with_date, blackouts, dates, weekdays
 
 _FOR_A_SHELL = regex(r"\$[A-Z_]+|~/.*|&&|\|\|?|;|>>?|<|2>&1|\$\(.+\)|`\w+`?", re.ASCII)

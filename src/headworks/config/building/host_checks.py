@@ -31,10 +31,10 @@ from headworks.config.reading.variables import late_references, secrets_in
 from headworks.config.run_environment import SYSTEM_PATH, Finder, ProgramFinder, search_path, user_path
 from headworks.config.secrets import secret_hint, secret_problem
 from headworks.errors import Error, NotFound, Unavailable
+from headworks.foundation.procfs import CGROUP_V2_HINT, has_cgroup_v2
 from headworks.model.containers import ENTRYPOINT
 from headworks.model.replication import Definition, ReplicaMember
 from headworks.model.specs import EnvFile, UnitSpec
-from headworks.procfs import CGROUP_V2_HINT, has_cgroup_v2
 from headworks.streams.kafka.connection import SCHEME, ClusterConnection
 
 if TYPE_CHECKING:  # it imports pydantic, which would delay the system process's first unit start

@@ -21,8 +21,8 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.stages import Stage
 from headworks.config.schema.units import Task
 from headworks.config.schema.upgrade import SmokeTest
-from headworks.durations import duration_text
-from headworks.http_client import header_problem
+from headworks.foundation.durations import duration_text
+from headworks.foundation.http_client import header_problem
 from headworks.model.limits import EVERY_S_MIN
 from headworks.model.proxy import PORT_VARIABLE
 from headworks.model.specs import Probe, Ready, Restart, Upgrade

@@ -24,8 +24,8 @@ from headworks.connectors.declaration import COMMIT_INTERVAL_S, UNRESOLVED
 from headworks.connectors.fields import check_fields
 from headworks.connectors.http import WEBHOOK, listen_problem
 from headworks.connectors.table import SOURCES, TARGETS, parse_address
-from headworks.durations import duration_text
 from headworks.errors import Error
+from headworks.foundation.durations import duration_text
 from headworks.model.limits import NAME
 from headworks.model.specs import TopicSpec, UnitSpec
 from headworks.model.stages import (

@@ -15,8 +15,8 @@ from headworks.config.building.declared import Declared
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.value_parsers import size
 from headworks.config.schema.topics import Topic
-from headworks.durations import duration
 from headworks.errors import Refused
+from headworks.foundation.durations import duration
 from headworks.streams.log.topic_settings import FIXED, IGNORED, KEPT, SETTINGS, settings_of
 
 SETTINGS_MAX = 100

@@ -30,7 +30,7 @@ from headworks.config.importers.source import SourceMapping
 from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.variables import escape
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode
-from headworks.durations import duration_text
+from headworks.foundation.durations import duration_text
 
 _OUTPUT = "output goes to `hw logs NAME` instead; update any program that reads this file"
 _OWN = "applies only to PM2 itself"

@@ -26,8 +26,8 @@ from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.layers import merge
 from headworks.config.reading.variables import escape
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode
-from headworks.durations import duration_text
 from headworks.errors import Error
+from headworks.foundation.durations import duration_text
 
 _OWN = "applies only to process-compose itself"
 _OUTPUT = "output goes to `hw logs NAME` instead; update any program that reads this file"

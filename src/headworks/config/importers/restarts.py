@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from headworks.durations import duration_text
+from headworks.foundation.durations import duration_text
 from headworks.model.specs import Restart
 
 RETRIES_MAX = 50  # a higher limit is treated as unlimited

@@ -27,8 +27,8 @@ from headworks.config.importers.source import SourceMapping
 from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.variables import escape, joined
 from headworks.config.reading.yaml_nodes import MappingNode, ScalarNode
-from headworks.durations import duration_text
 from headworks.errors import Error
+from headworks.foundation.durations import duration_text
 
 _OUTPUT = "output goes to `hw logs NAME` instead; update any program that reads this file"
 _OWN = "applies only to supervisord itself"

@@ -19,7 +19,7 @@ from headworks.config.importers.draft import Draft, home_of
 from headworks.config.importers.exec_lines import ExecLine, command, exec_lines
 from headworks.config.importers.unit_files import Directive, UnitFile, is_true, seconds, words
 from headworks.config.reading.variables import escape
-from headworks.durations import duration_text
+from headworks.foundation.durations import duration_text
 
 FOREVER = "365d"  # for `infinity`
 FOLDERS = {  # directories that systemd creates for a service: (parent, environment variable)

@@ -20,7 +20,7 @@ import re
 from collections.abc import Mapping
 
 from headworks.errors import Refused
-from headworks.regexes import regex
+from headworks.foundation.regexes import regex
 
 OWN_PREFIX = "HEADWORKS_"  # variables that only the platform sets
 INSERTED_MAX = 1024 * 1024  # total characters that the `${…}` of one file may expand to

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import yaml
 
-from headworks.regexes import regex
+from headworks.foundation.regexes import regex
 
 # Unicode spaces that YAML does not treat as whitespace. They are common in text pasted from web pages and documents.
 ODD_SPACE = regex("[\u00a0\u2000-\u200b\u202f\u205f\u2060\u3000\ufeff]")

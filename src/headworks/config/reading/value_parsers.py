@@ -3,7 +3,8 @@
 Each takes the source text and returns a value, or raises ValueError with a message that states the allowed form. A
 number without a unit is rejected on purpose: in other tools, `timeout: 5` may mean milliseconds, seconds or minutes.
 
-Durations are in `headworks/durations.py`. Read next: `config/schema/platform.py`, whose fields use these parsers.
+Durations are in `headworks/foundation/durations.py`. Read next: `config/schema/platform.py`, whose fields use these
+parsers.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ import math
 import re
 import signal
 
-from headworks.durations import duration
+from headworks.foundation.durations import duration
 from headworks.model.limits import CPUS_MAX
 
 _BYTES = {

@@ -7,8 +7,8 @@ from typing import Any
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Corrupt
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.replication import Definition
 

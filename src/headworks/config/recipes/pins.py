@@ -13,9 +13,9 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.config.recipes.jars import Jar
 from headworks.errors import Corrupt, Refused
+from headworks.foundation import files
 from headworks.home import Layout
 
 PORT_MAX = 65535

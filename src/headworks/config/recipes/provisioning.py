@@ -7,12 +7,12 @@ import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from headworks import files
 from headworks.config.recipes.pins import Pin, read_pins, write_pin
 from headworks.config.recipes.recipe import Recipe, is_shipped
 from headworks.config.secret_files import SecretFiles
 from headworks.config.secrets import generate_secret
 from headworks.errors import Refused
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.replication import Definition
 

@@ -70,8 +70,8 @@ from headworks.config.schema.units import (
 from headworks.config.schema.upgrade import SmokeTest, Upgrade
 from headworks.config.schema.volumes import Volume
 from headworks.deprecations import Added
-from headworks.durations import duration_text
 from headworks.errors import NotFound
+from headworks.foundation.durations import duration_text
 
 PAGE_FILE = "docs/reference/configuration.md"
 _OWN_TYPE = BeforeValidator(str).json_schema_input_type  # pydantic's sentinel for an unset input type

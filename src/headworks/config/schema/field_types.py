@@ -18,7 +18,7 @@ from pydantic import BeforeValidator, Field, ValidationInfo, WithJsonSchema
 from headworks.config.reading import value_parsers
 from headworks.config.reading.yaml_nodes import TypedText, core_value, typed_text
 from headworks.config.schema.yaml_snippets import as_list, command_words
-from headworks.durations import duration
+from headworks.foundation.durations import duration
 from headworks.model.limits import NAME
 
 

@@ -16,7 +16,7 @@ from msgspec import Struct
 from headworks.config.reading.value_parsers import signal_name, size
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode
 from headworks.config.schema.yaml_snippets import as_list, as_text, as_written, command_words
-from headworks.durations import duration
+from headworks.foundation.durations import duration
 from headworks.schedules.cron_expression import parse as parse_cron
 
 SHOWN_MAX = 160  # characters in a suggestion; a longer value is omitted

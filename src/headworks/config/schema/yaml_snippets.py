@@ -12,7 +12,7 @@ import shlex
 from collections.abc import Iterable
 
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, core_value
-from headworks.regexes import regex
+from headworks.foundation.regexes import regex
 
 _PLAIN = regex(r"[\w./=+-][\w./=+:@%-]*(?<!:)")  # needs no quotes inside `[…]` and `{…}`
 _OURS = regex(r"\$\{[\w:./-]+\}")  # a configuration variable, not a shell variable

@@ -4,7 +4,7 @@ An assignment does not change the release, so it needs no waves or tests: added 
 the rest keep running. The whole release is stored: `Release.spec` has the units as this node runs them, and
 `Release.elsewhere` has the others.
 
-Called by `fold.py`; `system/nodes/assignment.py` reports the events.
+Called by `fold.py`; `system/nodes/apps/assignment.py` reports the events.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ part of that node's own status. The differences become faults (`model/conditions
 
 During a rollout both releases are intended, and only the instances that both declare are required.
 
-Called by `system/nodes/cluster_status.py`.
+Called by `system/nodes/apps/cluster_status.py`.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 All inputs are written by servers, so an edge node cannot extend its permissions. They cover every unit that *may* run
 on the node, because it prepares a release before any unit is assigned to it.
 
-Used by `system/nodes/edge_grants.py`.
+Used by `system/nodes/edge/edge_grants.py`.
 """
 
 from __future__ import annotations

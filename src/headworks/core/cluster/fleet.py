@@ -1,8 +1,8 @@
 """Rollouts to edge nodes, which may be offline. Pure.
 
 An edge node's heartbeat expires only after minutes. While the leader waits for such a node, the node therefore checks
-in every few seconds (`system/nodes/check_ins.py`). If it stays silent, the rollout continues and reports it as pending.
-Placement is unaffected, so silence alone moves no instances.
+in every few seconds (`system/nodes/fleet/check_ins.py`). If it stays silent, the rollout continues and reports it as
+pending. Placement is unaffected, so silence alone moves no instances.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@
 `decide` runs after each change, and again at `Plan.again_at`. It compares the desired state with the nodes' reports, so
 a new leader needs only the cluster store, and a lost message causes only a delay.
 
-Called by `system/nodes/leader.py`. Read next: `own_assignment.py`, where a node applies its assignment.
+Called by `system/nodes/apps/leader.py`. Read next: `own_assignment.py`, where a node applies its assignment.
 """
 
 from __future__ import annotations

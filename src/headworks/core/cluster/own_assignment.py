@@ -3,7 +3,7 @@
 A node makes one change at a time until its state matches the assignment. It rejects assignments from a different store
 history (`refusal`), so that losing or restoring the store never stops running units.
 
-Called by `system/nodes/assignment.py`.
+Called by `system/nodes/apps/assignment.py`.
 """
 
 from __future__ import annotations

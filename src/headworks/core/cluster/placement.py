@@ -35,6 +35,7 @@ import msgspec
 from msgspec import Struct
 
 from headworks.core.releases.upgrade_waves import awaited_for, needs
+from headworks.foundation.sizes import size
 from headworks.model.placement import (
     NODE_LEASE_S,
     STAYS,
@@ -47,7 +48,6 @@ from headworks.model.placement import (
     required_capabilities,
 )
 from headworks.model.specs import UnitSpec
-from headworks.sizes import size
 
 TOGETHER_S = 60.0  # nodes lost within this period count as lost together
 TOGETHER_NODES_MIN = 5  # with fewer nodes a third is one or two of them

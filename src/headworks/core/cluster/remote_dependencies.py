@@ -7,7 +7,7 @@ An `after` trigger observes such a unit only through the cluster store, even whi
 path, no run fires a trigger twice when a unit moves. `draft.notify_followers` records a run in the same commit as its
 exit, and the record stays until it is published (`reached_stored`).
 
-Called by `fold.py`, `core/scheduling/fire_triggers.py` and `system/nodes/awaited_units.py`. Read next:
+Called by `fold.py`, `core/scheduling/fire_triggers.py` and `system/nodes/apps/awaited_units.py`. Read next:
 `restart_propagation.py` for `follow`, and `model/remote_dependencies.py` for the types.
 """
 

@@ -7,7 +7,7 @@ next node adopts them as its own state. The scheduled time at which the first no
 A run that was starting or alive when its node failed has an unknown exit, as after a power failure. `rerun_safe`
 decides whether it is repeated.
 
-Called by `leases.py`; `system/nodes/unit_leases.py` writes and reads the records.
+Called by `leases.py`; `system/nodes/leases/unit_leases.py` writes and reads the records.
 """
 
 from __future__ import annotations

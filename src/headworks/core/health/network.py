@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from headworks.core.health.readings_over_time import LINGER_S, RECENT_S, ReadingHistory
+from headworks.foundation.sizes import percent, size
 from headworks.model.health import HealthPart, HealthState, group, part
 from headworks.model.readings import Machine, NetworkInterface
-from headworks.sizes import percent, size
 
 NETWORK = "network"
 LOST_RATIO_MAX, LOST_PER_S_MAX = 0.01, 10.0  # both have to be exceeded

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from headworks.core.health.levels import level
 from headworks.core.health.readings_over_time import ReadingHistory
-from headworks.durations import span
+from headworks.foundation.durations import span
+from headworks.foundation.sizes import percent, size
 from headworks.model.health import HealthPart, HealthState, group, part
 from headworks.model.readings import FileSystem, Machine
-from headworks.sizes import percent, size
 
 STORAGE = "storage"
 DISK_MAX = 0.9

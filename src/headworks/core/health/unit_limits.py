@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from headworks.durations import span
+from headworks.foundation.durations import span
+from headworks.foundation.sizes import size
 from headworks.model.conditions import Condition, Kind
 from headworks.model.resource_limits import CgroupUsage, ResourceLimits
 from headworks.model.state import Instance
 from headworks.names import short, unit_of
-from headworks.sizes import size
 
 OOM_ALERT_S = 600.0  # OOM kills that are closer together share one alert
 THROTTLED_SHARE = 0.5

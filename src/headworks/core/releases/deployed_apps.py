@@ -4,7 +4,8 @@ Applying a file replaces only the units that came from files. The merge happens 
 file configuration and may be unaware of deployed apps. `State.deployments` identifies the source, so units need no
 marker.
 
-Called by `apply_config.py` for each applied file, `apply_upgrade.py` for each wave, and `system/api/config.py`.
+Called by `apply_config.py` for each applied file, `apply_upgrade.py` for each wave, and
+`system/api/deployment/config.py`.
 """
 
 from __future__ import annotations

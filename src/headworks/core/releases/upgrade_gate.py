@@ -4,7 +4,7 @@ All instances that should run must have been healthy on the new release for `hea
 and the wave's tasks must have succeeded. Services that are stopped, held or outside their hours only get the new
 configuration. A permanent failure ends the wait early; otherwise the release has until its `deadline`.
 
-Called by `upgrades.py`; `system/api/apps.py` shows the reason for a wait.
+Called by `upgrades.py`; `system/api/deployment/apps.py` shows the reason for a wait.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from headworks.core.scheduling.fire_times import Repeating, next_instant
-from headworks.durations import CLOCK_UNSET_BEFORE
+from headworks.foundation.durations import CLOCK_UNSET_BEFORE
 from headworks.model.state import Instance, Now, RunHistory, Start
 from headworks.model.triggers import Hours
 from headworks.schedules.windows import next_change

@@ -14,7 +14,7 @@ from datetime import datetime
 
 from headworks.core.draft import instances_of
 from headworks.core.scheduling.fire_times import Repeating, instants, is_plain, is_resting, last_instant, next_instant
-from headworks.durations import span
+from headworks.foundation.durations import span
 from headworks.model.actions import JudgeFinish
 from headworks.model.specs import FinishBy, UnitSpec
 from headworks.model.state import Instance, Now, Run, State, TriggerState

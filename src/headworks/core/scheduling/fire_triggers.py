@@ -33,7 +33,7 @@ from headworks.core.scheduling.fire_times import (
 )
 from headworks.core.scheduling.overlap import is_busy, is_replaced, outcome_of, overlap, with_requested_starts
 from headworks.core.supervision import service_hours
-from headworks.durations import duration_text
+from headworks.foundation.durations import duration_text
 from headworks.model.actions import (
     Decision,
     DropPrematureStarts,

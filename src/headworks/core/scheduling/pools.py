@@ -8,7 +8,7 @@ Slots and queue are derived from the stored instances; `State.pools` is only an 
 change to one instance touches at most one other, the next in the queue.
 
 Called by core/supervision/supervise.py (`has_turn`), core/draft.py (`note_change`) and core/apply_config.py
-(`counted`). `system/api/pools.py` reports the state.
+(`counted`). `system/views/pools.py` reports the state.
 """
 
 from __future__ import annotations

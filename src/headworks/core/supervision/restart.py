@@ -16,7 +16,7 @@ import zlib
 
 from msgspec import Struct
 
-from headworks.durations import span
+from headworks.foundation.durations import span
 from headworks.model.specs import Restart, UnitSpec
 from headworks.model.state import Exit, Instance, Now, Run, Start
 

@@ -18,7 +18,8 @@ Deployed units (`upgrade:`) have their own durations, measured from readiness, a
 `hw restart` and scheduled restarts use the same order, since the program itself may have changed. There a failure
 cancels the remaining restarts.
 
-Called by core/supervision/supervise.py, core/apply_config.py (`begin`) and system/api/units.py (`update_progress`).
+Called by core/supervision/supervise.py, core/apply_config.py (`begin`) and system/api/supervision/units.py
+(`update_progress`).
 """
 
 from __future__ import annotations

@@ -29,8 +29,8 @@ from typing import Literal
 from msgspec import Struct
 
 from headworks.errors import Refused
+from headworks.foundation.procfs import CGROUP_MOUNT, CGROUP_V2_HINT, has_cgroup_v2
 from headworks.host import systemd
-from headworks.procfs import CGROUP_MOUNT, CGROUP_V2_HINT, has_cgroup_v2
 
 CONTROLLERS = frozenset({"memory", "cpu", "pids"})
 KEEP = "keep"

@@ -17,7 +17,7 @@ from contextlib import suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from headworks import files
+from headworks.foundation import files
 
 OWNERS = ".headworks-owners"  # JSON: the container's UID and GID by relative path
 

@@ -18,13 +18,13 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Refused, Unavailable
+from headworks.foundation import files
+from headworks.foundation.timeline import timeline_of
 from headworks.home import Layout
 from headworks.host.containers.pins import read_pins, release_images, write_pins
 from headworks.host.containers.podman import Podman, run_tool, tool_environment
 from headworks.model.containers import ImageReference
-from headworks.timeline import timeline_of
 
 AUTH_SECRET = "registry-auth"
 PULL_TIMEOUT_S = 3600.0

@@ -12,9 +12,9 @@ import re
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
-from headworks import files
+from headworks.foundation import files
+from headworks.foundation.procfs import tcp_sockets
 from headworks.host.containers.podman import TOOL_PATH, require_tools
-from headworks.procfs import tcp_sockets
 
 TOOLS = ("slirp4netns", "ip", "nsenter")
 _ANNOTATION = "headworks.host-ports"

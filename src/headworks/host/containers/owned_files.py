@@ -14,8 +14,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from headworks import files
 from headworks.errors import Error, Refused
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.volumes.devices import run_tool
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from headworks import files
 from headworks.errors import Corrupt
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.specs import PlatformSpec, UnitSpec
 

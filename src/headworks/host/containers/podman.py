@@ -14,8 +14,8 @@ from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Refused, Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host import processes
 from headworks.host.cgroups.delegation import runtime_name
@@ -111,7 +111,7 @@ class Podman:
 
     def agent_command(self, *arguments: str) -> tuple[str, ...]:
         """Return the command that runs `file_agent.py` in the containers' user namespace."""
-        python = ("env", f"PYTHONPATH={Path(files.__file__).parents[1]}", sys.executable, "-P")
+        python = ("env", f"PYTHONPATH={Path(__file__).parents[3]}", sys.executable, "-P")
         return self.isolated("unshare", *python, "-m", "headworks.host.containers.file_agent", *arguments)
 
     def pid_file(self, run: str) -> Path:

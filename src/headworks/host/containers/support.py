@@ -9,11 +9,11 @@ import subprocess
 from collections.abc import Iterable
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Refused
+from headworks.foundation import files
+from headworks.foundation.procfs import has_cgroup_v2
 from headworks.host.cgroups.delegation import require_cgroups, runtime_name
 from headworks.host.containers.podman import TOOL_PATH, require_tools
-from headworks.procfs import has_cgroup_v2
 
 SUBORDINATE_IDS = 65536
 # Above the ranges that useradd and systemd-nspawn assign by default.

@@ -13,9 +13,9 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from headworks.foundation.procfs import Mount, mounts
 from headworks.host.cgroups.interface_files import read_fields, read_number, read_value
 from headworks.model.readings import LimitedResource, Memory
-from headworks.procfs import Mount, mounts
 
 UNLIMITED = 1 << 60  # cgroup v1 reports no limit as a huge number
 

@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Generic, NamedTuple, TypeVar
 
+from headworks.foundation.procfs import Mount, mount_of, mounts
 from headworks.model.readings import FileSystem
-from headworks.procfs import Mount, mount_of, mounts
 
 T = TypeVar("T")
 ANSWER_S = 1.0  # shared by all concurrent queries

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from headworks.errors import Refused, Unavailable
-from headworks.files import link
+from headworks.foundation.files import link
 from headworks.home import Layout
 from headworks.names import instance_of, is_instance, run_number, split_app, split_instance
 

@@ -17,8 +17,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from headworks import polling
 from headworks.errors import NotFound
+from headworks.foundation import polling
 from headworks.host.inotify import Inotify
 from headworks.host.output.files import (
     folder_of,

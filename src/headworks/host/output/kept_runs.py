@@ -3,7 +3,7 @@
 The file `kept/12.jsonl` in an instance's directory marks run #12 and holds its output as JSON lines, out of reach of
 `logs: {keep}` and the disk limit. `system/unit_data/reports.py` retains the reports of such runs.
 
-Written by `system/api/disk.py` and read by `reader.py`.
+Written by `system/api/monitoring/disk.py` and read by `reader.py`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
+from headworks.foundation import files
 from headworks.host.output.files import folder_of
 from headworks.host.output.lines import Line
 from headworks.names import instance_of, run_number

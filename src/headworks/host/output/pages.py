@@ -14,11 +14,11 @@ from pathlib import Path
 from msgspec import UNSET, Struct, UnsetType
 
 from headworks.errors import NotFound, Refused
+from headworks.foundation.redact import Redactor
 from headworks.host.output.files import folder_of
 from headworks.host.output.levels import LEVELS, LevelPattern
 from headworks.host.output.lines import Line, join_parts
 from headworks.host.output.reader import ForwardScan, LogQuery, ReadBudget
-from headworks.redact import Redactor
 from headworks.streams.log.journal_reader import JournalReader
 
 PART_LINES_MAX = 2000

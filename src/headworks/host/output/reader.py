@@ -26,6 +26,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from headworks.errors import NotFound
+from headworks.foundation.redact import MARK, Redactor
 from headworks.host.output.files import (
     STDERR,
     RawFile,
@@ -42,7 +43,6 @@ from headworks.host.output.lines import Line, decode_read, finds, join_parts, li
 from headworks.host.output.sparse_files import data_from
 from headworks.host.output.stream_order import in_turn
 from headworks.names import run_number
-from headworks.redact import MARK, Redactor
 from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.record_batch import HEADER_SIZE, BatchHeader, first_key, unpack
 from headworks.streams.log.recovery.inventory import POINT_NAME

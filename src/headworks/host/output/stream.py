@@ -5,7 +5,7 @@ A search through gigabytes, or a slow regular expression, must not block the sys
 length and a MessagePack list of lines. `null` marks the end of the existing lines. In follow mode, new lines come after
 it, with an empty list as a keepalive.
 
-The process exits when its stdin or stdout is closed. Started by `system/api/output.py`; the client is
+The process exits when its stdin or stdout is closed. Started by `system/api/history/output.py`; the client is
 `client/node_output.py`.
 """
 
@@ -20,15 +20,15 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import polling
 from headworks.errors import Corrupt
+from headworks.foundation import polling
+from headworks.foundation.redact import Redactor
 from headworks.host.output.follower import Follower
 from headworks.host.output.levels import LevelPattern
 from headworks.host.output.lines import Line
 from headworks.host.output.reader import LogQuery, read_logs
 from headworks.host.output.written import wait_for_output
 from headworks.names import on_node
-from headworks.redact import Redactor
 
 ALIVE_S = 5.0  # keepalive interval
 AWAITED_MAX = 100  # instances whose pending output is awaited

@@ -13,8 +13,8 @@ import os
 import shutil
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Conflict, Refused
+from headworks.foundation import files
 from headworks.home import Layout, apps_folder
 from headworks.host.releases.folders import keep_results, remove_tree
 

@@ -20,10 +20,10 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from headworks import polling
 from headworks.errors import Error, Refused
+from headworks.foundation import polling
+from headworks.foundation.redact import Redactor
 from headworks.host import processes
-from headworks.redact import Redactor
 
 LINE_BYTES_MAX = 8 * 1024  # a longer line is shown in parts
 LOG_BYTES_MAX = 8 * 1024**2  # then the log is rotated to `NAME.log.1`

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
+from headworks.foundation import files
 from headworks.host.releases.folders import AppFolder, remove_orphans
 from headworks.host.releases.sources import ENVIRONMENT, NOT_SOURCE
 

@@ -16,8 +16,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from headworks import files
 from headworks.errors import Refused
+from headworks.foundation import files
 from headworks.host.releases.build_records import NOWHERE, build_directory, read_notes, source_of
 from headworks.host.releases.folders import AppFolder
 from headworks.host.releases.shared_sources import is_kept

@@ -31,10 +31,10 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Refused
+from headworks.foundation import files
+from headworks.foundation.timeline import timeline_above
 from headworks.home import apps_folder
-from headworks.timeline import timeline_above
 
 ARCHIVE_ENDINGS = (".tar.gz", ".tgz", ".tar", ".zip")
 CHECKSUM, SIGNATURE, RESULT = ".sha256", ".sig", ".result"  # suffixes of the files next to an archive

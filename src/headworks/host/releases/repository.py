@@ -14,8 +14,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Error
+from headworks.foundation import files
 from headworks.host.releases.folders import AppFolder
 from headworks.model.conditions import Condition
 from headworks.model.escaping import escape

@@ -23,8 +23,8 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Refused
+from headworks.foundation import files
 from headworks.host.releases.folders import AppFolder
 
 RECORD = ".headworks-shared"

@@ -7,7 +7,7 @@
 A release directory cannot be sent instead: its build output is not relocatable, and programs may have changed its
 files.
 
-Written by `operations/releases/preparation.py` and served by `system/api/cluster_apps.py`.
+Written by `operations/releases/preparation.py` and served by `system/api/deployment/cluster_apps.py`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
+from headworks.foundation import files
 from headworks.host.containers import pins
 from headworks.host.releases.folders import AppFolder, remove_orphans
 from headworks.model.specs import PlatformSpec

@@ -27,13 +27,13 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Conflict, Corrupt, Refused
+from headworks.foundation import files
+from headworks.foundation.sizes import size
 from headworks.host import systemd
 from headworks.host.volumes.devices import LogicalVolume, LoopImage, run_tool
 from headworks.model.volumes import SIZE_BYTES_MAX, SIZE_BYTES_MIN, VolumeSpec, is_volume_name
 from headworks.names import short
-from headworks.sizes import size
 
 DEFAULT_ROOT = Path("/var/lib/headworks-volumes")
 RECORD = "allocation.json"

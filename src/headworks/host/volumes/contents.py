@@ -9,10 +9,10 @@ from contextlib import ExitStack, suppress
 from functools import cache
 from pathlib import Path
 
+from headworks.foundation.timeline import Moment
 from headworks.host.data_directories import LOST_AND_FOUND
 from headworks.host.disk_usage import BLOCK_BYTES
 from headworks.host.processes import all_pids
-from headworks.timeline import Moment
 
 
 def content_bytes(root: Path) -> int:

@@ -9,8 +9,8 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Refused
+from headworks.foundation import files
 
 TOOL_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 HEADROOM_BYTES = 256 * 10**6  # images leave this much of their file system free

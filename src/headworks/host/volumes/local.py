@@ -19,8 +19,9 @@ import shutil
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from headworks import files
 from headworks.errors import Corrupt, Refused, Unavailable
+from headworks.foundation import files
+from headworks.foundation.sizes import size
 from headworks.home import Layout
 from headworks.host.containers.owned_files import remove_tree
 from headworks.host.volumes.allocations import RECORD, AllocationRecord, read_allocation
@@ -30,7 +31,6 @@ from headworks.model.specs import UnitSpec
 from headworks.model.state import State
 from headworks.model.volumes import DATA_SUFFIX, SUFFIX, VolumeSpec, is_volume_name, volume_path
 from headworks.names import short
-from headworks.sizes import size
 
 APPLY = "sudo hw volume apply"
 MOVING = ".moving"

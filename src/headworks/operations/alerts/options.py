@@ -10,8 +10,8 @@ from urllib.parse import urlsplit
 
 from headworks.config.reading.text_files import read_text
 from headworks.errors import Refused
+from headworks.foundation.sockets import is_loopback
 from headworks.notifications.destinations import MAIL_PORTS, Encryption, MailServer
-from headworks.sockets import is_loopback
 
 HEADER = re.compile(r"([!#$%&'*+.^_`|~0-9A-Za-z-]+):[ \t]*([\x20-\x7e]*)")
 

@@ -17,9 +17,9 @@ import msgspec
 from headworks.client.find_home import name_of, shown_name
 from headworks.config.known_secrets import load_redactor
 from headworks.errors import Refused
+from headworks.foundation.redact import Redactor
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.notifications.message import SAMPLE, Alert, Record, alert_of, without_records
-from headworks.redact import Redactor
 
 
 def read_records() -> list[Record]:

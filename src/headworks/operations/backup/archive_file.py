@@ -10,8 +10,8 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import IO, Any, cast
 
-from headworks import files
 from headworks.errors import Error, Refused
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.service_data import record_backup
 from headworks.operations.backup.archive import Archive

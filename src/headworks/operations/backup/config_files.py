@@ -14,6 +14,7 @@ from pathlib import Path
 from headworks.config.env_files import env_files_of
 from headworks.config.reading.applied_from import applied_from
 from headworks.config.reading.variables import late_references
+from headworks.foundation.sizes import size
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec
 from headworks.model.state import State
@@ -21,7 +22,6 @@ from headworks.operations.backup.archive import Archive
 from headworks.operations.backup.instant import open_file
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.selection import TOPS
-from headworks.sizes import size
 
 CONFIG = f"{Layout.RESTORED}/config"
 FILE_BYTES_MAX = 16 << 20

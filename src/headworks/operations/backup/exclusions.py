@@ -23,7 +23,7 @@ from headworks.names import short
 from headworks.nodes import topic_location
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.selection import TOPS
-from headworks.system.nodes.store_location import read_store_location
+from headworks.system.nodes.store.store_location import read_store_location
 
 
 class Exclusions:

@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from headworks import files
 from headworks.config.recipes.pins import read_pins, write_pin
 from headworks.errors import Conflict, Error, NotFound, Refused
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
 from headworks.model.limits import NAME

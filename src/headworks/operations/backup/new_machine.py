@@ -13,11 +13,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from headworks import files
 from headworks.config.recipes.pins import Pin, PinnedPrograms, read_pins, write_pin
 from headworks.config.recipes.programs import find_on_machine, programs_of
 from headworks.config.recipes.versions import major
 from headworks.errors import Error, NotFound
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.names import short
 from headworks.operations.backup.config_files import CONFIG

@@ -13,8 +13,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from headworks import files
-from headworks.timeline import Moment
+from headworks.foundation import files
+from headworks.foundation.timeline import Moment
 
 ENDING, MARK = ".tar.gz", ".keep"
 _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z", re.ASCII)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from headworks.sizes import size
+from headworks.foundation.sizes import size
 
 FIRST_AFTER_S, INTERVAL_S_MAX = 3.0, 60.0
 

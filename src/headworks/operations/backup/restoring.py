@@ -24,8 +24,9 @@ from typing import Any
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Corrupt, Refused, Unavailable
+from headworks.foundation import files
+from headworks.foundation.sizes import size
 from headworks.home import Layout
 from headworks.host.releases.folders import keep_results
 from headworks.model.escaping import escape
@@ -35,7 +36,6 @@ from headworks.operations.backup.report import FALLBACK_SUFFIX, REPORT, Physical
 from headworks.operations.backup.scratch import remove_abandoned, scratch_directory
 from headworks.operations.backup.selection import TOPS, USER_TOPS
 from headworks.operations.backup.writing import SCHEMA
-from headworks.sizes import size
 
 DESCRIPTION_BYTES_MAX = 64 << 20
 ORIGIN = f"{Layout.RESTORED}/origin"  # the path of the home that was backed up

@@ -14,11 +14,11 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from headworks.errors import Corrupt
+from headworks.foundation.redact import Redactor
 from headworks.operations.archives import ParquetArchive
 from headworks.operations.charts.extraction import MISSING, QUALITY, Extract, column_at, extract
 from headworks.operations.charts.request import RECORD_TIME, Selection
 from headworks.operations.charts.topic_scan import GROUP_RECORDS, SAMPLES, decode_document
-from headworks.redact import Redactor
 
 _encode = msgspec.json.Encoder(decimal_format="number").encode
 

@@ -11,12 +11,12 @@ from typing import Any, NamedTuple
 import msgspec
 
 from headworks.client import Client
+from headworks.foundation.redact import Redactor
 from headworks.operations.charts.extraction import MISSING, Extract, column_at, extract
 from headworks.operations.charts.request import RECORD_TIME, ChartRequest, Selection
 from headworks.operations.topics.chunks import Chunk, chunks_of
 from headworks.operations.topics.connection import connected
 from headworks.operations.topics.records import partitions_of
-from headworks.redact import Redactor
 from headworks.streams.log.record_batch import Fields, Record
 from headworks.streams.record_fields import record_filter, redacted_record
 from headworks.streams.typed_records import decode_fields

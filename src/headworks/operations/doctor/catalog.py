@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from headworks.client import Answer
-from headworks.file_timeouts import in_time
+from headworks.foundation.file_timeouts import in_time
 from headworks.operations.doctor import (
     Check,
     CheckedPlatform,

@@ -13,12 +13,12 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any
 
-from headworks.durations import span
 from headworks.errors import Corrupt
+from headworks.foundation.durations import span
+from headworks.foundation.sizes import size
+from headworks.foundation.sockets import PATH_BYTES_MAX
 from headworks.home import Layout
 from headworks.operations.doctor import CheckedPlatform, Problem, Remark
-from headworks.sizes import size
-from headworks.sockets import PATH_BYTES_MAX
 
 FREE_BYTES_MIN = 256 * 1024 * 1024
 FREE_FILES_MIN = 1_000

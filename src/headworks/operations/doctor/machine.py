@@ -10,8 +10,8 @@ import tempfile
 import warnings
 from collections.abc import Iterator
 
+from headworks.foundation.sizes import size
 from headworks.operations.doctor import CheckedPlatform, Problem
-from headworks.sizes import size
 
 FILES_MIN = 4096
 PROCESSES_MIN = 1024

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 from headworks.client import name_of
 from headworks.errors import Error, NotFound
-from headworks.file_timeouts import each_in_time
+from headworks.foundation.file_timeouts import each_in_time
 from headworks.home import Layout
 from headworks.host.releases.defects import find_defect
 from headworks.host.releases.folders import AppFolder

@@ -13,11 +13,11 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from headworks import files
-from headworks.addresses import joined
 from headworks.client import Client
 from headworks.errors import Conflict, Denied, Error, Refused
 from headworks.exit_codes import Exit
+from headworks.foundation import files
+from headworks.foundation.addresses import joined
 from headworks.host import needrestart, sshd
 from headworks.host.port_owners import holder_of
 from headworks.host.systemd import SYSTEM_UNITS, set_enabled, systemctl

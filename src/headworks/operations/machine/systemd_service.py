@@ -24,9 +24,9 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from headworks import files
 from headworks.client.find_home import command, not_running, shown_name
 from headworks.errors import NotFound, Refused
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host import needrestart, systemd
 from headworks.host.accounts import acting_as, closed_code, login_name, user_of

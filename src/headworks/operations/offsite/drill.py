@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from headworks.errors import Corrupt, Error, NotFound, Unavailable
+from headworks.foundation.timeline import timeline_of
 from headworks.home import Layout
 from headworks.host.offsite_status import BackupStatus, DrillStatus, read_status, write_status
 from headworks.names import short
@@ -23,7 +24,6 @@ from headworks.operations.offsite.sandbox import can_serve, run_in_sandbox
 from headworks.operations.offsite.shipping import locked
 from headworks.store.sqlite.backup import integrity_problem
 from headworks.streams.log.recovery.damage_search import check_topics
-from headworks.timeline import timeline_of
 
 SCHEMA = "hw.drill/1"
 RETRY_S_MAX = 6 * 3600.0  # after a failed drill

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from headworks.errors import Corrupt, NotFound, Unavailable
+from headworks.foundation.sizes import size
 from headworks.operations.backup.archive import REFERENCES
 from headworks.operations.backup.progress import Progress
 from headworks.operations.backup.report import FALLBACK_SUFFIX
@@ -25,7 +26,6 @@ from headworks.operations.offsite.cut_archive import ANY_SIZE, DUMP_FILE, Refere
 from headworks.operations.offsite.restic import Restic
 from headworks.operations.offsite.shipping import CUT_FILE
 from headworks.operations.services.removal import delete
-from headworks.sizes import size
 
 
 def catalog_of(restic: Restic) -> Catalog:

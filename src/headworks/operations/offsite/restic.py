@@ -18,12 +18,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
-from headworks.durations import span
 from headworks.errors import Unavailable
+from headworks.foundation.durations import span
+from headworks.foundation.redact import Redactor
 from headworks.host.processes import is_running
 from headworks.operations.backup.archive import NO_OUTPUT, Dump
 from headworks.operations.backup.progress import Progress
-from headworks.redact import Redactor
 
 CONTACT_S_MAX = 45.0  # newer versions retry an unreachable store for 15 minutes
 STALL_S_MAX = 1800.0  # without progress; long enough to upload the last packs over a slow link

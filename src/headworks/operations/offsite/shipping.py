@@ -13,10 +13,11 @@ from typing import Any
 
 import msgspec
 
-from headworks import files
 from headworks.client import Client
 from headworks.client.boot import pid_of
 from headworks.errors import Conflict, Error, Unavailable
+from headworks.foundation import files
+from headworks.foundation.timeline import timeline_of
 from headworks.home import Layout
 from headworks.host.offsite_status import BackupStatus, read_status, write_status
 from headworks.host.service_data import record_backup
@@ -29,7 +30,6 @@ from headworks.operations.offsite.cut_archive import CutArchive
 from headworks.operations.offsite.kit import Offsite
 from headworks.operations.services.removal import delete
 from headworks.operations.services.replicated import await_local_members
-from headworks.timeline import timeline_of
 
 CUT_FILE = "cut.tar"
 SURVEY_S, PRUNE_S = 3600.0, 86400.0

@@ -16,7 +16,6 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.client import CHANGE_S, Answer, Client
 from headworks.client.find_home import shown_name
 from headworks.client.responses import Apps, InventoryList, NodeList, Releases, ReleaseShape, Upgrade
@@ -27,6 +26,7 @@ from headworks.config.reading.regular_files import read_regular_file
 from headworks.core.cluster.placement import matches
 from headworks.errors import Error, NotFound, Unavailable
 from headworks.exit_codes import Exit
+from headworks.foundation import files
 from headworks.host.containers.pins import read_pins
 from headworks.host.data_directories import abandoned_data
 from headworks.host.releases.build_records import copy_release

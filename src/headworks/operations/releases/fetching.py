@@ -1,7 +1,7 @@
 """Fetches a release from another node and prepares it locally, so that its units can move here at any time.
 
 The source must match the digest in the cluster store, and is then built and tested like any release. Boot starts this
-job for the system process (`system/nodes/release_fetch.py`). Its output goes to `runtime/deployments/APP/log`.
+job for the system process (`system/nodes/apps/release_fetch.py`). Its output goes to `runtime/deployments/APP/log`.
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ import msgspec
 
 from headworks.client import Client
 from headworks.config.deployed_app import PlatformContext
-from headworks.disk_space import DISK_FULL
 from headworks.errors import Denied, Error, NotFound, Unavailable
 from headworks.exit_codes import Exit
+from headworks.foundation.disk_space import DISK_FULL
+from headworks.foundation.sizes import size
 from headworks.home import Layout, apps_folder
 from headworks.host.releases.folders import SIGNATURE, AppFolder
 from headworks.host.releases.shared_sources import ARCHIVE, NOTE, SourceNote
@@ -38,7 +39,6 @@ from headworks.operations.releases.deployment import (
     releases_of,
 )
 from headworks.operations.releases.preparation import Source, prepare
-from headworks.sizes import size
 
 
 def fetch(listener: Listener, client: Client, task: FetchTask) -> None:

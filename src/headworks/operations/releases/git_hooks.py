@@ -24,12 +24,12 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.client import Client
 from headworks.client.find_home import command
 from headworks.client.responses import Apps
 from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
+from headworks.foundation import files
 from headworks.host.releases.folders import AppFolder, ReleaseFolder
 from headworks.model.limits import RELEASE
 from headworks.model.releases import Release

@@ -14,9 +14,9 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
-from headworks import files
 from headworks.client import Client
 from headworks.errors import NotFound, Refused
+from headworks.foundation import files
 from headworks.host.releases.folders import AppFolder
 from headworks.model.installations import Installation
 

@@ -32,9 +32,9 @@ from headworks.config.run_environment import own_programs, search_path
 from headworks.config.secret_files import SecretFiles
 from headworks.config.secrets import referenced_secrets
 from headworks.core.releases.upgrade_waves import needs
-from headworks.durations import span
 from headworks.errors import Corrupt, Error, NotFound, Refused
-from headworks.files import sync_file_system
+from headworks.foundation.durations import span
+from headworks.foundation.files import sync_file_system
 from headworks.host.accounts import login_name
 from headworks.host.containers.images import ImageStore
 from headworks.host.containers.pins import Pins, images_of, read_pins, with_pins, write_pins

@@ -20,11 +20,11 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from headworks import files
 from headworks.client import Client, name_of
 from headworks.client.responses import Request, Units
 from headworks.errors import Error, NotFound, Refused
 from headworks.exit_codes import Exit
+from headworks.foundation import files
 from headworks.host.releases.build_records import build_directory, read_notes, release_entries, source_of, write_notes
 from headworks.host.releases.defects import Defect, find_defect
 from headworks.host.releases.folders import AppFolder, ReleaseFolder, remove_atomically

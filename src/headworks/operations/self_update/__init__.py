@@ -6,5 +6,6 @@
     installed.py     switches to the code that pip has installed
     cluster.py       updates the nodes of a cluster
 
-`host/launcher.py` selects the version to run, and `system/nodes/version_convergence.py` finds nodes that lag behind.
+`host/launcher.py` selects the version to run, and `system/nodes/fleet/version_convergence.py` finds nodes that lag
+behind.
 """

@@ -23,13 +23,13 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.client import Answer, Client, Shape
 from headworks.client.responses import Apps, LogLines, NodeList, NodeShape, Units, Upgrade
 from headworks.client.waiting import retry_unavailable
-from headworks.control_characters import one_line
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.exit_codes import Exit
+from headworks.foundation import files
+from headworks.foundation.control_characters import one_line
 from headworks.host.procedures import UPDATE, UPDATE_APP, Record, UpdateTarget, journal_file, read_record, target_file
 from headworks.model.fleet import is_canary
 from headworks.names import EVERY
@@ -99,7 +99,7 @@ def abort_update(client: Client, show: Progress) -> None:
 
 
 def catch_up(listener: Listener, client: Client, *names: str) -> int:
-    """The job that `system/nodes/version_convergence.py` starts."""
+    """The job that `system/nodes/fleet/version_convergence.py` starts."""
     return update_nodes(client, "", names, UpdateOptions(), listener.step)[1]
 
 

@@ -15,8 +15,8 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Error, NotFound, Refused
+from headworks.foundation import files
 from headworks.host.releases.build_commands import BuildContext, BuildLog, run_command
 from headworks.host.releases.folders import AppFolder, ReleaseFolder
 from headworks.host.unit_python import MADE_BY_UPGRADE

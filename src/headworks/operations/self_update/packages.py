@@ -21,8 +21,8 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from headworks import files
 from headworks.errors import Refused
+from headworks.foundation import files
 from headworks.host.empty_files import was_emptied
 from headworks.model.releases import OF_PLATFORM
 

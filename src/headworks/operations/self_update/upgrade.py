@@ -18,8 +18,8 @@ import msgspec
 
 from headworks.client import Answer
 from headworks.client.find_home import label, not_running
-from headworks.durations import span
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
+from headworks.foundation.durations import span
 from headworks.home import Layout
 from headworks.host import launcher
 from headworks.host.accounts import login_name

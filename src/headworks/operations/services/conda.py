@@ -19,10 +19,10 @@ from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
-from headworks import files
 from headworks.config.recipes.architecture import SUBDIRS, architecture
 from headworks.errors import Refused, Unavailable
-from headworks.sizes import size
+from headworks.foundation import files
+from headworks.foundation.sizes import size
 
 SOURCE_VARIABLE = "HEADWORKS_PACKAGES"
 DEFAULT_CHANNEL = "https://conda.anaconda.org/conda-forge"

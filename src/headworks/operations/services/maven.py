@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from http.client import HTTPException
 from pathlib import Path
 
-from headworks import files
 from headworks.config.recipes.jars import Jar
 from headworks.errors import Unavailable
+from headworks.foundation import files
+from headworks.foundation.sizes import size
 from headworks.operations.services import conda
-from headworks.sizes import size
 
 SOURCE_VARIABLE = "HEADWORKS_MAVEN"
 CENTRAL = "https://repo.maven.apache.org/maven2"

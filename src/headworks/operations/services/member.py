@@ -15,12 +15,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from headworks import files
 from headworks.config import Checks, ConfigError, load
 from headworks.config.recipes.definitions import read_definitions, write_record
 from headworks.config.recipes.pins import read_pins
 from headworks.config.recipes.provisioning import provision
 from headworks.errors import Error
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.service_data import OLD_DATA_INFIX, data_root
 from headworks.model.replication import Definition, ReplicaMember

@@ -13,10 +13,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from headworks import files
 from headworks.config.recipes.pins import PREFIX_FILE, PinnedPrograms
 from headworks.config.recipes.programs import download_alternative
 from headworks.errors import Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.operations.services import maven
 from headworks.operations.services.conda import SOURCE_VARIABLE, CondaChannel, Progress, configured_source

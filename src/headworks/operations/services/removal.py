@@ -6,9 +6,9 @@ import shutil
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from headworks import files
 from headworks.config.recipes.pins import PREFIX_FILE, PinnedPrograms, read_pins
 from headworks.errors import Refused
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.containers.owned_files import remove_tree
 from headworks.host.data_directories import LOST_AND_FOUND

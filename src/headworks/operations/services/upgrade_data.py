@@ -13,10 +13,11 @@ import subprocess
 from pathlib import Path
 from typing import Literal
 
-from headworks import files
 from headworks.config.recipes.pins import Pin
 from headworks.config.recipes.versions import major
 from headworks.errors import Error, Refused
+from headworks.foundation import files
+from headworks.foundation.sizes import size
 from headworks.host.data_directories import DataDirectory
 from headworks.host.procedures import Record
 from headworks.host.service_data import OLD_DATA_INFIX
@@ -24,7 +25,6 @@ from headworks.host.volumes.contents import content_bytes
 from headworks.host.volumes.local import APPLY, LocalVolume, volumes_of
 from headworks.model.specs import PlatformSpec
 from headworks.operations.services.removal import delete
-from headworks.sizes import size
 from headworks.system.runs.data_hooks import published_installation, run_unit_hook
 
 Method = Literal["restart", "dump", "copy"]

@@ -4,7 +4,7 @@ Every query fetches the records that it needs, so the broker checks permissions 
 cheap; only unpacking and converting are worth caching. Chunks end at fixed offsets, so appends and retention change
 only the first and last chunk of a partition.
 
-Read next: `cli/query/conversion.py`, `operations/charts/topic_scan.py`.
+Read next: `operations/query/conversion.py`, `operations/charts/topic_scan.py`.
 """
 
 from __future__ import annotations

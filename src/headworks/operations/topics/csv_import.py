@@ -22,16 +22,16 @@ from headworks.connectors.csv_files.columns import Column, resolve_types
 from headworks.connectors.csv_files.decoding import FALLBACK, detect_encoding
 from headworks.connectors.csv_files.layout import CsvOptions, detect_layout
 from headworks.connectors.fields import TIMESTAMPTZ
-from headworks.control_characters import spelled
 from headworks.errors import Refused
+from headworks.foundation.control_characters import spelled
+from headworks.foundation.sizes import many
 from headworks.model.device_values import parse_zone
 from headworks.model.field_types import TEXT
 from headworks.model.specs import DEFAULT_RETENTION_S, TopicSpec
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.listener import Reporter
 from headworks.operations.topics.records import parse_headers, writable_topic
-from headworks.sizes import many
-from headworks.stage.fields import Interpreter
+from headworks.stage.transforms.fields import Interpreter
 from headworks.streams.client import dead_letters
 from headworks.streams.client.conversion import ReadRecords
 from headworks.streams.client.interface import KafkaClient

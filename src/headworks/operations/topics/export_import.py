@@ -32,10 +32,10 @@ import google_crc32c
 import msgspec
 
 from headworks.errors import Conflict, Corrupt, Refused, Unavailable
-from headworks.files import replace, sync_tree
+from headworks.foundation.files import replace, sync_tree
+from headworks.foundation.sizes import many
 from headworks.operations.listener import Reporter
 from headworks.operations.topics.records import partitions_of
-from headworks.sizes import many
 from headworks.streams.client import topics
 from headworks.streams.client.interface import END, START, KafkaClient, StoredBatch, TopicPartition
 from headworks.streams.log.producer_state import TRANSACTIONAL

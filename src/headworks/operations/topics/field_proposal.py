@@ -14,7 +14,7 @@ from typing import Any
 from headworks.connectors.fields import ARRIVAL, field_type
 from headworks.errors import Refused
 from headworks.model.device_values import is_placeholder, number_or_text, parse_time
-from headworks.stage.payloads import Document, documents
+from headworks.stage.transforms.payloads import Document, documents
 from headworks.streams.log.record_batch import Record
 
 PROPOSED_MAX = 40

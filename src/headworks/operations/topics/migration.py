@@ -1,7 +1,7 @@
 """`hw topic migrate`: checks, pauses the topics, copies them, and switches the cluster to Kafka.
 
 Before the commit, an interruption resumes the embedded broker and the next attempt starts over. After it, the nodes
-switch without the command. Read next: `streams/hosted/migration.py`, `system/nodes/hosted_topics.py`.
+switch without the command. Read next: `streams/hosted/migration.py`, `system/nodes/topics/hosted_topics.py`.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from headworks.config.recipes.definitions import read_definitions
 from headworks.config.recipes.pins import admin_secret
 from headworks.config.secrets import read_secret
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
+from headworks.foundation.sizes import size
 from headworks.home import Layout
 from headworks.host.procedures import Record, journal_file
 from headworks.model.replication import Definition, ReplicaMember
@@ -30,7 +31,6 @@ from headworks.nodes.topic_location import HostedKafka
 from headworks.operations.procedures import Procedure, Progress, await_request
 from headworks.operations.services import replicated
 from headworks.operations.services.removal import exclusive_change
-from headworks.sizes import size
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.client.retry import persist

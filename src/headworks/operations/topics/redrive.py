@@ -16,10 +16,10 @@ from itertools import chain, islice
 from typing import NamedTuple
 
 from headworks.errors import Refused, Unavailable
+from headworks.foundation.sizes import many
 from headworks.model.stages import stage_of_group
 from headworks.operations.topics.records import follow_records, partitions_of
-from headworks.sizes import many
-from headworks.stage import notes
+from headworks.stage.kafka import notes
 from headworks.streams.client import dead_letters
 from headworks.streams.client.dead_letter_backlog import first_pending
 from headworks.streams.client.dead_letter_topics import AFTER_REFUSAL

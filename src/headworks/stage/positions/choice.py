@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from headworks.stage import notes
 from headworks.stage.interface import Position
+from headworks.stage.kafka import notes
 from headworks.stage.positions.claims import Claim, Slot
 from headworks.stage.positions.writer import BrokerEpoch, SourceTopic, Writer
 

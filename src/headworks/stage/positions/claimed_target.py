@@ -15,9 +15,11 @@ from headworks.connectors.table import SOURCES, TARGETS
 from headworks.errors import Conflict, Unavailable
 from headworks.model.stage_home import StageHome
 from headworks.names import short
-from headworks.stage import memory, notes
-from headworks.stage.chain_state import id_of
+from headworks.stage import memory
 from headworks.stage.interface import Position, Target
+from headworks.stage.kafka import notes
+from headworks.stage.kafka.chain_state import id_of
+from headworks.stage.kafka.topics import RENEW_S
 from headworks.stage.positions.choice import (
     Choice,
     check_history,
@@ -31,7 +33,6 @@ from headworks.stage.positions.claims import TAG, Claim, Slot, SlotStore, digest
 from headworks.stage.positions.topic_slots import committed_positions
 from headworks.stage.positions.writer import Writer, WriterProbe, fetch_home
 from headworks.stage.route import Route
-from headworks.stage.topics import RENEW_S
 from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record
 from headworks.unit.topics import Topics

@@ -7,10 +7,10 @@ import re
 from contextlib import closing
 
 from headworks.model.stage_home import plain_location
+from headworks.stage.databases.sqlite import SqliteDatabase
 from headworks.stage.positions.table_slots import TableSlots
 from headworks.stage.positions.writer import Location
 from headworks.stage.route import Route
-from headworks.stage.sqlite import SqliteDatabase
 
 _LOCAL_HOST = re.compile(r"(localhost|127[.\d]+|\[::1\]|%2f[^/]*|\.)?(:\d+)?(/.*)?", re.IGNORECASE)
 _REMOTE_OPTION = re.compile(r"[?&]host(addr)?=(?!/|%2f|localhost|127\.|::1)", re.IGNORECASE)
@@ -24,7 +24,7 @@ def locate_sqlite(route: Route) -> Location:
 
 def locate_postgresql(route: Route) -> Location:
     """A database is identified by its name and the system identifier, which physical replicas share."""
-    from headworks.stage.postgresql import PostgresqlDatabase
+    from headworks.stage.databases.postgresql import PostgresqlDatabase
 
     url = route.source.place
     identity = plain_location(route.source)
@@ -44,6 +44,6 @@ def sqlite_slots(route: Route) -> TableSlots:
 
 def postgresql_slots(route: Route) -> TableSlots:
     """The slots of a PostgreSQL target."""
-    from headworks.stage.postgresql import PostgresqlDatabase
+    from headworks.stage.databases.postgresql import PostgresqlDatabase
 
     return TableSlots(PostgresqlDatabase(route.target.place), route)

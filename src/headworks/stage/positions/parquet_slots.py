@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Unavailable
+from headworks.foundation import files
 from headworks.model.stages import stage_of_group
-from headworks.stage.parquet import ParquetTarget, file_prefix
+from headworks.stage.archives.parquet import ParquetTarget, file_prefix
 from headworks.stage.positions.claims import TAG, Slot
 from headworks.stage.route import Route
 

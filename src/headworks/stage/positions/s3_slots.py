@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from headworks.model.stages import stage_of_group
-from headworks.stage.bucket import Bucket
-from headworks.stage.parquet import file_prefix
-from headworks.stage.parquet_s3 import STATE, S3Target
+from headworks.stage.archives.bucket import Bucket
+from headworks.stage.archives.parquet import file_prefix
+from headworks.stage.archives.parquet_s3 import STATE, S3Target
 from headworks.stage.positions.claims import TAG, Slot
 from headworks.stage.route import Route
 

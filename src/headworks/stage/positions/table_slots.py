@@ -6,11 +6,11 @@ import os
 
 from headworks.model.stage_home import plain_table
 from headworks.model.stages import Address, stage_of_group
-from headworks.stage.database import Database
+from headworks.stage.databases.database import Database
+from headworks.stage.databases.table_positions import POSITIONS, create_positions
 from headworks.stage.interface import Position
 from headworks.stage.positions.claims import Slot
 from headworks.stage.route import Route
-from headworks.stage.table_positions import POSITIONS, create_positions
 
 CLAIM = -2
 _CLAIM_LOCK = 2**31 - 1  # advisory locks are numbered by partition, without a sign

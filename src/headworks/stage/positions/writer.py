@@ -12,16 +12,16 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from headworks import files
 from headworks.connectors.table import SOURCES
 from headworks.errors import Unavailable
+from headworks.foundation import files
 from headworks.model.stage_home import StageHome, plain_location, plain_table
 from headworks.model.stages import Address, stage_of_group
-from headworks.stage import notes
-from headworks.stage.chain_state import id_of
+from headworks.stage.kafka import notes
+from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.positions.claims import Claim, digest
 from headworks.stage.route import Route
-from headworks.stage.upstream import upstream_of
+from headworks.stage.windowing.upstream import upstream_of
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.epochs import EPOCHS_MAX

@@ -21,9 +21,9 @@ from urllib.parse import parse_qsl, unquote
 
 from msgspec import Struct
 
-from headworks.addresses import joined
-from headworks.client_tls import FILE_OPTIONS, ClientTls
 from headworks.errors import Refused
+from headworks.foundation.addresses import joined
+from headworks.foundation.client_tls import FILE_OPTIONS, ClientTls
 
 SCHEME = "etcd://"
 PORT = 2379

@@ -19,8 +19,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from headworks.durations import backoff_s
 from headworks.errors import Denied, Unavailable
+from headworks.foundation.durations import backoff_s
 from headworks.store.errors import Compacted, TooLarge
 from headworks.store.etcd.gateway import Gateway
 from headworks.store.etcd.identity import is_same, token_of

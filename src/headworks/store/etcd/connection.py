@@ -12,7 +12,7 @@ import ssl
 from collections.abc import AsyncGenerator
 
 from headworks.errors import Unavailable
-from headworks.http_client import ANSWER_BYTES_MAX, is_chunked, receive_chunks, receive_head, request_head
+from headworks.foundation.http_client import ANSWER_BYTES_MAX, is_chunked, receive_chunks, receive_head, request_head
 from headworks.store.errors import TooLarge
 from headworks.store.etcd.address import EtcdMember
 

@@ -19,8 +19,8 @@ from typing import TypeVar
 
 import msgspec
 
-from headworks.client_tls import reason_of
 from headworks.errors import Denied, Error, Unavailable
+from headworks.foundation.client_tls import reason_of
 from headworks.store.errors import NotSent, Unknown
 from headworks.store.etcd.address import EtcdAddress, EtcdMember
 from headworks.store.etcd.connection import EtcdConnection

@@ -20,8 +20,8 @@ import random
 from collections import deque
 from contextlib import aclosing
 
-from headworks.durations import backoff_s
 from headworks.errors import Error
+from headworks.foundation.durations import backoff_s
 from headworks.store.errors import Compacted, HistoryLost
 from headworks.store.etcd.changes import SILENCE_S, changes
 from headworks.store.etcd.gateway import Gateway

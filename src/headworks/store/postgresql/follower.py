@@ -20,8 +20,8 @@ from contextlib import aclosing
 from functools import partial
 from typing import NamedTuple
 
-from headworks.durations import backoff_s
 from headworks.errors import Error, Unavailable
+from headworks.foundation.durations import backoff_s
 from headworks.store.errors import HistoryLost
 from headworks.store.postgresql.connections import Connections
 from headworks.store.postgresql.reader import PLACE, TableReader

@@ -4,7 +4,8 @@ The store owns the space that it needs, so no other program can take it:
 * The database keeps free pages, its *headroom*. On a full disk it may not grow, so that every checkpoint succeeds, and
   history is dropped whenever the headroom runs low.
 * The write-ahead log is preallocated. On a full disk it is checkpointed after each commit, and thus reused.
-* SQLite deletes that log and its index on closing. On a full disk they come from the reserve (`disk_reserve.py`).
+* SQLite deletes that log and its index on closing. On a full disk they come from the reserve
+  (`foundation/disk_reserve.py`).
 
 `FileSpace` belongs to the writer thread.
 """
@@ -16,8 +17,8 @@ import sqlite3
 from contextlib import suppress
 from pathlib import Path
 
-from headworks import disk_reserve
-from headworks.disk_space import disk_space, is_full
+from headworks.foundation import disk_reserve
+from headworks.foundation.disk_space import disk_space, is_full
 from headworks.store.sqlite.tables import Tables, opened
 
 CHECKPOINT_BYTES = 8 << 20

@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 from headworks.errors import Refused, Unavailable
-from headworks.procfs import mounts
+from headworks.foundation.procfs import mounts
 
 TRY_EVERY_S = 0.02
 NETWORK_KINDS = ("nfs", "cifs", "smb", "fuse.sshfs", "fuse.glusterfs", "9p", "afs", "ceph", "lustre")

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from headworks import files
+from headworks.foundation import files
 from headworks.store.types import Token
 from headworks.streams.log.segment import boot_id
 

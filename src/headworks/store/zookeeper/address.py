@@ -22,9 +22,9 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from kazoo.security import make_acl
 from msgspec import Struct
 
-from headworks.client_tls import FILE_OPTIONS, ClientTls
 from headworks.deprecations import TLS_OPTIONS
 from headworks.errors import Refused
+from headworks.foundation.client_tls import FILE_OPTIONS, ClientTls
 
 SCHEME = "zookeeper://"
 SETTINGS = {"tls", "check_host", "auth", *FILE_OPTIONS}

@@ -46,9 +46,9 @@ from kazoo.retry import KazooRetry
 from kazoo.security import OPEN_ACL_UNSAFE, Permissions
 from msgspec import Struct
 
-from headworks import polling
-from headworks.client_tls import reason_of
 from headworks.errors import Denied, Error, Refused, Unavailable
+from headworks.foundation import polling
+from headworks.foundation.client_tls import reason_of
 from headworks.store.zookeeper.address import ZookeeperAddress
 
 SESSION_S = 6.0  # the server minimum is two ticks, usually of two seconds each

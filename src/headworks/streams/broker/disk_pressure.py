@@ -3,7 +3,7 @@
 When space is low, records that all declared readers have consumed are deleted, oldest first. Unread records are never
 deleted. If they fill the disk, their partitions refuse writes while there is still room for readers to commit offsets.
 
-Thresholds: `disk_space.py`. Topics with an explicit retention or without a declared reader are left alone.
+Thresholds: `foundation/disk_space.py`. Topics with an explicit retention or without a declared reader are left alone.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from headworks.disk_space import DiskSpace, disk_space
 from headworks.errors import Error
+from headworks.foundation.disk_space import DiskSpace, disk_space
 from headworks.home import Layout
 from headworks.streams.broker.reader_positions import ReaderPositions, topic_of
 from headworks.streams.broker.reader_retention import ReaderRetention

@@ -14,8 +14,8 @@ from contextlib import suppress
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Error
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.streams.epochs import Epoch, restore_id, with_new_epoch
 from headworks.streams.log.log import Log

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from headworks.errors import Error
+from headworks.foundation.timeline import timeline_of
 from headworks.model.stages import is_position, target_of_group
 from headworks.streams.broker.coordinator import stored_records
 from headworks.streams.broker.coordinator.described_group import described
@@ -53,7 +54,6 @@ from headworks.streams.protocol.groups import (
 )
 from headworks.streams.protocol.topics import OPERATIONS_OF_GROUPS
 from headworks.streams.protocol.transactions import TxnOffsetCommit
-from headworks.timeline import timeline_of
 
 METADATA_BYTES_MAX = 4096
 RETENTION_MS = 7 * 24 * 3600 * 1000  # of an unused group without offsets, or beyond `GROUPS_MAX`

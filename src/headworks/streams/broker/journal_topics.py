@@ -15,8 +15,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from headworks import files
 from headworks.errors import Error
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.streams.log.segment import base_offsets
 

@@ -14,11 +14,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from headworks.errors import Error, Unavailable
+from headworks.foundation.timeline import Moment, timeline_of
 from headworks.streams.broker.problem_reports import ProblemReports
 from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.log.compaction_jobs import MaintenanceJob
 from headworks.streams.log.log import Log
-from headworks.timeline import Moment, timeline_of
 
 EVERY_MS, BETWEEN_MS = 5000, 250  # between rounds, and within one when there are many partitions
 SWITCH_S = 0.0001  # bounds the loop's wait for the GIL after each system call; the default 5 ms adds up to 70

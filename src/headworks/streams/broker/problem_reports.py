@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from headworks.files import lines_of, replace
+from headworks.foundation.files import lines_of, replace
 from headworks.home import Layout
 from headworks.streams.address import folder_lock
 from headworks.streams.log.open_files import SpareDescriptors

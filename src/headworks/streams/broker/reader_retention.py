@@ -16,8 +16,9 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from headworks import files
 from headworks.errors import Error
+from headworks.foundation import files
+from headworks.foundation.timeline import Moment
 from headworks.home import Layout
 from headworks.model.stages import stage_of_group
 from headworks.streams.broker.group_coordinator import GroupCoordinator
@@ -27,7 +28,6 @@ from headworks.streams.log.log import Log
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.retention import Readers, count_records, segment_age_ms, segments_from
 from headworks.streams.retention_report import RISK_SHARE, Loss, RetentionReport, Risk, read_report
-from headworks.timeline import Moment
 
 LOSSES_MAX = 1000  # (group, topic) pairs; the least recently reported are evicted first
 RISK_BATCHES_MAX = 10  # enough to tell unread records from trailing transaction markers

@@ -22,6 +22,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from headworks.errors import Error, NotFound, Refused
+from headworks.foundation.timeline import timeline_of
 from headworks.streams.broker.coordinator.transaction import PREPARED, PendingOffset, Transaction, TransactionState
 from headworks.streams.broker.group_coordinator import GroupCoordinator
 from headworks.streams.broker.one_phase_commit import OnePhaseCommits
@@ -43,7 +44,6 @@ from headworks.streams.protocol.transactions import (
     InitProducerId,
     TxnOffsetCommit,
 )
-from headworks.timeline import timeline_of
 
 RETRY_MS = 1000
 LOOK_EVERY_MS = 1000

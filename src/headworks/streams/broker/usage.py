@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
+from headworks.foundation import files
 from headworks.home import Layout
 
 

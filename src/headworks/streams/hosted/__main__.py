@@ -9,8 +9,8 @@ import os
 import sys
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Error
+from headworks.foundation import files
 from headworks.streams.hosted import accounts, membership, metadata_log
 from headworks.streams.hosted.admin import BrokerAdmin
 

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from uuid import UUID
 
-from headworks import files
 from headworks.errors import Corrupt
+from headworks.foundation import files
 from headworks.streams.hosted.quorum import Listener, VotersRecord
 from headworks.streams.log.record_batch import HEADER_SIZE, BatchHeader, Record, fault, pack, read_header, seal, unpack
 from headworks.streams.protocol.fields import encode

@@ -21,8 +21,8 @@ from uuid import UUID
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Conflict, Corrupt, NotFound, Refused, Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.streams import address
 from headworks.streams.broker.broker import Broker

@@ -1,4 +1,4 @@
-"""SCRAM users and their ACLs in Apache Kafka. Used by `system/nodes/edge_kafka.py`."""
+"""SCRAM users and their ACLs in Apache Kafka. Used by `system/nodes/edge/edge_kafka.py`."""
 
 from __future__ import annotations
 

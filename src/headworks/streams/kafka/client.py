@@ -37,8 +37,8 @@ from confluent_kafka.admin import (
     OffsetSpec,
 )
 
-from headworks.addresses import joined
 from headworks.errors import Conflict, Denied, Error, NotFound, Unavailable
+from headworks.foundation.addresses import joined
 from headworks.streams.client.interface import (
     END,
     HIGH_WATERMARK,

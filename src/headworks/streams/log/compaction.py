@@ -23,10 +23,10 @@ import google_crc32c
 from msgspec import Struct, field
 
 from headworks.errors import Refused
+from headworks.foundation.timeline import Moment
 from headworks.streams.log.producer_state import CONTROL, TRANSACTIONAL, AbortedTransaction
 from headworks.streams.log.record_batch import HEADER_SIZE, BatchHeader, Record, pack_at, unpack
 from headworks.streams.log.transaction_marker import read_end_marker
-from headworks.timeline import Moment
 
 DELETE_HORIZON = 0x40
 _CODEC = 0x07

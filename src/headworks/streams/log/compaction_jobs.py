@@ -14,13 +14,13 @@ from pathlib import Path
 from typing import Protocol
 
 from headworks.errors import Corrupt, Unavailable
+from headworks.foundation.timeline import Moment
 from headworks.streams.log.compaction import CompactionRules, is_dirty_enough
 from headworks.streams.log.log_cleaner import CleanableSegment, LogCleaner
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.producer_state import AbortedTransaction
 from headworks.streams.log.retention import segment_age_ms
 from headworks.streams.log.topic_settings import LONG_MAX
-from headworks.timeline import Moment
 
 RIPE_BYTES, RIPE_MS = 256 * 1024, 3600 * 1000  # below both, the active segment is not rolled for compaction
 

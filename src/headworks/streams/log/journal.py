@@ -30,6 +30,7 @@ from typing import NoReturn
 from msgspec import Struct
 
 from headworks.errors import Conflict, Refused, Unavailable
+from headworks.foundation.timeline import Moment, timeline_above
 from headworks.streams.log import index
 from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.open_files import exhausted, exhaustion_reported, is_exhausted
@@ -51,7 +52,6 @@ from headworks.streams.log.segment import (
     size_of,
     sync_folder,
 )
-from headworks.timeline import Moment, timeline_above
 
 
 class Keep(Struct, frozen=True):

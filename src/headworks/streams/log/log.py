@@ -31,9 +31,10 @@ from uuid import NAMESPACE_URL, UUID, uuid4, uuid5
 
 from msgspec.structs import replace
 
-from headworks import files
-from headworks.disk_space import disk_space
 from headworks.errors import Conflict, Corrupt, Denied, Error, NotFound, Refused, Unavailable
+from headworks.foundation import files
+from headworks.foundation.disk_space import disk_space
+from headworks.foundation.timeline import Moment
 from headworks.home import Layout
 from headworks.streams.log import topic_metadata
 from headworks.streams.log.compaction_jobs import MaintenanceJob, due_compaction
@@ -51,7 +52,6 @@ from headworks.streams.log.segment import base_offsets, sync_folder
 from headworks.streams.log.sync_threads import SyncThreads
 from headworks.streams.log.topic_metadata import Topic
 from headworks.streams.log.topic_settings import SEGMENT_BYTES_MIN, TopicSettings, settings_of
-from headworks.timeline import Moment
 
 Call = Callable[[], None]
 Guard = Callable[[str, bool], bool]  # (topic name, written by the platform) -> whether access is allowed

@@ -20,7 +20,7 @@ from typing import IO, NamedTuple
 from msgspec import Struct, field
 
 from headworks.errors import Refused
-from headworks.files import replace
+from headworks.foundation.files import replace
 from headworks.streams.log import index
 from headworks.streams.log.compaction import BatchCleaner, CompactionRules
 from headworks.streams.log.producer_state import CONTROL

@@ -19,9 +19,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from headworks import disk_reserve
-from headworks.disk_space import DISK_FULL
-from headworks.files import replace
+from headworks.foundation import disk_reserve
+from headworks.foundation.disk_space import DISK_FULL
+from headworks.foundation.files import replace
 from headworks.streams.log.producer_state import CONTROL, LogPosition, ProducerStates
 from headworks.streams.log.record_batch import BatchHeader
 from headworks.streams.log.recovery.inventory import SCHEMA, START_NAME, STATE_NAME, Inventory

@@ -20,8 +20,8 @@ from collections.abc import Collection, Iterator
 from typing import Any, NamedTuple
 
 from headworks.errors import Refused
+from headworks.foundation.timeline import Moment
 from headworks.streams.log.record_batch import BatchHeader
-from headworks.timeline import Moment
 
 BATCHES_KEPT = 5
 EXPIRES_MS = 24 * 3600 * 1000

@@ -18,9 +18,9 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from headworks import files
-from headworks.disk_space import disk_space
 from headworks.errors import Unavailable
+from headworks.foundation import files
+from headworks.foundation.disk_space import disk_space
 from headworks.home import Layout
 from headworks.streams.log.open_files import open_file
 from headworks.streams.log.partition_sync import LogEnd, PartitionSync

@@ -1,7 +1,7 @@
 """Retention, which deletes the oldest segments of a partition once they exceed its time or size limit.
 
 The active segment is never deleted, so it is rolled when it is due; otherwise an idle partition would keep old records
-indefinitely. Ages ignore clock steps (`timeline.py`). Called by `log.py`. Read next: `compaction_jobs.py`.
+indefinitely. Ages ignore clock steps (`foundation/timeline.py`). Called by `log.py`. Read next: `compaction_jobs.py`.
 """
 
 from __future__ import annotations
@@ -9,11 +9,11 @@ from __future__ import annotations
 from bisect import bisect_right
 from itertools import islice
 
-from headworks.durations import CLOCK_UNSET_BEFORE
+from headworks.foundation.durations import CLOCK_UNSET_BEFORE
+from headworks.foundation.timeline import Moment
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.producer_state import CONTROL, TRANSACTIONAL
 from headworks.streams.log.segments import ANY
-from headworks.timeline import Moment
 
 GRACE_MS = 5 * 60 * 1000  # records that were already old when written stay this long, or `retention.ms` if shorter
 COUNTED_BATCHES_MAX = 10_000  # beyond these, every offset counts as a record

@@ -16,8 +16,8 @@ from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar, cast
 
-from headworks import procfs
-from headworks.files import replace, replacing
+from headworks.foundation import procfs
+from headworks.foundation.files import replace, replacing
 from headworks.streams.log import index
 from headworks.streams.log.open_files import open_file
 from headworks.streams.log.record_batch import BatchHeader, Buffer

@@ -18,8 +18,8 @@ from uuid import UUID, uuid4
 
 from msgspec import Struct, field
 
-from headworks import disk_reserve
 from headworks.errors import Corrupt, Refused
+from headworks.foundation import disk_reserve
 from headworks.streams.log.segment import path_of, sync_folder
 from headworks.streams.log.topic_settings import TopicSettings, settings_of
 

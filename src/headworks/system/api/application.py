@@ -5,7 +5,8 @@ sent and can be tracked by its ID. Only the platform's user and root have access
 credentials. Other nodes authenticate with certificates and can reach a subset (`for_nodes`).
 
 Each module in this package is named after a resource and declares its endpoints (`endpoints.py`): `GET /v1/units` is in
-`units.py`, and the unit-facing `GET /v1/self/values` is in `values.py`. `transport/server.py` serves the socket.
+`supervision/units.py`, and the unit-facing `GET /v1/self/values` is in `data/values.py`. `transport/server.py` serves
+the socket.
 """
 
 from __future__ import annotations
@@ -19,14 +20,17 @@ from starlette.responses import Response
 from starlette.routing import Route, WebSocketRoute
 
 from headworks.errors import Denied, Error, NotFound, Refused
-from headworks.http_client import has_two_lengths
-from headworks.http_server import error_response, json_response
+from headworks.foundation.http_client import has_two_lengths
+from headworks.foundation.http_server import error_response, json_response
 from headworks.nodes.calls import NO_MEMBER, STORE_PATH, TUNNEL_PATH
 from headworks.nodes.identity import edge_denied
-from headworks.system.api import all_nodes, channel, live, node_responses, served_store
+from headworks.system.api.cluster import served_store
 from headworks.system.api.context import ApiContext
+from headworks.system.api.data import channel
 from headworks.system.api.endpoints import Endpoint, Http, endpoints
+from headworks.system.api.forwarding import all_nodes, node_responses
 from headworks.system.api.request_body import calling_edge, is_for_units, unit_of
+from headworks.system.api.supervision import live
 
 ENDPOINTS = endpoints()  # imports all handlers before the first request
 

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 from headworks import names
 from headworks.config.known_secrets import KnownSecrets
-from headworks.system.api.snapshot import Snapshot
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.context import SystemContext
 from headworks.system.health.monitor import HealthMonitor
@@ -16,6 +15,7 @@ from headworks.system.notifications.notifier import Notifier
 from headworks.system.processes.reader_watch import ReaderWatch
 from headworks.system.replicas.catalog import ReplicaCatalog
 from headworks.system.secrets.distribution import SecretDistribution
+from headworks.system.views.snapshot import Snapshot
 
 
 class ApiContext(SystemContext, frozen=True):

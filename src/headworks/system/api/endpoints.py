@@ -40,7 +40,7 @@ class Endpoint(Struct, frozen=True):
     nodes: bool = False  # other nodes of the platform may call it
     edges: bool = False  # edge nodes may call it; the handler checks their grant
     guests: bool = False  # machines that are joining may call it
-    anywhere: bool = False  # `node=` and names with `@` route to other nodes; see `all_nodes.py`
+    anywhere: bool = False  # `node=` and names with `@` route to other nodes; see `forwarding/all_nodes.py`
 
     @property
     def summary(self) -> str:
@@ -59,7 +59,7 @@ _declared: list[Endpoint] = []
 
 def endpoints() -> list[Endpoint]:
     """Import all modules of this package and return their endpoints, sorted by path."""
-    for module in pkgutil.iter_modules([os.path.dirname(__file__)], f"{__package__}."):
+    for module in pkgutil.walk_packages([os.path.dirname(__file__)], f"{__package__}."):
         import_module(module.name)
     return sorted(_declared, key=lambda declared: (not declared.path.startswith("/v1/"), declared.path))
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
-from headworks.redact import Redactor
+from headworks.foundation.redact import Redactor
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http
 from headworks.system.api.request_body import calling_node, is_set

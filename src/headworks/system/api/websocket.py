@@ -1,7 +1,7 @@
 """The base class for WebSocket connections whose clients can change their subscriptions.
 
-Messages are JSON objects with a `type`, defined in `live.py` for users and `channel.py` for units. Each connection has
-a bounded queue that drops its oldest message, so a slow client cannot delay the others.
+Messages are JSON objects with a `type`, defined in `supervision/live.py` for users and `data/channel.py` for units.
+Each connection has a bounded queue that drops its oldest message, so a slow client cannot delay the others.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from starlette.websockets import WebSocket, WebSocketDisconnect
 from headworks.errors import Error
 from headworks.model.events import HistoryEvent
 from headworks.system.api.context import ApiContext
-from headworks.system.api.events import event_shape
+from headworks.system.api.history.events import event_shape
 from headworks.system.journals.history import HistoryEntry
 from headworks.system.loop.tasks import start_task
 

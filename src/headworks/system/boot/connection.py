@@ -14,8 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from headworks.durations import backoff_s
 from headworks.errors import Error, Unavailable
+from headworks.foundation.durations import backoff_s
 from headworks.home import Layout
 from headworks.host import oom_kills
 from headworks.host.boot_client import BootClient

@@ -12,6 +12,7 @@ import signal
 from collections.abc import Callable, Mapping
 from typing import Any, Literal
 
+from headworks.foundation.sizes import size
 from headworks.model.events import (
     BootSeen,
     Event,
@@ -27,7 +28,6 @@ from headworks.model.events import (
 )
 from headworks.model.state import Exit, State, Status
 from headworks.names import instance_of
-from headworks.sizes import size
 
 OWN = "@"  # run ID prefix of the platform's own processes; no unit name has it, and the loop ignores them
 API_SOCKET = "@system/"  # prefix of boot's names for the API sockets; no unit name has it

@@ -2,7 +2,7 @@
 
 It measures the home once a minute, and more often while usage grows quickly. Above 85 % of the limit it deletes data
 until usage is at 70 %: `removable.py` lists the candidates, and `core/cleanup.py` orders them. If that is not enough,
-the platform's health reports it (`system/health/platform.py`). `api/disk.py` serves the measurements.
+the platform's health reports it (`system/health/platform.py`). `api/monitoring/disk.py` serves the measurements.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from pathlib import Path
 from msgspec import Struct
 
 from headworks.core import cleanup
+from headworks.foundation.sizes import size
 from headworks.home import Layout
 from headworks.host.disk_usage import used_bytes
 from headworks.model.events import HistoryEvent
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
-from headworks.sizes import size
 from headworks.system.cleanup.release_retention import ReleaseRetention
 from headworks.system.cleanup.removable import removable, remove
 from headworks.system.context import SystemContext

@@ -12,16 +12,16 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.config.recipes.pins import read_pins
 from headworks.errors import Error
+from headworks.foundation import files
+from headworks.foundation.timeline import timeline_of
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.host.processes import all_pids
 from headworks.model.state import State
 from headworks.system.cleanup.query_cache import expire_query_cache
 from headworks.system.loop.controller import Controller
-from headworks.timeline import timeline_of
 
 INTERVAL_S = 300.0
 CACHE_SWEEP_TURNS = 12  # once an hour

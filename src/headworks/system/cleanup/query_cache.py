@@ -1,14 +1,14 @@
-"""Deletes entries of the query cache (`cli/query/cache.py`), which is safe at any time."""
+"""Deletes entries of the query cache (`operations/query/cache.py`), which is safe at any time."""
 
 from __future__ import annotations
 
 from contextlib import suppress
 from pathlib import Path
 
-from headworks import files
-from headworks.disk_space import disk_space
+from headworks.foundation import files
+from headworks.foundation.disk_space import disk_space
+from headworks.foundation.timeline import timeline_of
 from headworks.home import Layout
-from headworks.timeline import timeline_of
 
 UNUSED_S = 86_400.0  # also limits how long the cache keeps copies of deleted records
 

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from headworks.core.releases import release_history
 from headworks.core.releases.deployed_apps import folders_in_use, releases_of
 from headworks.core.releases.release_history import History
+from headworks.foundation.timeline import timeline_above
 from headworks.host.releases.build_records import forget
 from headworks.host.releases.folders import AppFolder, remove_old
 from headworks.host.releases.shared_paths import reconcile, releases_with_data
 from headworks.host.releases.shared_sources import forget_sources
 from headworks.model.state import State
 from headworks.system.context import SystemContext
-from headworks.timeline import timeline_above
 
 PUSH_S_MAX = 600.0  # between the two hooks of a git push; an older marker belongs to an interrupted push
 

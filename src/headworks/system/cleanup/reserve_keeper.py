@@ -1,12 +1,15 @@
-"""Refills the disk reserve (`disk_reserve.py`), and reports a full disk as a condition, also with `health: off`."""
+"""Refills the disk reserve (`foundation/disk_reserve.py`), and reports a full disk as a condition.
+
+Also runs with `health: off`.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from pathlib import Path
 
-from headworks import disk_reserve
-from headworks.disk_space import DISK_FULL, disk_space, is_full
+from headworks.foundation import disk_reserve
+from headworks.foundation.disk_space import DISK_FULL, disk_space, is_full
 from headworks.home import Layout
 from headworks.model.conditions import Condition, Kind
 from headworks.model.state import State

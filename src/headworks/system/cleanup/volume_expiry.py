@@ -6,6 +6,7 @@ import asyncio
 import time
 
 from headworks.errors import Refused
+from headworks.foundation.timeline import timeline_of
 from headworks.host.volumes.contents import expire_files
 from headworks.host.volumes.local import LocalVolume, declared_volumes
 from headworks.model.conditions import Condition
@@ -15,7 +16,6 @@ from headworks.model.volumes import VolumeSpec
 from headworks.names import short
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
-from headworks.timeline import timeline_of
 
 SWEEPS_PER_LIFETIME = 10
 INTERVAL_S_MIN, INTERVAL_S_MAX = 1.0, 3600.0

@@ -1,4 +1,6 @@
-"""Prometheus metrics for the latest machine reading and the health of each component, served by `api/metrics.py`.
+"""Prometheus metrics for the latest machine reading and the health of each component.
+
+Served by `api/monitoring/metrics.py`.
 
 Kernel counters are exported as counters, so that Prometheus calculates the rates. `health: off` disables them all.
 """

@@ -30,7 +30,6 @@ from headworks.model.health import MACHINE, HealthPart, HealthReport, HealthStat
 from headworks.model.readings import Machine
 from headworks.model.specs import HealthSettings, PlatformSpec
 from headworks.model.triggers import File
-from headworks.system.api.snapshot import Snapshot
 from headworks.system.boot.connection import BootConnection
 from headworks.system.health.platform import STORE, TOPICS, WARNINGS, StoreHealth, topics_health, with_conditions
 from headworks.system.health.units import UNITS, units
@@ -39,6 +38,7 @@ from headworks.system.journals.health_history import HealthHistory
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.state_store import StateStore
 from headworks.system.processes.broker import Broker
+from headworks.system.views.snapshot import Snapshot
 
 EVERY_S = 60.0  # between records in the history
 FRESH_S = 1.0

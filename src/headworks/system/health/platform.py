@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from headworks.durations import span
+from headworks.foundation.durations import span
+from headworks.foundation.sizes import percent, size
 from headworks.model.conditions import FAULT_KINDS, FAULTS, Condition, Kind
 from headworks.model.faults import fault_id
 from headworks.model.health import HealthPart, HealthState, group, part
-from headworks.sizes import percent, size
 from headworks.store import Store
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.journals.damage_scan import DamageScan

@@ -15,6 +15,7 @@ from pathlib import Path
 from headworks.config.certificate_conditions import certificate_conditions
 from headworks.config.known_secrets import KnownSecrets
 from headworks.errors import Error
+from headworks.foundation.timeline import timeline_of
 from headworks.host.damage_list import Damage
 from headworks.host.offsite_status import offsite_conditions
 from headworks.host.procedures import procedure_conditions
@@ -24,7 +25,6 @@ from headworks.model.notifications import destination_ids
 from headworks.model.offsite import offsite_settings
 from headworks.model.stages import TargetState
 from headworks.model.state import State
-from headworks.system.api.snapshot import Snapshot
 from headworks.system.context import SystemContext
 from headworks.system.health.monitor import HealthMonitor
 from headworks.system.health.platform import BOOT
@@ -34,7 +34,7 @@ from headworks.system.health.sources.logged_incidents import LoggedIncidents
 from headworks.system.health.sources.rollbacks import rollback_conditions
 from headworks.system.health.sources.units import UnitConditions
 from headworks.system.journals.damage_scan import DamageScan
-from headworks.timeline import timeline_of
+from headworks.system.views.snapshot import Snapshot
 
 EVERY_S = 60.0
 FIRST_AFTER_S = 3.0  # stays out of the way during startup

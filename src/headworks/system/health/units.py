@@ -10,8 +10,8 @@ from headworks.core.supervision import rollout
 from headworks.model.health import HealthPart, HealthState, group
 from headworks.model.state import Instance, Status
 from headworks.names import short
-from headworks.system.api.hanging_tasks import why_hanging
-from headworks.system.api.snapshot import GONE, Snapshot, counts, found_of, is_met, why_idle, why_late
+from headworks.system.views.hanging_tasks import why_hanging
+from headworks.system.views.snapshot import GONE, Snapshot, counts, found_of, is_met, why_idle, why_late
 
 UNITS = "units"
 TRANSITION_S_MAX = 900.0  # an instance that starts, waits or stops for longer needs attention

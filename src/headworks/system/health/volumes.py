@@ -12,12 +12,12 @@ from msgspec import structs
 from headworks.core.health.levels import level
 from headworks.core.health.readings_over_time import ReadingHistory
 from headworks.core.health.storage import DISK_MAX
+from headworks.foundation.sizes import percent, size
 from headworks.host.machine.storage import ANSWER_S, Question
 from headworks.host.volumes.local import LocalVolume, declared_volumes
 from headworks.model.health import HealthPart, HealthState, group, part
 from headworks.model.state import State
 from headworks.names import short
-from headworks.sizes import percent, size
 
 VOLUMES = "volumes"
 

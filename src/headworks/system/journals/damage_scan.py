@@ -7,7 +7,7 @@ for `hw status` and `hw doctor`.
 
 A corrupt store history is compacted away. `startup/store_repair.py` has already checked the store's entries.
 
-Used by `serving.py` and `api/platform.py`.
+Used by `serving.py` and `api/monitoring/platform.py`.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ import time
 from contextlib import closing, suppress
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Conflict, Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.damage_list import Damage, change_key, describe_journal, find_damage, journals, keep_entry
 from headworks.host.process_log import log

@@ -4,7 +4,7 @@ Each record is a self-contained report in zlib-compressed JSON, so corruption lo
 is written every minute and shortly after each state change. While the disk is full, records are queued in memory.
 Format: docs/contributors/formats/system-journals.md.
 
-Written by `system/health/monitor.py` and read by `api/health.py`.
+Written by `system/health/monitor.py` and read by `api/monitoring/health.py`.
 """
 
 from __future__ import annotations

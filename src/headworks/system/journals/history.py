@@ -6,7 +6,8 @@ turn number, and a later commit deletes the outbox entry. After a crash the rema
 skipping turns that the journal already has, so each turn appears exactly once.
 
 `runtime/system/requests` records each request when it is opened and when it is closed. Formats:
-docs/contributors/formats/system-journals.md. Called by `system/loop/state_store.py` and read by `api/events.py`.
+docs/contributors/formats/system-journals.md. Called by `system/loop/state_store.py` and read by
+`api/history/events.py`.
 """
 
 from __future__ import annotations

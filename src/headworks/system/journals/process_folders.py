@@ -22,9 +22,9 @@ from typing import Any
 
 import msgspec
 
-from headworks import files
 from headworks.errors import NotFound
-from headworks.sizes import batches
+from headworks.foundation import files
+from headworks.foundation.sizes import batches
 from headworks.streams.log.journal import Journal, Keep
 from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.record_batch import Record

@@ -22,9 +22,9 @@ from typing import Any
 
 import msgspec
 
-from headworks import files
 from headworks.core.scheduling.fire_triggers import describe
 from headworks.errors import Refused
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.keys import names_in

@@ -14,7 +14,7 @@ only writer of these entries, so it can track the existing chunks.
 An instance with a long queue of starts is chunked too, since each run would otherwise rewrite the whole queue. Its
 chunk boundaries are content-defined, and consumed chunks become empty, so the others keep their index.
 
-Called by `state_store.py`, by `api/store.py` to read an entry, and by `system/startup/store_repair.py` for corrupt
+Called by `state_store.py`, by `api/data/store.py` to read an entry, and by `system/startup/store_repair.py` for corrupt
 ones.
 """
 

@@ -24,13 +24,13 @@ import msgspec
 
 from headworks.core.turn import Turn
 from headworks.errors import Unavailable
+from headworks.foundation.sizes import batches
 from headworks.host.process_log import log
 from headworks.model import codec
 from headworks.model.events import HistoryEvent
 from headworks.model.home_format import FORMAT, required_format, stored_units
 from headworks.model.keys import OUTBOX, OWN, names_in, outbox_key, request_in, turn_in
 from headworks.model.state import Request, State
-from headworks.sizes import batches
 from headworks.store import Op, Put, Store
 from headworks.store.errors import NotSent
 from headworks.system.journals.history import Batch, History

@@ -19,14 +19,14 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from headworks.addresses import joined
-from headworks.durations import backoff_s
 from headworks.errors import Error, NotFound, Refused
+from headworks.foundation.addresses import joined
+from headworks.foundation.durations import backoff_s
+from headworks.foundation.sockets import is_loopback
 from headworks.host.process_log import log
 from headworks.nodes import own_address
 from headworks.nodes.calls import call
 from headworks.nodes.identity import Identity, host_and_port
-from headworks.sockets import is_loopback
 from headworks.store import Store
 from headworks.system.nodes.members import Member, joining_key, update
 from headworks.system.nodes.peers import Membership, Peers, Question

@@ -21,8 +21,9 @@ from pathlib import Path
 
 import msgspec
 
-from headworks.addresses import joined
 from headworks.errors import Conflict, Corrupt, Denied, Refused
+from headworks.foundation.addresses import joined
+from headworks.foundation.redact import digest_of
 from headworks.home import Layout
 from headworks.model.edge_access import EDGE_LABELS
 from headworks.model.keys import name_in
@@ -30,11 +31,10 @@ from headworks.nodes import own_address
 from headworks.nodes.certificates import made
 from headworks.nodes.identity import EDGE, Identity, checked_name, host_and_port, require_server
 from headworks.nodes.invitation import VALID_S, Invitation, digest_of_authority, new_token
-from headworks.redact import digest_of
 from headworks.store import CreateRev, Delete, Entry, NotExists, Put, Store
 from headworks.system.nodes.members import ALIVE, JOINING, NODES, Alive, Member, joining_key, node_key
 from headworks.system.nodes.mirror import decode
-from headworks.system.nodes.store_location import StoreNotice
+from headworks.system.nodes.store.store_location import StoreNotice
 
 INVITATIONS = "/invitation"
 EDGE_SUFFIX = f".{EDGE}"

@@ -21,14 +21,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from headworks.addresses import joined
 from headworks.errors import Error, Unavailable
+from headworks.foundation.addresses import joined
+from headworks.foundation.sockets import BACKLOG
 from headworks.home import Layout
 from headworks.host.boot_client_blocking import ask, return_listener, take_listener
 from headworks.nodes.calls import EDGE_TIMEOUT_S, with_own_keys
 from headworks.nodes.identity import PORT, Identity, certified_node, host_and_port
 from headworks.nodes.topic_calls import GREETING_BYTES_MAX, asks_for_topics
-from headworks.sockets import BACKLOG
 from headworks.streams import handover
 from headworks.system.boot.messages import NODE_SOCKET
 

@@ -18,8 +18,8 @@ from typing import TypeVar
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Conflict, Corrupt, Error, NotFound
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.nodes.identity import Peer

@@ -3,16 +3,16 @@
 The first `hw node invite` creates the first node and the certificate authority; `hw node join` adds the other nodes.
 A member runs the components below. They are imported lazily, so that a standalone platform starts faster.
 
-    listener.py         accepts connections from other nodes
-    cluster_store.py    the connection to the cluster store
-    members.py          the member list and heartbeats
-    peers.py            requests to other nodes
-    admission.py        issues and redeems join tokens
-    addresses.py        propagates address changes
-    cluster_apps.py     cluster apps
-    published_ports.py  services that are reachable from every node
+    listener.py               accepts connections from other nodes
+    store/cluster_store.py    the connection to the cluster store
+    members.py                the member list and heartbeats
+    peers.py                  requests to other nodes
+    admission.py              issues and redeems join tokens
+    addresses.py              propagates address changes
+    apps/cluster_apps.py      cluster apps
+    ports/published_ports.py  services that are reachable from every node
 
-Called by `system/api/nodes.py`.
+Called by `system/api/cluster/nodes.py`.
 """
 
 from __future__ import annotations
@@ -30,11 +30,13 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 import headworks
-from headworks.addresses import joined
 from headworks.config.store_address import EMBEDDED
 from headworks.core.cluster.remote_dependencies import ALONE
 from headworks.core.cluster.restart_order import awaited_nodes
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
+from headworks.foundation.addresses import joined
+from headworks.foundation.procfs import boot_id
+from headworks.foundation.sockets import is_loopback
 from headworks.host.process_log import log
 from headworks.model.bindings import remote_clients
 from headworks.model.events import HistoryEvent, RemoteClientsSeen, RestartWaitEnded
@@ -44,8 +46,6 @@ from headworks.model.state import Request, State
 from headworks.nodes import former_membership
 from headworks.nodes import identity as identities
 from headworks.nodes.identity import Identity, KeyFiles, Peer, checked_name, host_and_port, require_server, usual_name
-from headworks.procfs import boot_id
-from headworks.sockets import is_loopback
 from headworks.store import Delete, Store
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller
@@ -67,11 +67,11 @@ from headworks.system.runs.start_permits import StartPermits
 if TYPE_CHECKING:
     from headworks.nodes.invitation import Invitation
     from headworks.system.nodes.addresses import Addresses
-    from headworks.system.nodes.cluster_apps import ClusterApps
-    from headworks.system.nodes.cluster_store import ClusterStore
+    from headworks.system.nodes.apps.cluster_apps import ClusterApps
     from headworks.system.nodes.listener import NodeListener
     from headworks.system.nodes.peers import Peers
-    from headworks.system.nodes.published_ports import PublishedPorts
+    from headworks.system.nodes.ports.published_ports import PublishedPorts
+    from headworks.system.nodes.store.cluster_store import ClusterStore
     from headworks.system.transport.server import Server
 
 JOINED_S = 30.0  # for a new node to reach the cluster store
@@ -233,12 +233,12 @@ class Nodes:
 
     def _begin(self, identity: Identity, sock: socket.socket | None = None) -> JoinedNode:
         from headworks.system.nodes.addresses import Addresses
-        from headworks.system.nodes.app_registry import ThisNode
-        from headworks.system.nodes.cluster_apps import ClusterApps
-        from headworks.system.nodes.cluster_store import ClusterStore
-        from headworks.system.nodes.published_ports import PublishedPorts
-        from headworks.system.nodes.rolling_restarts import RollingRestarts
-        from headworks.system.nodes.store_server import serving_units
+        from headworks.system.nodes.apps.app_registry import ThisNode
+        from headworks.system.nodes.apps.cluster_apps import ClusterApps
+        from headworks.system.nodes.apps.rolling_restarts import RollingRestarts
+        from headworks.system.nodes.ports.published_ports import PublishedPorts
+        from headworks.system.nodes.store.cluster_store import ClusterStore
+        from headworks.system.nodes.store.store_server import serving_units
 
         self.trouble = self.removed_from = ""
         cluster_store = ClusterStore(self._home, self._own, self, identity.first_node)
@@ -260,7 +260,7 @@ class Nodes:
         work.append(RollingRestarts(self._controller, self.peers, self.member_turn).follow())
         work.append(apps.check_ins.follow(self.stage_targets))
         if identity.edge:
-            from headworks.system.nodes.tunnels import keep_tunnels
+            from headworks.system.nodes.edge.tunnels import keep_tunnels
 
             work.append(keep_tunnels(lambda: node.identity, members))
         cluster_store.start()
@@ -396,7 +396,7 @@ class Nodes:
     async def follow_file(self, configured: str) -> None:
         """Move the cluster store if platform.yaml configures a new location. Raises an error if the move fails."""
         if self.shared_store is not None and configured != self.shared_store.known.file:
-            from headworks.system.nodes.store_move import move_store
+            from headworks.system.nodes.store.store_move import move_store
 
             await move_store(self.shared_store, configured)
 
@@ -419,7 +419,7 @@ class Nodes:
     async def _become_first(self, settings: Settings) -> JoinedNode:
         from headworks.nodes import own_address
         from headworks.nodes.certificates import made
-        from headworks.system.nodes.cluster_store import discard_moved_store
+        from headworks.system.nodes.store.cluster_store import discard_moved_store
 
         if self.removed_from:  # its files still point to that cluster's store
             identities.remove(self._home)
@@ -450,8 +450,8 @@ class Nodes:
         from headworks.nodes import joining, own_address
         from headworks.nodes.certificates import made
         from headworks.nodes.invitation import read
-        from headworks.system.nodes.store_location import StoreLocation, save_store_location
-        from headworks.system.nodes.store_move import store_of_invitation
+        from headworks.system.nodes.store.store_location import StoreLocation, save_store_location
+        from headworks.system.nodes.store.store_move import store_of_invitation
 
         invitation = await asyncio.to_thread(joining.located, read(word))
         async with self._turn:

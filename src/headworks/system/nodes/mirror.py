@@ -3,7 +3,7 @@
 The prefix is listed once and then watched. During an outage, the mirror keeps its last values. Large values are
 compressed, so that an assignment with thousands of units fits in one entry.
 
-Used by `assignment.py` and `leader.py`, among others.
+Used by `apps/assignment.py` and `apps/leader.py`, among others.
 """
 
 from __future__ import annotations

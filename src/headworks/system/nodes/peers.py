@@ -6,7 +6,7 @@ timeout, it gets only `SILENT_S` until it responds again. Stalls of this process
 
 Idle connections are pooled, so a later request takes one round trip instead of three, and no handshake.
 
-Used by `system/api/all_nodes.py`.
+Used by `system/api/forwarding/all_nodes.py`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from urllib.parse import quote
 import msgspec
 
 from headworks.errors import NODE_AWAY, Corrupt, Error, NotFound, Unavailable, from_dict
-from headworks.http_client import receive_head, request_head
+from headworks.foundation.http_client import receive_head, request_head
 from headworks.nodes import host_addresses
 from headworks.nodes.calls import ASKED_BY, CONNECT_S, EDGE_TIMEOUT_S, context_of, unreachable
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     import ssl
 
     from headworks.nodes.identity import Identity
+    from headworks.system.nodes.edge.tunnels import TunnelServer
     from headworks.system.nodes.members import Members
-    from headworks.system.nodes.tunnels import TunnelServer
 
 ANSWER_S = 1.5  # for an interactive response to begin, and between its chunks
 BUSY_S = 4.0  # the same for a live node, which can stall this long and keep its lease
@@ -120,7 +120,7 @@ class Peers:
     @cached_property
     def tunnels(self) -> TunnelServer:
         """The reverse tunnels of edge nodes."""
-        from headworks.system.nodes.tunnels import TunnelServer
+        from headworks.system.nodes.edge.tunnels import TunnelServer
 
         return TunnelServer()
 

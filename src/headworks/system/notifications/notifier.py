@@ -16,11 +16,11 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.config.known_secrets import KnownSecrets
 from headworks.core import notifications
-from headworks.durations import backoff_s
 from headworks.errors import Error
+from headworks.foundation import files
+from headworks.foundation.durations import backoff_s
 from headworks.home import Layout
 from headworks.model.alerts import Alert, Problem
 from headworks.model.conditions import Condition, Kind

@@ -12,6 +12,7 @@ from pathlib import Path
 from headworks.config.secrets import expand_url
 from headworks.core.alerts import event_data
 from headworks.errors import Refused
+from headworks.foundation.redact import Redactor
 from headworks.model.notifications import Notice
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.notifications.delivery import ATTEMPT_S, Undelivered
@@ -19,7 +20,6 @@ from headworks.notifications.destinations import MailDestination, WebDestination
 from headworks.notifications.mail import Mail
 from headworks.notifications.message import Alert, alert_of
 from headworks.notifications.webhook import Webhook
-from headworks.redact import Redactor
 from headworks.system.runs.causes import last_output
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import disk_reserve, files
 from headworks.config.secrets import private_problem, read_password, secret_path
 from headworks.errors import Error, Refused
+from headworks.foundation import disk_reserve, files
 from headworks.home import Layout
 from headworks.model.specs import BrokerSpec
 from headworks.streams.access import Access, BrokerUser, ExternalAddress

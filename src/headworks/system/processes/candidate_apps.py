@@ -3,7 +3,7 @@
 An archive in an app's `deploy` directory is deployed automatically (`dropped_archives.py`). One at the top level
 belongs to no app yet. `hw app ls` lists it under the name in its `app.yaml`, and `hw app start` deploys it.
 
-Used by `api/apps.py`.
+Used by `api/deployment/apps.py`.
 """
 
 from __future__ import annotations

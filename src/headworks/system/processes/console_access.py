@@ -5,7 +5,8 @@
 * A session is the cookie that a browser receives in exchange for either.
 
 Only digests are stored, so a copy of the file grants no access. Secrets have 256 random bits and cannot be guessed, so
-a slow hash is unnecessary. The console stores nothing itself and queries this module through `api/console.py`.
+a slow hash is unnecessary. The console stores nothing itself and queries this module through
+`api/frontends/console.py`.
 """
 
 from __future__ import annotations
@@ -18,12 +19,12 @@ from typing import Literal
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Conflict, Denied, NotFound, Refused
+from headworks.foundation import files
+from headworks.foundation.redact import digest_of
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.limits import CONSOLE_SESSION_S, NAME
-from headworks.redact import digest_of
 
 Kind = Literal["link", "token", "session"]
 Role = Literal["viewer", "operator"]

@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from headworks import disk_reserve
-from headworks.durations import backoff_s
 from headworks.errors import Error, Refused
+from headworks.foundation import disk_reserve
+from headworks.foundation.durations import backoff_s
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.conditions import Condition, Kind, of_kind
@@ -322,7 +322,7 @@ class DeclaredTopics:
         if self._broker.external:
             self.away = f"the Kafka cluster is unreachable: {error.message.removeprefix('cannot reach ')}"
         if (kafka := self._broker.topic_place.kafka) and self._is_hosted:
-            from headworks.system.nodes.hosted_topics import with_node_names
+            from headworks.system.nodes.topics.hosted_topics import with_node_names
 
             self.away = with_node_names(self._home, kafka, self.away)
 

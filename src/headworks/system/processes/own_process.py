@@ -19,8 +19,8 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
-from headworks.durations import backoff_s
 from headworks.errors import Error, Unavailable
+from headworks.foundation.durations import backoff_s
 from headworks.host import installed_code
 from headworks.host.boot_client import BootClient
 from headworks.host.boot_process import preserved_environment

@@ -15,8 +15,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from headworks import files
 from headworks.errors import Refused, Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import SHARED, StageSpec, is_topic, without_topic_options

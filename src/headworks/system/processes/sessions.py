@@ -4,7 +4,7 @@ Boot treats a session like any other run, but it is not a unit: the loop ignores
 All its data is in `runtime/sessions/<id>`, so this process stores nothing. After a crash, the front end requests the
 session again with the same ID and token, and the new process restores its timers from that directory.
 
-Used by `api/sessions.py`. The session itself is in `headworks/session/`.
+Used by `api/frontends/sessions.py`. The session itself is in `headworks/session/`.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.errors import NotFound, Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host import installed_code
 from headworks.host.processes import is_running, running_pid

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from headworks import __version__
-from headworks.system.nodes.acme_account import new_key
+from headworks.system.nodes.ports.acme_account import new_key
 
 REQUEST_S = 30
 

@@ -12,7 +12,7 @@ import socket
 from collections.abc import Collection
 from pathlib import Path
 
-from headworks import files
+from headworks.foundation import files
 from headworks.nodes.virtual_hosts import BACKLOG, short_name
 
 

@@ -16,16 +16,17 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import extras, files
+from headworks import extras
 from headworks.config.certificates import Certificate, parse_certificate, read_certificate
-from headworks.durations import span
 from headworks.errors import Error, Unavailable
+from headworks.foundation import files
+from headworks.foundation.durations import span
 from headworks.home import Layout
 from headworks.model.conditions import Condition, Kind
 from headworks.model.proxy import ACCOUNT_SECRET, Acme, certificate_secret
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
-from headworks.system.nodes.published_ports import reporting_errors
+from headworks.system.nodes.ports.published_ports import reporting_errors
 from headworks.system.proxy.reconciler import AutomaticName, ProxyReconciler
 from headworks.system.secrets.distribution import SecretDistribution
 

@@ -19,8 +19,8 @@ from headworks.model.proxy import ServiceProxy
 from headworks.model.routes import Route, proxy_routes, redirect_routes
 from headworks.nodes.published import Announcement, acme_orderers, is_fronted
 from headworks.nodes.virtual_hosts import short_name
-from headworks.system.nodes.acme_account import account_thumbprint
-from headworks.system.nodes.certificate_copies import link_current, usable_certificate
+from headworks.system.nodes.ports.acme_account import account_thumbprint
+from headworks.system.nodes.ports.certificate_copies import link_current, usable_certificate
 from headworks.system.proxy.configuration import ROUTER
 from headworks.system.proxy.tier import ProxyTier
 

@@ -11,15 +11,15 @@ from contextlib import suppress
 from itertools import chain
 from pathlib import Path
 
+from headworks.foundation.procfs import tcp_sockets
 from headworks.host.processes import arguments, family
 from headworks.model.proxy import ServiceProxy
 from headworks.model.routes import Route
 from headworks.nodes.nginx import WORKERS, NginxBinary
 from headworks.nodes.virtual_hosts import REQUEST_LOGS
-from headworks.procfs import tcp_sockets
 from headworks.system.boot.connection import BootConnection
-from headworks.system.nodes.nginx_control import NginxControl
-from headworks.system.nodes.published_ports import GRACE_S, RANK
+from headworks.system.nodes.ports.nginx_control import NginxControl
+from headworks.system.nodes.ports.published_ports import GRACE_S, RANK
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 from headworks.system.proxy.configuration import EDGE, HOLD, ROUTER, nginx_conf
 

@@ -15,8 +15,8 @@ from contextlib import suppress
 from itertools import accumulate
 from pathlib import Path
 
-from headworks import files
 from headworks.errors import Error
+from headworks.foundation import files
 from headworks.host.output.output import Output
 from headworks.model.routes import Traffic
 from headworks.model.specs import UnitSpec

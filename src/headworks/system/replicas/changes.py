@@ -13,13 +13,13 @@ from headworks.config.recipes.pins import admin_secret, is_in_use, read_pins
 from headworks.config.secret_files import random_value
 from headworks.config.secrets import read_secret
 from headworks.errors import Conflict, Denied, Refused, Unavailable
+from headworks.foundation.sockets import is_loopback
 from headworks.host.service_data import data_root
 from headworks.model.replication import Definition, unsafe_change
 from headworks.names import short
 from headworks.nodes import topic_location
 from headworks.nodes.identity import host_and_port
 from headworks.nodes.topic_location import HostedKafka
-from headworks.sockets import is_loopback
 from headworks.system.replicas.catalog import ReplicaCatalog
 
 

@@ -2,7 +2,7 @@
 
 A chain ends after `REQUEST_TTL` requests, so that triggers cannot start each other forever.
 
-Called by `api/requests.py`, `api/config.py` and `startup/next_config.py`.
+Called by `api/supervision/requests.py`, `api/deployment/config.py` and `startup/next_config.py`.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ restart that is too late, because the old run has already exited.
 
 If the check hangs, as on an unreachable network drive, the request is accepted and the start reports the error.
 
-Called by `api/requests.py`.
+Called by `api/supervision/requests.py`.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@
 committed spec that crashes the loop would crash every later process too. This module therefore checks the loop's
 preconditions, then calls its pure functions as a dry run.
 
-Called by `api/requests.py`, `api/config.py` and `startup/next_config.py`.
+Called by `api/supervision/requests.py`, `api/deployment/config.py` and `startup/next_config.py`.
 """
 
 from __future__ import annotations

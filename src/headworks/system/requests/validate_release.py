@@ -3,7 +3,7 @@
 During an upgrade, units of two releases run side by side, and one may depend on a unit from a later wave. Each
 combination is tested here, so a release that cannot be rolled out changes nothing.
 
-Called by `api/apps.py`. `named` validates the release's metadata.
+Called by `api/deployment/apps.py`. `named` validates the release's metadata.
 """
 
 from __future__ import annotations

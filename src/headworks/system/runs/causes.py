@@ -20,6 +20,7 @@ import msgspec
 from headworks.config.known_secrets import load_redactor
 from headworks.core.draft import end_event
 from headworks.errors import Error
+from headworks.foundation.redact import Redactor
 from headworks.home import Layout
 from headworks.host.output.output import Output
 from headworks.host.output.reader import LogQuery, ReadBudget, read_logs
@@ -28,7 +29,6 @@ from headworks.model.events import HistoryEvent
 from headworks.model.state import Now, Run, State
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.names import instance_of
-from headworks.redact import Redactor
 from headworks.system.journals.history import newest_entries
 
 ENDS = frozenset({"RunEnded", "RunFailed", "RunStopped"})

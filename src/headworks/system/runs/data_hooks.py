@@ -17,11 +17,11 @@ from typing import IO, Any, Literal, NamedTuple
 
 import msgspec
 
-from headworks import files
 from headworks.config.known_secrets import load_redactor
 from headworks.config.run_environment import Launch
-from headworks.durations import duration_text
 from headworks.errors import Conflict, Error
+from headworks.foundation import files
+from headworks.foundation.durations import duration_text
 from headworks.home import Layout
 from headworks.host.containers.podman import Podman
 from headworks.host.data_directories import credentials

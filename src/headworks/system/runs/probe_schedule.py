@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from headworks.config.run_environment import Launch
 from headworks.errors import Error
+from headworks.foundation.redact import Redactor
 from headworks.host.containers.network import listener_problem
 from headworks.host.containers.podman import Podman
 from headworks.host.output.files import folder_of
@@ -33,7 +34,6 @@ from headworks.model.keys import names_in
 from headworks.model.specs import Probe
 from headworks.model.state import NOT_READY, Instance, State, Status
 from headworks.names import instance_of, number_of
-from headworks.redact import Redactor
 from headworks.system.loop.tasks import start_task
 from headworks.system.runs import spawn_request
 from headworks.system.runs.data_directories import DataDirectories

@@ -18,8 +18,8 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Refused, Unavailable
+from headworks.foundation import files
 from headworks.home import Layout, watched_path
 from headworks.model.escaping import unescape
 from headworks.model.trigger_input import EVENTS_TOPIC, TriggerInput

@@ -15,12 +15,12 @@ from collections.abc import Callable, Iterable
 
 from headworks.core.releases import smoke_tests
 from headworks.errors import Error
+from headworks.foundation.redact import Redactor
 from headworks.host.probe import ProbeContext, ProbeResult
 from headworks.model.events import SmokeTested
 from headworks.model.keys import names_in
 from headworks.model.specs import Probe
 from headworks.model.state import State
-from headworks.redact import Redactor
 from headworks.system.loop.tasks import start_task
 from headworks.system.runs.probe_schedule import Probes
 

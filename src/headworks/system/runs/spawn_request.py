@@ -24,13 +24,13 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from headworks import files
 from headworks.config.building.host_checks import closed_to
 from headworks.config.cluster_connection import connection_of
 from headworks.config.reading.private_values import private_values
 from headworks.config.run_environment import SYSTEM_PATH, Account, Launch, RunFacts, expand_unit, user_path
 from headworks.config.secret_history import secret_history
 from headworks.errors import Refused, Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host import secret_fingerprints
 from headworks.host.containers.podman import Podman

@@ -3,7 +3,7 @@
 The node on which a secret changes sends it to the nodes that need it, and `hw secret` then restarts their units. A node
 also pulls: before it prepares a release, and to catch up on missed changes, after which it restarts its own units.
 
-Read next: `model/secrets.py`, `system/api/secrets.py`.
+Read next: `model/secrets.py`, `system/api/deployment/secrets.py`.
 """
 
 from __future__ import annotations

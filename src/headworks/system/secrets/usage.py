@@ -20,7 +20,7 @@ from headworks.model.proxy import ACCOUNT_SECRET, certificate_secret
 from headworks.model.secrets import SecretCopy
 from headworks.model.state import State
 from headworks.names import short
-from headworks.system.nodes.store_location import read_store_location
+from headworks.system.nodes.store.store_location import read_store_location
 
 
 def inventory(home: Path, state: State, requested: frozenset[str] = frozenset()) -> dict[str, SecretCopy]:

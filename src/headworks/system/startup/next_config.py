@@ -19,10 +19,10 @@ from typing import Any
 
 import msgspec
 
-from headworks import files
 from headworks.core.config_history import rolled_back
 from headworks.core.releases.deployed_apps import from_files
 from headworks.errors import Error
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.events import ConfigApplied

@@ -17,11 +17,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from headworks.errors import Refused
+from headworks.foundation.timeline import timeline_of
 from headworks.host import processes
 from headworks.host.clock import Clock, SavedClock, saved_clock
 from headworks.host.output.files import folder_of
 from headworks.model.state import State
-from headworks.timeline import timeline_of
 
 SAME_S = 2.0  # smaller differences are due to imprecise start times, not to a clock step
 

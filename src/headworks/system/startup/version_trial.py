@@ -4,7 +4,8 @@ The launcher starts such a version at most three times (`host/launcher.py`), rec
 process records success once it has been ready for long enough. Until then it leaves the home's format unchanged
 (`model/home_format.py`) and suspends the broker's redo log, so that the previous version can take over at any time.
 
-Called by `__main__.py`, and by `api/platform.py` when a command from another installation has changed boot's settings.
+Called by `__main__.py`, and by `api/monitoring/platform.py` when a command from another installation has changed boot's
+settings.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from headworks.errors import Error
+from headworks.foundation.timeline import timeline_of
 from headworks.home import Layout
 from headworks.host import launcher, platform_versions
 from headworks.host.boot_process import renew_code, start_system_with
@@ -29,7 +31,6 @@ from headworks.model.releases import OF_PLATFORM
 from headworks.streams.log.recovery import redo_replay
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller
-from headworks.timeline import timeline_of
 
 
 class OwnVersion:

@@ -3,7 +3,7 @@
 Each request carries its sender's UID from the peer credentials; a client's own claims are never trusted. Other nodes
 are identified by their certificates: `system/nodes/listener.py` accepts them for a separate server.
 
-Read next: `headworks/http_server.py` (the base, shared with the console) and `api/application.py`.
+Read next: `headworks/foundation/http_server.py` (the base, shared with the console) and `api/application.py`.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from typing import Any
 from uvicorn.protocols.utils import ClientDisconnected
 from uvicorn.protocols.websockets.websockets_sansio_impl import WebSocketsSansIOProtocol
 
-from headworks import polling
-from headworks.http_server import HttpProtocol, HttpServer
-from headworks.sockets import BACKLOG
+from headworks.foundation import polling
+from headworks.foundation.http_server import HttpProtocol, HttpServer
+from headworks.foundation.sockets import BACKLOG
 
 CONNECTIONS_MAX = 500
 ACCEPTED_AT_ONCE = 20  # so that the first of many queued clients are served before the last are accepted

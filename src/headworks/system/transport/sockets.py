@@ -19,12 +19,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from headworks import files
 from headworks.errors import Error
+from headworks.foundation import files
+from headworks.foundation.sockets import listen
 from headworks.host.boot_client import BootClient
 from headworks.host.boot_client_blocking import ask, return_listener, take_listener
 from headworks.host.process_log import log
-from headworks.sockets import listen
 from headworks.system.boot.messages import API_SOCKET
 from headworks.system.runs.spawn_request import Installation
 

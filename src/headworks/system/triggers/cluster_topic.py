@@ -16,8 +16,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from headworks.durations import backoff_s
 from headworks.errors import Denied, NotFound, Refused, Unavailable
+from headworks.foundation.durations import backoff_s
 from headworks.streams.log.record_batch import Record
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from __future__ import annotations
 import secrets
 from pathlib import Path
 
-from headworks import files
+from headworks.foundation import files
 from headworks.home import Layout, watched_path
 from headworks.host.folder_scanner import FolderScanner, old_mark
 from headworks.host.number_set import NumberSet

@@ -4,7 +4,7 @@ Pushes are numbered, and a run requests those after the last number that it has 
 the system process is disconnected. They are stored at `/push/<run>/<id>`, and numbered by the revision that wrote them.
 `stop` is derived from the state and has no entry. A run's pushes are deleted when it exits.
 
-Delivered by `api/pushes.py` (polled by shell scripts) and `api/channel.py` (streamed).
+Delivered by `api/data/pushes.py` (polled by shell scripts) and `api/data/channel.py` (streamed).
 """
 
 from __future__ import annotations

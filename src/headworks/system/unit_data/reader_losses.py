@@ -12,8 +12,8 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.streams.declared_readers import REDRIVE_GROUP, DeclaredReaders

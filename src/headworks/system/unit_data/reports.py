@@ -22,8 +22,8 @@ from typing import Any
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Refused, Unavailable
+from headworks.foundation import files
 from headworks.host.output.files import folder_of
 from headworks.host.output.kept_runs import kept_runs
 from headworks.model.report_limits import REPORT_BYTES_MAX

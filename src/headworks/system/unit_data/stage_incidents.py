@@ -15,8 +15,8 @@ from typing import Literal
 
 import msgspec
 
-from headworks import files
 from headworks.errors import Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.model.conditions import Condition, ConditionRegistry, Kind
 from headworks.names import short

@@ -1,7 +1,7 @@
 """The server side of the unit API on `$HEADWORKS_SOCKET`: reports, values, shared data and pushes.
 
 A unit authenticates with `$HEADWORKS_TOKEN`, which belongs to one run; a PID is never trusted. The API has two forms:
-plain HTTP below `/v1/self` for shell scripts, and a WebSocket (`api/channel.py`) for high message rates.
+plain HTTP below `/v1/self` for shell scripts, and a WebSocket (`api/data/channel.py`) for high message rates.
 `headworks.unit` is a client for both, and this module holds the state that they share.
 
 When a unit reports its readiness, status or health, the loop receives the same events as from boot or a probe.

@@ -13,7 +13,7 @@ import struct
 from contextlib import suppress
 from typing import NamedTuple
 
-from headworks.procfs import tcp_sockets
+from headworks.foundation.procfs import tcp_sockets
 from headworks.streams.access import BrokerUser
 
 NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST = 4, 20, 1

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from headworks.files import replacing
+from headworks.foundation.files import replacing
 from headworks.streams.log.record_batch import BatchHeader, read_header
 from headworks.streams.log.recovery.scan import (
     CHUNK_BYTES,

@@ -17,9 +17,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from headworks import files
-from headworks.disk_space import DISK_FULL
 from headworks.errors import Unavailable
+from headworks.foundation import files
+from headworks.foundation.disk_space import DISK_FULL
 from headworks.home import Layout
 from headworks.streams.log.recovery.inventory import POINT_NAME, Inventory
 from headworks.streams.log.recovery.recovery_point import RecoveryPoint

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from headworks.connectors.table import connectors_of
 from headworks.errors import Error
-from headworks.file_timeouts import in_time
+from headworks.foundation.file_timeouts import in_time
 from headworks.home import Layout
 from headworks.model.conditions import Condition, Kind
 from headworks.model.stages import StageSpec

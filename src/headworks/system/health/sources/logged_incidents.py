@@ -15,10 +15,10 @@ from pathlib import Path
 
 import msgspec
 
-from headworks import files
 from headworks.config.known_secrets import KnownSecrets
-from headworks.control_characters import one_line, without_controls
 from headworks.errors import Error
+from headworks.foundation import files
+from headworks.foundation.control_characters import one_line, without_controls
 from headworks.home import Layout
 from headworks.host.output.lines import Line
 from headworks.host.output.reader import LogQuery, read_logs

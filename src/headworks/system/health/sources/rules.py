@@ -1,4 +1,4 @@
-"""Conditions for the alarms that alert rules report (`stage/alert_rule.py`)."""
+"""Conditions for the alarms that alert rules report (`stage/rules/alert_rule.py`)."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from math import inf
 
-from headworks.durations import span
+from headworks.foundation.durations import span
 from headworks.model.conditions import Condition, Kind
 from headworks.model.stages import TargetState
 from headworks.model.state import Now, State

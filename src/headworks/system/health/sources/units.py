@@ -15,9 +15,9 @@ from headworks.model.keys import names_in
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, State, Status
 from headworks.names import short, unit_of
-from headworks.system.api import explanations
-from headworks.system.api.snapshot import Snapshot, is_met
 from headworks.system.health.units import health_of, unmet_reason
+from headworks.system.views import explanations
+from headworks.system.views.snapshot import Snapshot, is_met
 
 BAD = frozenset({HealthState.DEGRADED, HealthState.FAILED})
 HELD_UP = frozenset({Status.WAITING, Status.SKIPPED})

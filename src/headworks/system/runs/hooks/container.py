@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
-from headworks import files
 from headworks.config.env_files import DEFAULT_NAMES
 from headworks.config.run_environment import release_folders
 from headworks.errors import Error, Refused, Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.cgroups.delegation import KEEP
 from headworks.host.cgroups.run_group import group_name, group_of

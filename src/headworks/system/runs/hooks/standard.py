@@ -13,7 +13,7 @@ from headworks.model.leases import StartPermit
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Run, State, request_chain
 from headworks.system.boot.connection import BootConnection
-from headworks.system.nodes.nginx_control import NginxControl
+from headworks.system.nodes.ports.nginx_control import NginxControl
 from headworks.system.runs import spawn_request
 from headworks.system.runs.causes import cause_lines
 from headworks.system.runs.hooks.interface import PendingRun, RunHook

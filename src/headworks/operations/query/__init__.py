@@ -1,0 +1,10 @@
+"""`hw query`: SQL over topics and Parquet targets, run by DuckDB in the command's process.
+
+engine.py      runs the statement
+scan.py        derives the needed records from the statement
+tables.py      resolves table names, and provides each table as local Parquet files
+conversion.py  converts the records of a topic, which `operations/topics/chunks.py` reads
+cache.py       stores converted records for later queries
+
+`cli/query_output.py` prints the result.
+"""

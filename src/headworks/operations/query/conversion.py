@@ -1,0 +1,211 @@
+"""Converts the chunks of a topic to Parquet files, and reuses the results of earlier queries.
+
+Topics are converted by the code of the Parquet target. So a topic and its archive have the same columns, and types
+come from all records read, whereas DuckDB's JSON reader would round values that do not fit its guess.
+
+The conversion of a chunk is a pure function of its records, the time range, the topic's schema, the columns of the
+chunks before it, and the installed code. The cache key covers all of these, so a cached result equals a fresh one.
+"""
+
+from __future__ import annotations
+
+import gc
+import hashlib
+import os
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from decimal import Decimal
+from functools import cache, lru_cache
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from headworks.errors import Refused
+from headworks.host import installed_code
+from headworks.model.field_types import FieldType
+from headworks.model.specs import TopicSchema
+from headworks.operations.query.cache import QueryCache
+from headworks.operations.query.scan import ALL_TIME
+from headworks.operations.topics.as_read import TopicReader
+from headworks.operations.topics.chunks import CHUNK_OFFSETS, Chunk
+from headworks.stage.archives.parquet_columns import Columns, ColumnState
+from headworks.stage.transforms.decoding import avro_decoder, with_schema_types
+from headworks.streams.log.record_batch import Record
+from headworks.streams.sql_rows import plain_value
+from headworks.streams.typed_records import DEPTH_MAX, decode_exact
+
+GROUP_RECORDS_MAX, GROUP_BYTES_MAX = CHUNK_OFFSETS + 8192, 8 << 20  # converted at once
+_CODE = ("operations/query", "model", "operations/topics", "stage", "streams")
+_VOLATILE = re.compile(r"random|now|current_|localtime|(date|time|day|epoch)\s*\(\s*\)|strftime", re.IGNORECASE)
+_decode_object = msgspec.json.Decoder(dict, float_hook=lru_cache(4096)(decode_exact)).decode  # readings repeat
+
+
+class _Inferred(msgspec.Struct):
+    """The state that one chunk passes to the next. `numeric`: the columns that had a number."""
+
+    columns: dict[str, ColumnState] = {}
+    spellings: dict[str, str] = {}
+    numeric: list[str] = []
+    placeholders: dict[str, str] = {}
+
+
+class _Converted(msgspec.Struct):
+    """The result for one chunk. `unparsed`: how many of its `rows` have no fields."""
+
+    files: list[bytes]
+    rows: int
+    unparsed: int
+    inferred: _Inferred
+
+
+class _ObservedColumns(Columns):
+    """Also counts the records that have no fields, and notes the columns that had a number."""
+
+    def __init__(self, inferred: _Inferred) -> None:
+        super().__init__(pa.schema([]))
+        self._columns, self._spellings = dict(inferred.columns), dict(inferred.spellings)
+        self.numeric, self.unparsed, self.placeholders = set(inferred.numeric), 0, dict(inferred.placeholders)
+        self._latest: list[dict[str, Any]] = []
+
+    @property
+    def inferred(self) -> _Inferred:
+        return _Inferred(self._columns, self._spellings, sorted(self.numeric), self.placeholders)
+
+    def _rows(self, records: Sequence[Record]) -> tuple[list[dict[str, Any]], dict[str, FieldType | None]]:
+        self._latest, declared = self._plain_rows(records) or super()._rows(records)
+        return self._latest, declared
+
+    def _plain_rows(self, records: Sequence[Record]) -> tuple[list[dict[str, Any]], dict[str, FieldType | None]] | None:
+        """The fast path, for short JSON objects without headers whose fields are all columns already."""
+        values = [record.value for record in records if record.value and not record.headers]
+        if len(values) == len(records) and max(map(len, values), default=0) <= 2 * DEPTH_MAX:
+            with suppress(msgspec.DecodeError, ValueError, ArithmeticError):
+                rows = list(map(_decode_object, values))
+                if set[str]().union(*rows) <= self._columns.keys() - {"headers"}:
+                    return rows, {}
+        return None
+
+    def table(self, records: Sequence[Record]) -> pa.Table:
+        table = super().table(records)
+        for name in set(table.column_names[2:]) - self.numeric - {"headers"}:
+            if {type(row.get(name)) for row in self._latest} & {int, float, Decimal}:
+                self.numeric.add(name)
+        if "value" in table.column_names:
+            self.unparsed += sum(
+                "value" in row and row["value"] is not None and row["value"] == plain_value(record)
+                for row, record in zip(self._latest, records, strict=True)
+            )
+        return table
+
+
+class TopicConversion:
+    """Writes the records of one topic to files in a directory, which are listed in `paths`."""
+
+    def __init__(self, name: str, reader: TopicReader, directory: Path, query_cache: QueryCache) -> None:
+        self._name, self._reader, self._directory, self._cache = name, reader, directory, query_cache
+        self._avro, self._inferred = avro_decoder(os.environ), _Inferred()
+        self.paths, self.rows, self.unparsed = list[Path](), 0, 0
+        gc.set_threshold(10 * GROUP_RECORDS_MAX)  # records have no cycles, and scanning them is expensive
+
+    @property
+    def columns(self) -> list[str]:
+        """The names of the columns so far, besides `key` and `time`."""
+        return list(self._inferred.columns)
+
+    @property
+    def mixed(self) -> list[str]:
+        """The string columns that also had numbers."""
+        columns, numeric = self._inferred.columns, self._inferred.numeric
+        return [name for name, column in columns.items() if column.type == FieldType("text") and name in numeric]
+
+    @property
+    def placeholders(self) -> dict[str, str]:
+        """An example for each column in which a placeholder became null."""
+        return self._inferred.placeholders
+
+    @property
+    def _schema(self) -> TopicSchema | None:
+        return self._reader.spec.schema if self._reader.spec else None
+
+    def add_chunk(self, chunk: Chunk, period: range) -> None:
+        """Add the records of a chunk that are in the period."""
+        if period != ALL_TIME:  # the overlap is the same for all periods that contain the chunk
+            times = self._times(chunk)
+            if not (period := range(max(period.start, times.start), min(period.stop, times.stop))):
+                return
+            period = ALL_TIME if period == times else period
+        schema = self._schema
+        key = _key(chunk.digest, period.start, period.stop - 1, self._name, schema, self._inferred)
+        is_pure = not self._avro and not (schema and _VOLATILE.search(" ".join(schema.convert.values())))
+        if is_pure and (cached := self._cache.get(key)):
+            self._add(msgspec.msgpack.decode(cached, type=_Converted))
+            return
+        since, until = period.start, period.stop
+        converted = self._convert(_groups(record for record in chunk.records() if since <= record.timestamp_ms < until))
+        if is_pure and self._schema == schema:  # the reader follows changes of the schema
+            self._cache.put(key, msgspec.msgpack.encode(converted))
+        self._add(converted)
+
+    def add_records(self, records: list[Record]) -> None:
+        """Add one file, even if there are no records."""
+        self._add(self._convert([records]))
+
+    def _times(self, chunk: Chunk) -> range:
+        """Batch headers lack the oldest timestamp, so finding it unpacks the chunk."""
+        key = _key(chunk.digest)
+        if (bounds := self._cache.get(key)) is None:
+            times = [record.timestamp_ms for record in chunk.records()]
+            self._cache.put(key, bounds := msgspec.msgpack.encode((min(times, default=0), max(times, default=-1))))
+        oldest_ms, newest_ms = msgspec.msgpack.decode(bounds)
+        return range(oldest_ms, newest_ms + 1)
+
+    def _convert(self, groups: Iterable[list[Record]]) -> _Converted:
+        columns, files, rows = _ObservedColumns(self._inferred), [], 0
+        for group in groups:
+            table = columns.table(list(map(self._decode, group)) if self._avro or self._schema else group)
+            pq.write_table(table, file := pa.BufferOutputStream(), use_dictionary=False, write_statistics=False)
+            files.append(file.getvalue().to_pybytes())
+            rows += len(group)
+        return _Converted(files, rows, columns.unparsed, columns.inferred)
+
+    def _decode(self, record: Record) -> Record:
+        """Decode as a stage does. A failure ends the query, because skipping the record would falsify it."""
+        try:
+            converted = self._reader.convert(self._avro(record) if self._avro else record)
+            return with_schema_types(converted, schema) if (schema := self._schema) else converted
+        except Refused as error:
+            message = f"cannot read record {record.offset} of {self._name}: {error.message}"
+            raise Refused(message, hint="exclude the record with --from or --until") from error
+
+    def _add(self, converted: _Converted) -> None:
+        for data in converted.files:
+            self.paths.append(self._directory / f"{len(self.paths)}.parquet")
+            self.paths[-1].write_bytes(data)
+        self._inferred = converted.inferred
+        self.rows += converted.rows
+        self.unparsed += converted.unparsed
+
+
+def _groups(records: Iterable[Record]) -> Iterator[list[Record]]:
+    group, size_bytes = list[Record](), 0
+    for record in records:
+        if len(group) >= GROUP_RECORDS_MAX or size_bytes >= GROUP_BYTES_MAX:
+            yield group
+            group, size_bytes = [], 0
+        group.append(record)
+        size_bytes += len(record.value or b"")
+    if group:
+        yield group
+
+
+def _key(*inputs: object) -> str:
+    return hashlib.sha256(msgspec.msgpack.encode((_versions(), inputs))).hexdigest()
+
+
+@cache
+def _versions() -> tuple[str, ...]:
+    return installed_code.digest(_CODE), pa.__version__, msgspec.__version__

@@ -1,0 +1,178 @@
+"""Runs one SELECT statement in DuckDB, with a view for each table that it uses. No extension is ever downloaded."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from copy import deepcopy
+from itertools import chain
+from typing import Any, NamedTuple
+
+import duckdb
+
+from headworks.errors import Error, Refused
+from headworks.model.device_values import example
+from headworks.operations.query.scan import ALL_TIME, expressions, narrowed, select_of
+from headworks.operations.query.tables import TableCatalog, column_types
+
+FETCH_ROWS = 2048
+NESTED = ("list", "array", "struct", "map")
+_ORDERING = dict.fromkeys(("min", "max", "median"), 0) | dict.fromkeys(("arg_min", "arg_max", "min_by", "max_by"), 1)
+_SETTINGS = ("autoinstall_known_extensions", "autoload_known_extensions")
+
+
+class Result(NamedTuple):
+    """Values are in DuckDB's text form, which is exact for every type; nested values are JSON."""
+
+    names: list[str]
+    types: list[str]
+    rows: Iterator[tuple[str | None, ...]]
+    warnings: list[str]
+
+
+def run(sql: str, catalog: TableCatalog, memory: str, consume: Callable[[Result], None]) -> None:
+    """Pass the result to `consume`, which must read all rows before it prints any, because reading can still fail.
+
+    A narrowed scan can lack a column, or infer another type for it. If the statement fails, it gets a full scan.
+    """
+    requested = catalog.scan
+    try:
+        with _result(sql, catalog, memory, may_narrow=True) as result:
+            consume(result)
+    except Refused as error:
+        if catalog.scan == requested or not isinstance(error.__cause__, duckdb.Error):
+            raise
+        catalog.scan, catalog.warnings = requested, []
+        with _result(sql, catalog, memory, may_narrow=False) as result:
+            consume(result)
+
+
+@contextmanager
+def _result(sql: str, catalog: TableCatalog, memory: str, *, may_narrow: bool) -> Iterator[Result]:
+    if not re.fullmatch(r"[1-9]\d{0,5}(\.\d+)? ?[MG](i?B)?", memory, re.ASCII | re.IGNORECASE):
+        raise Refused(f"cannot parse --memory {memory[:40]!r}", hint="use a size such as 512MB or 2GB")
+    if re.search("[\ud800-\udfff]", sql):
+        raise Refused("cannot run the query: it is not valid UTF-8", hint="check the encoding of your terminal")
+    config: dict[str, Any] = {"memory_limit": memory, "temp_directory": str(catalog.scratch / "spill")}
+    try:
+        with duckdb.connect(config=config | dict.fromkeys(_SETTINGS, False)) as database:
+            database.execute("set TimeZone = 'UTC'; set enable_progress_bar = 0; set python_enable_replacements = 0")
+            database.begin()
+            tree = _parse(database, sql)
+            if may_narrow:
+                catalog.scan = narrowed(database, tree, catalog.scan)
+            tables = dict.fromkeys(_table_names(tree, frozenset()))
+            catalog.used = _used_names(sql, tree, [name for _, name in tables])
+            views = [_create_view(database, catalog, schema, name) for schema, name in tables]
+            relation = database.sql(sql)
+            _warn_of_string_order(database, catalog, tree, views)
+            types: list[str] = [column.id for column in relation.types]
+            casts = [f"{'to_json' * (kind in NESTED)}(#{index})::varchar" for index, kind in enumerate(types, 1)]
+            texts = database.execute(f"select {', '.join(casts)} from query(?)", [sql])
+            rows = chain.from_iterable(iter(lambda: texts.fetchmany(FETCH_ROWS), []))
+            yield Result(relation.columns, types, rows, catalog.warnings)
+    except (duckdb.Error, RecursionError) as error:
+        cause, _, detail = str(error).partition("\n")
+        if "Out of Memory" in str(error):
+            hint = "raise --memory, or narrow the time range with --from"
+            raise Error(f"cannot run the query: it needs more than {memory} of memory", hint=hint) from error
+        raise Refused(f"cannot run the query: {cause}", hint=detail.strip()) from error
+
+
+def _parse(database: duckdb.DuckDBPyConnection, sql: str) -> Any:
+    statements = database.extract_statements(sql)
+    tree = json.loads(database.execute("select json_serialize_sql(?::varchar)", [sql]).fetchall()[0][0])
+    if len(statements) != 1 or tree["error"]:
+        hint = 'for example: hw query "select * from TOPIC limit 10"; PIVOT needs an IN list'
+        raise Refused("cannot run the query: it is not a single SELECT statement", hint=hint)
+    return tree
+
+
+def _table_names(node: Any, ctes: frozenset[str]) -> Iterator[tuple[str, str]]:
+    """The schema and name of each table in a syntax tree, except the common table expressions in scope."""
+    if isinstance(node, list):
+        for child in node:
+            yield from _table_names(child, ctes)
+    elif isinstance(node, dict):
+        for entry in node.get("cte_map", {}).get("map", ()):
+            yield from _table_names(entry["value"], ctes)
+            ctes |= {entry["key"].lower()}
+        if "cte_name" in node:  # recursive
+            ctes |= {node["cte_name"].lower()}
+        if node.get("type") == "BASE_TABLE" and (node["schema_name"] or node["table_name"].lower() not in ctes):
+            yield ".".join(filter(None, (node.get("catalog_name"), node["schema_name"]))), node["table_name"]
+        yield from _table_names([child for key, child in node.items() if key != "cte_map"], ctes)
+
+
+def _create_view(database: duckdb.DuckDBPyConnection, catalog: TableCatalog, schema: str, name: str) -> str:
+    """Return the view's name. Where the types of writers disagree, DuckDB's common type could round a value."""
+    writers = catalog.files(schema, name)
+    relations = [
+        database.read_parquet([*map(str, paths)], union_by_name=True, hive_partitioning=False) for paths in writers
+    ]
+    types = [
+        {column.lower(): str(kind) for column, kind in zip(part.columns, part.types, strict=True)} for part in relations
+    ]
+    mixed = {
+        column
+        for column, stored in column_types([*chain(*writers)]).items()
+        if len(stored) > 1 and ("string" in stored or len({own[column] for own in types if column in own}) > 1)
+    }
+    for column in sorted(mixed):
+        catalog.warn_mixed(name, column)
+    selects, period = [], catalog.scan.period
+    for paths, relation in zip(writers, relations, strict=True):
+        columns = ", ".join(
+            f"{_quoted(column)}{'::varchar' * (column.lower() in mixed)} as {_quoted(column)}"
+            for column in relation.columns
+        )
+        files = ", ".join(_quoted(str(path), "'") for path in paths)
+        where = "" if period == ALL_TIME else f"where epoch_ms(time) between {period[0]} and {period[-1]}"
+        selects.append(f"select {columns} from read_parquet([{files}], union_by_name=1, hive_partitioning=0) {where}")
+    if schema:
+        database.execute(f"create schema if not exists {_quoted(schema)}")
+    view = f"{_quoted(schema or 'main')}.{_quoted(name)}"
+    database.execute(f"create view {view} as {' union all by name '.join(selects)}")
+    return view
+
+
+def _used_names(sql: str, tree: Any, tables: list[str]) -> set[str] | None:
+    """See `TableCatalog.used`."""
+    nodes = list(expressions(tree))
+    names = {name.lower() for node in nodes for name in node.get("column_names", ())}
+    has_row = any(node.get("column_names") == [table] for node in nodes for table in tables)
+    if has_row or any(node["class"] in ("STAR", "POSITIONAL_REFERENCE") for node in nodes):
+        return None
+    return None if re.search(r"\b(natural|using)\b", sql, re.IGNORECASE) else names
+
+
+def _warn_of_string_order(
+    database: duckdb.DuckDBPyConnection, catalog: TableCatalog, tree: Any, views: list[str]
+) -> None:
+    """Strings with numbers, as `->>` returns them, are ordered by their first digit. Other aggregates reject them."""
+    for node in expressions(tree):
+        function, arguments = node.get("function_name"), node.get("arguments") or node.get("children", ())
+        if function not in _ORDERING or len(arguments) <= _ORDERING[function]:
+            continue
+        operand = deepcopy(next(expressions(arguments[_ORDERING[function]])))
+        for reference in expressions(operand):
+            del reference.get("column_names", [])[:-1]  # the table's alias
+        is_reported = catalog.mixed.intersection(map(str.lower, operand.get("column_names", ())))
+        for view in () if is_reported else views:
+            if text := _number_in_string(database, operand, view):
+                catalog.warn(f"{function} compares strings such as {example(text)} as text; use try_cast(… as double)")
+
+
+def _number_in_string(database: duckdb.DuckDBPyConnection, expression: Any, view: str) -> str:
+    with suppress(duckdb.BinderException, duckdb.CatalogException):  # it belongs to another table or to a subquery
+        values = f"({select_of(database, expression)} from {view})"
+        if str(database.sql(f"from {values}").types[0]) in ("VARCHAR", "JSON"):
+            rows = database.execute(f"from {values} where try_cast(bound::varchar as double) is not null limit 1")
+            return next((text for (text,) in rows.fetchall()), "")
+    return ""
+
+
+def _quoted(text: str, quote: str = '"') -> str:
+    return quote + text.replace(quote, quote * 2) + quote

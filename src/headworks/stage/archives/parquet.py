@@ -1,0 +1,245 @@
+"""A directory of Parquet files as the target of a stage: `archive/plc.minutes-000000042.parquet`.
+
+Records are buffered, compressed, until their file is due: after `every`, at the size limit, or when the stage stops.
+A file is renamed into place when it is complete. Its metadata holds the stage's position, so records and position
+cannot disagree after a crash. Users move files away, so a hidden file without rows repeats the newest metadata and
+schema. A lock excludes other processes of the stage.
+
+Read next: `parquet_columns.py`.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import logging
+import os
+import re
+import threading
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from itertools import chain
+from pathlib import Path
+from typing import BinaryIO
+
+os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # read on import; the default retains 20 MB more
+
+import msgspec
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from headworks.errors import Conflict, Unavailable
+from headworks.foundation import files
+from headworks.foundation.durations import duration
+from headworks.model.stages import stage_of_group
+from headworks.stage.archives.parquet_columns import Columns
+from headworks.stage.interface import Position
+from headworks.stage.notices import Notices
+from headworks.stage.route import Route
+from headworks.streams.log.record_batch import Record
+
+EVERY_S = 3600.0
+RECORDS_MAX = 200_000  # of one file
+BYTES_MAX = 64 * 1024 * 1024  # of the records of one file
+GROUP_RECORDS_MAX, GROUP_BYTES_MAX = 8192, 2 * 1024 * 1024  # of a row group, which is decoded at once
+POSITIONS = b"headworks.positions"  # file metadata: [offset, note] by partition
+NUMBER = b"headworks.number"  # file metadata: the sequence number in the file name
+
+
+class RecordBuffer:
+    """The records of the next file, by row group. Complete groups are compressed."""
+
+    def __init__(self) -> None:
+        self.count, self.size_bytes = 0, 0
+        self._packed: list[tuple[bytes, int]] = []  # with their uncompressed size
+        self._group, self._group_bytes = list[Record](), 0
+
+    def add(self, records: Sequence[Record]) -> None:
+        """Append records."""
+        self.count += len(records)
+        for record in records:
+            self._group.append(record)
+            self._group_bytes += len(record.value or b"") + len(record.key or b"")
+            if len(self._group) >= GROUP_RECORDS_MAX or self._group_bytes >= GROUP_BYTES_MAX:
+                data = msgspec.msgpack.encode(self._group)
+                self._packed.append((pa.compress(data, "zstd", asbytes=True), len(data)))
+                self.size_bytes += len(data)
+                self._group, self._group_bytes = [], 0
+
+    def groups(self) -> Iterator[list[Record]]:
+        """The records by row group."""
+        for data, size_bytes in self._packed:
+            yield msgspec.msgpack.decode(pa.decompress(data, size_bytes, "zstd", asbytes=True), type=list[Record])
+        if self._group:
+            yield self._group
+
+    def write(self, file: BinaryIO, columns: Columns, metadata: Mapping[bytes, str]) -> None:
+        """Write the records as one Parquet file."""
+        while not self._write_groups(file, columns, metadata):
+            file.seek(0)
+            file.truncate()
+
+    def _write_groups(self, file: BinaryIO, columns: Columns, metadata: Mapping[bytes, str]) -> bool:
+        """Return False if a later row group changed the schema. Columns only widen, so a later pass succeeds."""
+        tables = map(columns.table, self.groups())
+        first = next(tables)
+        with pq.ParquetWriter(file, first.schema.with_metadata(metadata), compression="zstd") as writer:
+            for table in chain([first], tables):
+                if is_stable := table.schema.equals(first.schema, check_metadata=True):
+                    writer.write_table(table)
+        return bool(is_stable)
+
+
+class ParquetTarget:
+    """`Target` for a directory. `name` is the file name prefix, and `over` is set when the stage stops."""
+
+    def __init__(self, folder: str, name: str, every_s: float = EVERY_S, over: threading.Event | None = None) -> None:
+        self._folder, self._name, self.delay_s, self._over = Path(folder), name, max(every_s, 1e-9), over
+        self.throttled_until, self._notices, self._shown = 0.0, Notices(), folder.rstrip("/")
+        self._widenings: dict[str, str] = {}  # the latest warning of each column
+        self._schema = pa.schema([])  # of the newest file
+        self._last = self._folder / f".{name}.last"
+        self._pattern = re.compile(rf"{re.escape(name)}-(\d+)\.parquet")
+        self._lock, self._number, self.takes_several = -1, 0, True
+        self.written: dict[int, Position] = {}
+        self._places: dict[int, Position] = {}
+        self._stored: dict[int, Position] = {}  # in a file
+        self._buffer, self._since = RecordBuffer(), 0.0
+
+    @property
+    def warning(self) -> str:
+        """The columns that this process has widened, and the values that did not fit."""
+        return "; ".join(filter(None, [*self._widenings.values(), str(self._notices)]))
+
+    def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
+        self.close()
+        with self._translated_errors():
+            self._folder.mkdir(parents=True, exist_ok=True)
+            self._lock = os.open(self._folder / f".{self._name}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        return {number: position for number, position in self.load().items() if number in partitions}
+
+    def load(self) -> dict[int, Position]:
+        """Read the stored positions of all partitions, without locking the directory."""
+        with self._translated_errors():
+            numbers = [int(match[1]) for name in os.listdir(self._folder) if (match := self._pattern.fullmatch(name))]
+            self._number, self.written, self._schema = 0, {}, Columns(pa.schema([])).schema
+            if self._last.exists():
+                self._continue(self._last, self._last.name, 0)
+            if max(numbers, default=0) > self._number:
+                newest = self._path(max(numbers))
+                self._continue(newest, newest.name, max(numbers))
+        self._places, self._stored = dict(self.written), dict(self.written)
+        return self.written
+
+    def _path(self, number: int) -> Path:
+        return self._folder / f"{self._name}-{number:09}.parquet"
+
+    def _continue(self, file: Path | BinaryIO, name: str, number: int) -> None:
+        """Load the position and schema of the newest file."""
+        try:
+            schema = pq.read_schema(file)
+            metadata = schema.metadata or {}
+            self.written = {
+                int(partition): Position(*fields) for partition, fields in json.loads(metadata[POSITIONS]).items()
+            }
+            self._number = number or int(metadata[NUMBER])
+        except (ValueError, KeyError) as error:
+            problem = f"cannot resume writing to {self._shown}: {name} is corrupt or was not written by this stage"
+            raise Conflict(problem, hint="move the file out of the directory") from error
+        self._schema = schema
+
+    def write(self, records: Sequence[Record], places: Mapping[int, Position]) -> None:
+        if not self._buffer.count:
+            self._since = time.monotonic()
+        self._buffer.add(records)
+        self._places |= places
+        if not self._buffer.count:  # reading these records again would make no row either
+            self.written = dict(self._places)
+        if self._buffer.count >= RECORDS_MAX or self._buffer.size_bytes >= BYTES_MAX:
+            self._finish()
+
+    def tick(self) -> None:
+        if self._buffer.count and time.monotonic() - self._since >= self.delay_s:
+            self._finish()
+
+    def flush(self) -> None:
+        """See `Target`. A position that has moved without any row goes to the hidden file."""
+        if self._buffer.count:
+            self._finish()
+        elif self._places != self._stored:
+            self._store(self._schema.with_metadata(self._metadata(self._number)))
+
+    def _metadata(self, number: int) -> dict[bytes, str]:
+        return {POSITIONS: json.dumps(self._places), NUMBER: str(number)}
+
+    def _store(self, schema: pa.Schema) -> None:
+        """Write the hidden file."""
+        last = pa.BufferOutputStream()
+        pq.ParquetWriter(last, schema).close()
+        with self._translated_errors():
+            files.replace(self._last, last.getvalue().to_pybytes(), durable=True, mode=0o666)
+        self._stored = dict(self._places)
+
+    def _finish(self) -> None:
+        """Write the buffered records to the next file."""
+        columns, metadata = Columns(self._schema), self._metadata(self._number + 1)
+        path = self._path(self._number + 1)
+        self._write_files(columns, metadata)
+        schema = columns.schema.with_metadata(metadata)
+        for field in self._schema:
+            if (widened := schema.field(field.name).type) != field.type:
+                warning = f"column `{field.name}` changes from {field.type} to {widened} in {path.name}"
+                logging.getLogger("headworks").warning("%s", warning)
+                self._widenings[field.name] = warning
+        for name, value in columns.placeholders.items():
+            self._notices.add(name, f"column `{name}` of {self._shown}: the placeholder {value!r} is stored as null")
+        for name in columns.mixed - self._widenings.keys():
+            self._notices.add(name, f"the string column `{name}` of {self._shown} receives numbers")
+        self._store(schema)
+        self._number += 1
+        self._schema, self._buffer, self.written = schema, RecordBuffer(), dict(self._places)
+
+    def _write_files(self, columns: Columns, metadata: Mapping[bytes, str]) -> None:
+        path, new = self._path(self._number + 1), self._folder / f".{self._name}.new"
+        with self._translated_errors(), files.creating(path, mode=0o666, new=new) as file:
+            self._buffer.write(file, columns, metadata)
+
+    def close(self) -> None:
+        """Buffered records are written if the stage is stopping. Otherwise they are dropped and read again."""
+        try:
+            if self._buffer.count and self._over is not None and self._over.is_set():
+                self._finish()
+        finally:
+            if self._lock >= 0:
+                os.close(self._lock)
+            self._lock, self._buffer = -1, RecordBuffer()
+
+    @contextmanager
+    def _translated_errors(self) -> Iterator[None]:
+        """Raise file system errors as Unavailable."""
+        try:
+            yield
+        except BlockingIOError as error:
+            raise Unavailable(
+                f"cannot write to {self._folder}: it is locked by another process of this stage"
+            ) from error
+        except OSError as error:
+            raise Unavailable(f"cannot write to {self._folder}: {(error.strerror or str(error)).lower()}") from error
+
+
+def file_prefix(group: str) -> str:
+    """The start of the file names of the stage with this consumer group."""
+    return stage_of_group(group).removeprefix("main.")
+
+
+def file_settings(route: Route) -> tuple[str, float]:
+    """The file name prefix, and the seconds between files."""
+    every = route.target.options.get("every")
+    return file_prefix(route.target_group), duration(every) if every else EVERY_S
+
+
+def create_target(route: Route) -> ParquetTarget:
+    """The constructor of Parquet targets."""
+    return ParquetTarget(route.target.place, *file_settings(route), route.stopping)

@@ -1,0 +1,126 @@
+"""Parquet files in an S3 bucket as the target of a stage: `date=2026-03-02/archive-000000042.parquet`.
+
+A commit has a file for each date, and S3 cannot write several objects atomically. So a commit has three steps:
+
+1. Upload the files to `_headworks/NAME/staged/` under unique names.
+2. Replace `_headworks/NAME/last` if its ETag is unchanged. It holds the position, the schema and the staged names.
+3. Move the files into place.
+
+Opening the target repeats step 3, and rewrites `last` to fence earlier processes.
+
+Read next: `parquet.py`, `bucket.py`.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import threading
+import uuid
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import date, timedelta
+
+from headworks.errors import Unavailable
+from headworks.stage.archives.bucket import Bucket
+from headworks.stage.archives.parquet import EVERY_S, ParquetTarget, RecordBuffer, file_settings
+from headworks.stage.archives.parquet_columns import Columns
+from headworks.stage.interface import Position
+from headworks.stage.route import Route
+
+# isort: split
+import pyarrow as pa  # after `parquet.py`, which selects its allocator
+import pyarrow.parquet as pq
+
+STATE = "_headworks"  # Spark, Athena and pyarrow skip names with a leading underscore
+STAGED = b"headworks.staged"  # metadata of `last`: the final name of each staged file
+NONCE = b"headworks.nonce"  # makes the ETag of each write unique
+DAY_MS = 86_400_000
+_EPOCH = date(1970, 1, 1)
+
+
+def date_directory(timestamp_ms: int) -> str:
+    """The Hive-style partition of a record, in UTC. Dates are clamped to the years 1970 to 9999."""
+    return f"date={_EPOCH + timedelta(min(max(timestamp_ms // DAY_MS, 0), (date.max - _EPOCH).days))}/"
+
+
+class S3Target(ParquetTarget):
+    """`Target` for a bucket."""
+
+    def __init__(
+        self,
+        bucket: Bucket,
+        name: str,
+        every_s: float = EVERY_S,
+        over: threading.Event | None = None,
+        *,
+        by_date: bool = False,
+    ) -> None:
+        super().__init__(bucket.shown, name, every_s, over)
+        self._bucket, self._by_date, self._etag = bucket, by_date, ""
+        self._head, self._staging = f"{STATE}/{name}/last", f"{STATE}/{name}/staged"
+        self._staged: dict[str, str] = {}
+
+    def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
+        self.close()
+        self._bucket.check_conditional_writes(self._staging)
+        self.load()
+        leftovers = set(self._bucket.names(self._staging))  # listed before fencing, so none belongs to a successor
+        committed = json.loads((self._schema.metadata or {}).get(STAGED, "{}"))
+        self._staged = {name: final for name, final in committed.items() if name in leftovers}
+        self._store(self._schema.with_metadata(self._metadata(self._number)))
+        for name in leftovers - committed.keys():
+            self._bucket.delete(name)
+        return {number: position for number, position in self.written.items() if number in partitions}
+
+    def load(self) -> dict[int, Position]:
+        """Read the stored positions without fencing. If `last` was deleted, the newest file has them."""
+        self._number, self.written, self._schema = 0, {}, Columns(pa.schema([])).schema
+        data, self._etag = self._bucket.read(self._head)
+        if self._etag:
+            self._continue(io.BytesIO(data), self._head, 0)
+        elif numbered := [
+            (int(match[1]), name)
+            for name in self._bucket.names()
+            if (match := self._pattern.fullmatch(name.partition("/")[2] if name.startswith("date=") else name))
+        ]:
+            number, name = max(numbered)
+            self._continue(io.BytesIO(self._bucket.download(name)), name, number)
+        self._places, self._stored = dict(self.written), dict(self.written)
+        return self.written
+
+    def _write_files(self, columns: Columns, metadata: Mapping[bytes, str]) -> None:
+        self._staged = {}
+        for directory, buffer in self._partitions():
+            file, name = io.BytesIO(), f"{self._staging}/{uuid.uuid4().hex}"
+            buffer.write(file, columns, metadata)
+            self._bucket.upload(name, file.getvalue())
+            self._staged[name] = directory + self._path(self._number + 1).name
+
+    def _partitions(self) -> Iterator[tuple[str, RecordBuffer]]:
+        """In name order, so that the last file has the widest schema."""
+        if not self._by_date:
+            yield "", self._buffer
+            return
+        buffers = defaultdict[str, RecordBuffer](RecordBuffer)
+        for group in self._buffer.groups():
+            for record in group:
+                buffers[date_directory(record.timestamp_ms)].add((record,))
+        yield from sorted(buffers.items())
+
+    def _store(self, schema: pa.Schema) -> None:
+        """Commit, and publish the staged files."""
+        head, metadata = io.BytesIO(), {STAGED: json.dumps(self._staged), NONCE: uuid.uuid4().hex}
+        pq.ParquetWriter(head, schema.with_metadata(schema.metadata | metadata)).close()
+        if not (etag := self._bucket.swap(self._head, head.getvalue(), self._etag)):
+            raise Unavailable(f"cannot write to {self._bucket.shown}: another process has changed the position")
+        for name, final in self._staged.items():
+            self._bucket.move(name, final)
+        # After a failed move the ETag stays stale, so nothing can be committed until `open` has finished the moves.
+        self._etag, self._staged, self._stored = etag, {}, dict(self._places)
+
+
+def create_target(route: Route) -> S3Target:
+    """The constructor of S3 targets."""
+    by_date = "partition" in route.target.options
+    return S3Target(Bucket(route.target), *file_settings(route), route.stopping, by_date=by_date)

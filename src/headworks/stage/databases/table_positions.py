@@ -1,0 +1,94 @@
+"""The positions of a table target, stored beside it in the table `headworks_positions`.
+
+    stage · partition · position · note · epoch
+
+Each process of the stage increments the epoch when it starts, and writes only while the epoch is unchanged. A process
+that was suspended therefore cannot overwrite its successor's work. If it was suspended inside a transaction, the
+successor terminates that transaction where the database allows it (`Database.lock`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from headworks.errors import Conflict, Denied
+from headworks.stage.databases.database import Database
+from headworks.stage.interface import Position
+from headworks.stage.route import Route
+
+POSITIONS = "headworks_positions"
+OWN_TABLE = -1  # a pseudo-partition: a stage created the table named in the note
+COLUMNS = (  # name and type, valid in both databases
+    ("stage", "varchar(400) not null"),
+    ("partition", "integer not null"),
+    ("position", "bigint not null"),
+    ("note", "text not null"),
+    ("epoch", "bigint not null"),
+)
+
+
+class TablePositions:
+    """The position rows of one route."""
+
+    def __init__(self, database: Database, route: Route) -> None:
+        self._database, self._table, self._group = database, route.target.name, route.target_group
+        self._epochs: dict[int, int] = {}
+
+    def claim(self, partitions: Sequence[int]) -> dict[int, Position]:
+        """Fence earlier processes, commit, and return the stored positions."""
+        database, mark = self._database, self._database.mark
+        create_positions(database)
+        database.lock(self._group, partitions, take_over=True)
+        where, positions = f"where stage = {mark} and partition = {mark}", dict[int, Position]()
+        for number in partitions:
+            key = (self._group, number)
+            increment = f"update {POSITIONS} set epoch = epoch + 1 {where}"
+            if not database.execute(increment, key):
+                database.execute(f"insert into {POSITIONS} values ({mark}, {mark}, -1, '', 1)", key)
+            ((offset, note, epoch),) = database.select(f"select position, note, epoch from {POSITIONS} {where}", key)
+            self._epochs[number] = epoch
+            if offset >= 0:
+                positions[number] = Position(offset, note)
+        database.commit()
+        return positions
+
+    def begin(self, partitions: Iterable[int]) -> None:
+        """Begin a write transaction."""
+        self._database.lock(self._group, partitions)
+
+    def advance(self, written: Mapping[int, Position], places: Mapping[int, Position]) -> None:
+        """Move the positions in the open transaction. Raises Conflict unless they are still at `written`."""
+        database, mark = self._database, self._database.mark
+        where = f"where stage = {mark} and partition = {mark} and epoch = {mark} and position = {mark}"
+        update = f"update {POSITIONS} set position = {mark}, note = {mark} {where}"
+        for number, position in places.items():
+            before = written.get(number, Position(-1)).offset  # a connection to a pool outlives a failover
+            if not database.execute(update, (*position, self._group, number, self._epochs[number], before)):
+                reason = "a newer process of this stage has taken over, or the database has lost its latest commits"
+                raise Conflict(f"cannot write to {self._table}: {reason}")
+
+    def created_table(self) -> bool:
+        """Whether a stage created the target table, and may therefore alter it."""
+        mark = self._database.mark
+        query = f"select epoch from {POSITIONS} where partition = {OWN_TABLE} and (stage = {mark} or note = {mark})"
+        return bool(self._database.select(query, (self._group, self._table)))
+
+    def mark_created(self) -> None:
+        """Record in the open transaction that the stage created the target table."""
+        database, mark = self._database, self._database.mark
+        insert = f"insert into {POSITIONS} values ({mark}, {OWN_TABLE}, 0, {mark}, 0) on conflict do nothing"
+        database.execute(insert, (self._group, self._table))
+
+
+def create_positions(database: Database) -> None:
+    """Create the table if it does not exist."""
+    if database.columns(POSITIONS):
+        return
+    columns = ", ".join(f"{name} {type}" for name, type in COLUMNS)
+    statement = f"create table if not exists {POSITIONS} ({columns}, primary key (stage, partition))"
+    try:
+        database.execute(statement)
+        database.commit()
+    except Denied as error:
+        hint = f"give the stage read and write access to this table; to create it, run as an administrator: {statement}"
+        raise Denied(error.message, hint=hint) from error

@@ -1,0 +1,221 @@
+"""Evaluates an alert rule for each key, and writes a record whenever a key begins or ceases to violate it.
+
+Timers use the rule's own clock, which runs only while the rule does and is part of its state. So neither downtime nor a
+step of the wall clock makes a device look silent. A key is judged by the time in which *other* keys were heard: if the
+whole topic is silent, that is one alarm.
+
+Read next: `rule_delivery.py`, which drives the timers; `system/health/sources/rules.py`, which raises the conditions.
+"""
+
+from __future__ import annotations
+
+import heapq
+import time
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
+
+import msgspec
+
+from headworks.errors import Refused
+from headworks.foundation.control_characters import spelled
+from headworks.foundation.durations import span
+from headworks.model.alert_rules import ALARMS_MAX, FIRING, Alarm, Alarms, RuleSpec
+from headworks.model.predicate import parse
+from headworks.stage.notices import Notices
+from headworks.stage.positions.claims import digest
+from headworks.stage.transforms.state_store import StateStore
+from headworks.stage.transforms.transform import Result, Sql
+from headworks.streams.log.record_batch import Record
+from headworks.streams.record_fields import RecordFields
+from headworks.streams.typed_records import decode_fields, field_text
+
+LISTED_S_MIN = 15.0  # even a brief alarm must last long enough to raise an alert
+PRECISION = 0.05  # times are stored after this fraction of the rule's duration, not with each record
+SAMPLE_BYTES_MAX = KEY_CHARS_MAX = 200
+_TOPIC, _KEY = b"topic", b":"  # the entry of the whole topic, and the prefix of the others
+
+
+class Subject(msgspec.Struct, array_like=True, gc=False):
+    """The state of a key. Times are on the rule's clock, unless noted."""
+
+    seen_at: float = 0.0  # for silence, on the scale of `Timers.heard_s`
+    since_at: float | None = None  # `when` has held since then …
+    since_ms: int = 0  # … which is this timestamp of a record
+    is_firing: bool = False
+    fired_at: float = 0.0  # wall clock; 0 once the alarm is no longer listed
+    sample: str = ""  # the condition at that time, and the record that met it
+
+
+class Timers(msgspec.Struct, array_like=True):
+    """The state of the whole topic."""
+
+    topic: Subject
+    now: float = 0.0
+    heard_s: float = 0.0  # the time in which records have been arriving
+    resumed_s: float = 0.0  # its value at the end of the last outage
+
+
+_decode, _encode = msgspec.msgpack.Decoder(Subject).decode, msgspec.msgpack.Encoder().encode
+
+
+class AlertRule:
+    """A `Transform` from the records of a topic to the transitions of a rule. Other threads may read `alarms`."""
+
+    def __init__(self, spec: RuleSpec, topic: str) -> None:
+        self._spec, self._topic, self._sql = spec, topic, Sql(spec.sql)
+        self.store = StateStore(f"rule {digest(topic, spec.key, spec.by, spec.where, str(bool(spec.when)))}")
+        self._slack_s = PRECISION * min(filter(None, (spec.silent_s, spec.for_s, spec.forget_s)), default=float("inf"))
+        self._listed_at, self._notices = dict[bytes, float](), Notices()
+        self.alarms: Alarms | None = None
+        self.restore()
+
+    @property
+    def warning(self) -> str:
+        return "; ".join(filter(None, (self._sql.warning, str(self._notices))))
+
+    def restore(self) -> None:
+        """Continue from the contents of the store."""
+        stored = self.store.entries.get(_TOPIC)
+        self.timers = msgspec.msgpack.decode(stored, type=Timers) if stored else Timers(Subject())
+        self._saved_at = self.timers.now
+
+    def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
+        transitions, failed, spec = list[Record](), dict[int, str](), self._spec
+        for number, record in enumerate(records):
+            if spec.key and not fnmatchcase(key := (record.key or b"").decode(errors="replace"), spec.key):
+                if fnmatchcase(key.casefold(), spec.key.casefold()):
+                    self._notices.add("key", f"the rule ignores keys that differ from `{spec.key}` only in case")
+                continue
+            try:
+                transitions += self._apply(topic, partition, record)
+            except Refused as error:
+                failed[number] = error.message
+        self._save_timers(is_urgent=bool(transitions))
+        return Result(transitions, failed)
+
+    def _apply(self, topic: str, partition: int, record: Record) -> list[Record]:
+        spec, key, verdict = self._spec, _KEY + (record.key or b""), {}
+        if record.value is None:
+            return self._forget(key)
+        if spec.where and not parse(spec.where)(RecordFields(partition, record)):
+            return []
+        if spec.when or spec.by:
+            result = self._sql.apply(topic, partition, [record])
+            if result.failed:
+                raise Refused(result.failed[0])
+            verdict = decode_fields(result.records[0].value) or {}
+        if spec.by:
+            key = _KEY if verdict["subject"] is None else _KEY + field_text(verdict["subject"]).encode()
+        subject = _decode(stored) if (stored := self.store.entries.get(key)) else None
+        if not spec.when:
+            return self._hear(key, subject)
+        if subject is None and verdict["violates"] != 1:
+            return []
+        return self._judge(key, subject or Subject(self.timers.now), record, verdict)
+
+    def _judge(self, key: bytes, subject: Subject, record: Record, verdict: dict[str, int | None]) -> list[Record]:
+        """A null verdict, as for a missing field, changes nothing."""
+        transitions, now = [], self.timers.now
+        if now - subject.seen_at > self._slack_s:
+            subject.seen_at = now
+        if subject.is_firing:
+            if verdict["recovers"] == 1 and verdict["violates"] != 1:
+                transitions.append(self._toggle(key, subject))
+        elif verdict["violates"] is not None:
+            if verdict["violates"] and subject.since_at is None:
+                subject.since_at, subject.since_ms = now, record.timestamp_ms
+                subject.sample = f"{self._spec.when[:200]}: {_text(record.value or b'', SAMPLE_BYTES_MAX)}"
+            held_ms = record.timestamp_ms - subject.since_ms + verdict["violates"]  # a value holds until the next one
+            if subject.since_at is not None and held_ms > self._spec.for_s * 1000:
+                transitions.append(self._toggle(key, subject))
+                return transitions + self._judge(key, subject, record, verdict)
+            if not verdict["violates"]:
+                subject.since_at = None
+        self._put(key, subject)
+        return transitions
+
+    def _hear(self, key: bytes, subject: Subject | None) -> list[Record]:
+        timers, transitions = self.timers, []
+        # A long pause counts only in part, or all keys would be overdue when the first one returns.
+        timers.heard_s += min(timers.now - timers.topic.seen_at, self._spec.silent_s / 2)
+        timers.topic.seen_at = timers.now
+        if timers.topic.is_firing:
+            timers.resumed_s = timers.heard_s
+            transitions.append(self._toggle(_TOPIC, timers.topic))
+        if subject is None or subject.is_firing or timers.heard_s - subject.seen_at > self._slack_s:
+            subject = subject or Subject()
+            subject.seen_at = timers.heard_s
+            transitions += [self._toggle(key, subject)] if subject.is_firing else []
+            self._put(key, subject)
+        return transitions
+
+    def check_timers(self, now: float, heard_s: float) -> list[Record]:
+        """Fire the timers that were due when `timers` had these values, and update `alarms`.
+
+        All records that the topic had at that moment must have been applied.
+        """
+        spec, timers, transitions, listed = self._spec, self.timers, list[Record](), list[tuple[bytes, Subject]]()
+        for key, stored in list(self.store.entries.items()):
+            subject = timers.topic if key == _TOPIC else _decode(stored)
+            age_s = (now if spec.when or key == _TOPIC else heard_s) - subject.seen_at - self._slack_s
+            if key != _TOPIC and 0 < spec.forget_s <= age_s:
+                transitions += self._forget(key)
+                continue
+            if spec.when:
+                is_due = subject.since_at is not None and now - subject.since_at >= spec.for_s
+            else:
+                is_due = age_s >= spec.silent_s and (key == _TOPIC or heard_s - timers.resumed_s >= spec.silent_s)
+            if is_due and not subject.is_firing:
+                transitions.append(self._toggle(key, subject))
+            if subject.fired_at:
+                if timers.now - self._listed_at.setdefault(key, timers.now) < LISTED_S_MIN or subject.is_firing:
+                    listed.append((key, subject))
+                else:
+                    subject.fired_at = 0.0
+                    del self._listed_at[key]
+                self._put(key, subject)
+        self._save_timers()
+        oldest = heapq.nsmallest(ALARMS_MAX, listed, key=lambda pair: (pair[1].fired_at, pair[0]))
+        newest_at = max((subject.fired_at for _, subject in listed), default=0.0)
+        self.alarms = Alarms([self._alarm(*pair) for pair in oldest], len(listed) - len(oldest), newest_at)
+        return transitions
+
+    def _forget(self, key: bytes) -> list[Record]:
+        stored = self.store.entries.get(key)
+        self.store.put(key, None)
+        self._listed_at.pop(key, None)
+        return [self._toggle(key, subject)] if stored and (subject := _decode(stored)).is_firing else []
+
+    def _put(self, key: bytes, subject: Subject) -> None:
+        if key != _TOPIC:
+            is_needed = self._spec.silent_s or subject.fired_at or subject.since_at is not None
+            self.store.put(key, _encode(subject) if is_needed else None)
+        elif subject != msgspec.msgpack.decode(self.store.entries[key], type=Timers).topic:
+            self._save_timers(is_urgent=True)
+
+    def _save_timers(self, *, is_urgent: bool = False) -> None:
+        is_running = not self.timers.topic.is_firing if self._spec.silent_s else len(self.store.entries) > 1
+        is_due = is_running and self.timers.now - self._saved_at > self._slack_s
+        if is_urgent or is_due or self.store.has_changes or _TOPIC not in self.store.entries:
+            self.store.put(_TOPIC, _encode(self.timers))
+            self._saved_at = self.timers.now
+
+    def _toggle(self, key: bytes, subject: Subject) -> Record:
+        subject.is_firing, subject.since_at = not subject.is_firing, None
+        subject.fired_at = subject.fired_at or time.time()
+        alarm, state = self._alarm(key, subject), FIRING if subject.is_firing else "resolved"
+        value = {"rule": self._spec.name, "state": state, "subject": alarm.key or None, "text": alarm.text}
+        return Record(None if key == _TOPIC else key[1:] or None, msgspec.json.encode(value))
+
+    def _alarm(self, key: bytes, subject: Subject) -> Alarm:
+        spec, name = self._spec, "" if key == _TOPIC else _text(key[1:], KEY_CHARS_MAX)
+        if spec.when:
+            return Alarm(name, f"{name or self._topic} has {subject.sample}")
+        if key == _TOPIC:
+            matching = "matching " * bool(spec.key or spec.where)
+            return Alarm(name, f"{self._topic} has had no {matching}records for {span(spec.silent_s)}")
+        return Alarm(name, f"{name or 'a sender without a key'} has sent nothing for {span(spec.silent_s)}")
+
+
+def _text(data: bytes, bytes_max: int) -> str:
+    return spelled(data[:bytes_max].decode(errors="backslashreplace")) + "…" * (len(data) > bytes_max)

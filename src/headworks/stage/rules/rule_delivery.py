@@ -1,0 +1,77 @@
+"""The delivery of an alert rule. It runs the rule's clock, and fires its timers once the rule has caught up.
+
+Read next: `alert_rule.py`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from math import inf
+
+from headworks.errors import Conflict, Refused
+from headworks.model.alert_rules import Alarms
+from headworks.stage.interface import Ends, Position
+from headworks.stage.route import Route
+from headworks.stage.rules.alert_rule import AlertRule
+from headworks.stage.transforms.stateful import StatefulDelivery
+from headworks.streams.client.group_offsets import offsets_at
+from headworks.streams.client.interface import END
+from headworks.streams.log.record_batch import Record
+
+HISTORY_S = 300.0
+CHECK_S = 1.0
+TIME_SHARE = 0.05  # a rule with many keys is checked less often
+STEP_S_MAX = 5.0  # a longer step was a pause of the process, and probably of the senders too
+
+
+class RuleDelivery(StatefulDelivery):
+    """Writes the transitions of a rule to its topic."""
+
+    def __init__(self, name: str, ends: Ends, rule: AlertRule, route: Route) -> None:
+        super().__init__(name, ends._replace(may_idle=False), rule, route=route, store=rule.store)
+        self._rule, self._ticked_at, self._check_at = rule, 0.0, 0.0
+        self._awaited: tuple[dict[int, int], float, float] | None = None  # the end offsets and clocks of one moment
+
+    @property
+    def alarms(self) -> Alarms | None:
+        return self._rule.alarms
+
+    def _resume(self, known: Mapping[int, Position]) -> None:
+        super()._resume(known or self._skip_history())
+        self._rule.restore()
+        self._ticked_at, self._awaited = time.monotonic(), None
+
+    def _skip_history(self) -> Mapping[int, Position]:
+        """A new rule begins slightly in the past, so that it misses no record that arrives while it starts."""
+        positions, client = self._source.resume({}), self._topic_target.client
+        recent = offsets_at(client, self._source.name, int((time.time() - HISTORY_S) * 1000), None)
+        if (self._source.name, 0) not in client.committed(self._route.source_group):  # else an operator has chosen
+            positions = {n: at._replace(offset=recent[self._source.name, n]) for n, at in positions.items()}
+        self._target.write([], positions)
+        return positions
+
+    def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
+        try:
+            super()._write_output(records, positions)
+        except Refused as error:  # not the fault of an input record
+            raise Conflict(error.message, hint=error.hint) from error
+
+    def _write_due(self) -> None:
+        super()._write_due()
+        now, timers = time.monotonic(), self._rule.timers
+        timers.now += min(now - self._ticked_at, STEP_S_MAX)
+        self._ticked_at = now
+        if now < self._check_at:
+            return
+        if self._awaited is None:
+            offsets = self._topic_target.client.offsets([(self._source.name, number) for number in self._places], END)
+            self._awaited = {number: end for (_, number), end in offsets.items()}, timers.now, timers.heard_s
+        ends, *clocks = self._awaited
+        if has_caught_up := all(self._places[number].offset >= end for number, end in ends.items()):
+            self._awaited = None
+        began_at = time.thread_time()
+        transitions = self._rule.check_timers(*clocks if has_caught_up else (-inf, -inf))
+        self._check_at = now + max(CHECK_S, (time.thread_time() - began_at) / TIME_SHARE)
+        if self._store.has_changes:
+            self._write_output(transitions, self._places)

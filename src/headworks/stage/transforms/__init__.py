@@ -1,0 +1,1 @@
+"""Decodes records and transforms them. Start with `transform.py`."""

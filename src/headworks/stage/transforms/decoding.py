@@ -1,0 +1,72 @@
+"""Decodes source records before the transform: reads Avro, upgrades records to the current version of their topic's
+schema, and attaches the field types of that schema.
+
+Read next: `avro.py`, `streams/typed_records.py`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache
+
+from headworks.errors import Refused
+from headworks.model.field_types import TEXT, FieldTypes
+from headworks.model.schema_types import schema_types
+from headworks.model.specs import TopicSchema
+from headworks.stage.route import Route
+from headworks.streams.log.record_batch import Headers, Record
+from headworks.streams.typed_records import CACHED_HEADERS_MAX, parse_types, raw_types, types_header, without_types
+from headworks.unit.topics import Topics
+
+REGISTRY_VARIABLE = "AVRO_REGISTRY_URL"
+
+
+class RecordDecoder:
+    """`Decoder` for the source of a route."""
+
+    def __init__(self, route: Route) -> None:
+        self._topics = Topics() if route.source.kind == "topic" else None
+        self._avro = avro_decoder(os.environ) if route.source.in_kafka else None
+
+    def for_batch(self, source: str, records: Sequence[Record]) -> Callable[[Record], Record] | None:
+        topics, avro = self._topics, self._avro
+        if topics is None or (spec := topics.declaration(source)) is None or (schema := spec.schema) is None:
+            return avro
+        return lambda record: with_schema_types(topics.converted(source, avro(record) if avro else record), schema)
+
+
+def avro_decoder(environment: Mapping[str, str]) -> Callable[[Record], Record] | None:
+    """The function that decodes Avro records, if the stage's environment has a registry."""
+    if not (url := environment.get(REGISTRY_VARIABLE)):
+        return None
+    if not url.startswith(("http://", "https://")):
+        raise Refused(f"cannot use {REGISTRY_VARIABLE}: it is not an HTTP URL", hint="use http://HOST:PORT")
+    try:
+        from headworks.stage.transforms.avro import AvroDecoder
+    except ImportError as error:
+        message = "cannot decode Avro: the package fastavro is not installed"
+        raise Refused(message, hint="pip install 'headworks[avro]'", code="missing_package") from error
+    return AvroDecoder(url).decode
+
+
+def target_types(route: Route) -> FieldTypes:
+    """The field types that the schema of the target topic requires of a query's results."""
+    spec = Topics().declaration(route.target.name) if route.spec.sql and route.target.kind == "topic" else None
+    return schema_types(spec.schema.text) if spec and spec.schema else {}
+
+
+def with_schema_types(record: Record, schema: TopicSchema) -> Record:
+    """Declare the types of a topic's schema in one of its records."""
+    if record.value is None:
+        return record
+    headers = without_types(record.headers) + _merged_header(raw_types(record), schema.text)
+    return Record(record.key, record.value, headers, record.timestamp_ms, record.offset)
+
+
+@lru_cache(maxsize=CACHED_HEADERS_MAX)
+def _merged_header(header: bytes | None, schema: str) -> Headers:
+    """The record's own types take precedence, because JSON Schema is less precise, except for formats of strings."""
+    types = dict(parse_types(header))
+    types |= {name: declared for name, declared in schema_types(schema).items() if types.get(name, TEXT) == TEXT}
+    return types_header(types)

@@ -1,0 +1,279 @@
+"""Applies `fields` and `format`: turns payloads into typed records, before the stage's own transform.
+
+A batch is processed column by column, and JSON members that no rule reads are never built. Each result depends only
+on its own record.
+
+Read next: `connectors/fields.py` for the syntax, `payloads.py`, `field_values.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import timedelta, tzinfo
+from decimal import Decimal
+from functools import lru_cache, partial
+from itertools import repeat
+from typing import Any
+from urllib.parse import parse_qsl
+
+import msgspec
+from msgspec import UNSET
+
+from headworks.connectors.fields import ARRIVAL, FIELDS_MAX, FieldRule, parse_rule
+from headworks.errors import Refused
+from headworks.model.field_types import FLOAT64, FieldType
+from headworks.model.stages import FORMAT_FIELD
+from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
+from headworks.stage.databases.column_values import EPOCH
+from headworks.stage.devices.device_time import AGE_S_MAX, ARRIVAL_TYPES, stamp
+from headworks.stage.notices import Notices
+from headworks.stage.transforms.field_values import USES_ARRIVAL, Converter, Report
+from headworks.stage.transforms.payloads import Document, documents
+from headworks.stage.transforms.transform import Result, Transform
+from headworks.streams.log.record_batch import Headers, Record
+from headworks.streams.typed_records import (
+    CACHED_HEADERS_MAX,
+    DEPTH_MAX,
+    TYPES_HEADER,
+    encode_exact,
+    parse_types,
+    types_header,
+)
+
+_MS = timedelta(milliseconds=1)
+_new_record = partial(tuple.__new__, Record)
+_encode = msgspec.json.Encoder(decimal_format="number").encode
+
+
+class Interpreter:
+    """Not thread-safe. `fields` has the definitions by name. `missing`: the fields that no record has had so far."""
+
+    def __init__(self, fields: Mapping[str, str], zone: tzinfo, report: Report, age_s_max: float = AGE_S_MAX) -> None:
+        self._format, self._report = fields.get(FORMAT_FIELD, "json"), report
+        self.rules = [parse_rule(name, text) for name, text in fields.items() if name != FORMAT_FIELD]
+        self._needs_time, self.missing = "time" in fields, set[str]()
+        self._unseen = {rule.name for rule in self.rules}
+        if self._format == "influx" and not self._needs_time:
+            self.rules.append(parse_rule("time", ""))
+        self._converters = [Converter(rule, zone, report) for rule in self.rules]
+        self._age_s_max = next((rule.age_s_max for rule in self.rules if rule.age_s_max), age_s_max)
+        self._wildcards = [converter for converter in self._converters if converter.rule.name.endswith("*")]
+        named = [rule for rule in self.rules if not rule.name.endswith("*")]
+        self._consumed = {rule.path for rule in named if not rule.metadata}
+        outputs = [rule for rule in named if rule.name not in ("time", "key")]
+        self._readings = [rule.name for rule in self.rules if rule.name not in ("time", "key") and not rule.metadata]
+        self._types = {rule.name: rule.type for rule in outputs if rule.type}
+        self._names = [rule.name for rule in outputs]
+        if any(rule.name == "time" for rule in named):
+            self._types, self._names = self._types | ARRIVAL_TYPES, [*self._names, ARRIVAL]
+        self._row = _struct(dict.fromkeys(self._names, Any))
+        self.is_fixed = bool(self._readings) and not self._wildcards  # all results have the same fields
+        self._roots = _root_types(self.rules)
+        self._decode = msgspec.json.Decoder(_struct(self._roots), float_hook=Decimal).decode
+        self._headers = lru_cache(CACHED_HEADERS_MAX)(self._typed_headers)
+
+    def apply(self, records: Sequence[Record], near_ms: int = 0) -> tuple[list[Record], Sequence[int], dict[int, str]]:
+        """The results, the index of the input of each, and the reasons for inputs without one.
+
+        `near_ms` replaces the arrival time in resolving a local time that occurs twice.
+        """
+        failed, payloads = dict[int, str](), list[Document]()
+        origins: Sequence[int] = range(len(records))
+        if (roots := self._decode_roots(records)) is None:
+            origins, payloads = self._parse(records, failed)
+            roots = {name: [payload.get(name, UNSET) for payload in payloads] for name in self._roots}
+        inputs = records if isinstance(origins, range) else [records[index] for index in origins]
+        if not inputs:
+            return [], [], failed
+        keys, values, headers, times_ms, offsets = zip(*inputs, strict=True)
+        raw = {rule.name: _read(rule, inputs, roots, payloads) for rule in self.rules}
+        self.missing = self._unseen = {name for name in self._unseen if raw[name].count(UNSET) == len(inputs)}
+        near = [near_ms] * len(inputs) if near_ms else times_ms
+        named = [converter for converter in self._converters if converter not in self._wildcards]
+        columns = {converter.rule.name: converter.column(raw[converter.rule.name], near) for converter in named}
+        empty = self._without_readings(raw, values)
+        if "key" in columns:
+            keys = tuple(old if new is None else new.encode() for old, new in zip(keys, columns["key"], strict=True))
+        if "time" in columns:
+            times_ms, columns[ARRIVAL] = self._times(columns["time"], raw["time"], inputs, empty)
+        rows = map(self._row, *(columns[name] for name in self._names)) if self._names else [self._row()] * len(inputs)
+        new_values: Iterator[bytes] | tuple[bytes, ...]
+        new_headers: Iterator[Headers] | tuple[Headers, ...]
+        if self.is_fixed:
+            new_values = map(_encode if not payloads else _encode_row, rows)
+            is_uniform = headers.count(headers[0]) == len(headers)
+            new_headers = repeat(self._headers(headers[0])) if is_uniform else map(self._headers, headers)
+        else:
+            new_values, new_headers = zip(*map(self._with_rest, rows, payloads, headers), strict=True)
+        results = list(map(_new_record, zip(keys, new_values, new_headers, times_ms, offsets, strict=False)))
+        if payloads and None in values:  # tombstones
+            results = [old if old.value is None else new for old, new in zip(inputs, results, strict=True)]
+        if empty:
+            failed |= {origins[index]: "the value has none of the `fields`" for index in sorted(empty)}
+            kept = [index for index in range(len(results)) if index not in empty]
+            return [results[index] for index in kept], [origins[index] for index in kept], failed
+        return results, origins, failed
+
+    def _decode_roots(self, records: Sequence[Record]) -> dict[str, list[Any]] | None:
+        """The fast path: the top-level members that the rules read, if all values are standard JSON objects."""
+        if not (self.is_fixed and self._format == "json" and records):
+            return None
+        values: list[Any] = [record.value for record in records]
+        with suppress(msgspec.DecodeError, TypeError, ValueError, ArithmeticError, RecursionError):
+            if max(map(len, values)) <= 2 * DEPTH_MAX or all(
+                v.count(b"{") + v.count(b"[") <= DEPTH_MAX for v in values
+            ):
+                columns = zip(*map(msgspec.structs.astuple, map(self._decode, values)), strict=True)
+                return dict(zip(self._roots, map(list, columns), strict=True))
+        return None
+
+    def _parse(self, records: Sequence[Record], failed: dict[int, str]) -> tuple[list[int], list[Document]]:
+        origins, payloads = list[int](), list[Document]()
+        for index, record in enumerate(records):
+            try:
+                parsed = [{}] if record.value is None else documents(record.value, self._format)
+            except Refused as error:
+                if (roots := self._decode_roots([record])) is None:
+                    failed[index] = error.message
+                    continue
+                parsed = [{name: value for name, (value,) in roots.items()}]  # the damage is in an unused member
+            origins += [index] * len(parsed)
+            payloads += parsed
+        return origins, payloads
+
+    def _without_readings(self, raw: Mapping[str, list[Any]], values: Sequence[bytes | None]) -> set[int]:
+        """Messages of another kind become dead letters, since a row of nulls would lose their content."""
+        empty = set[int]()
+        for number, name in enumerate(self._readings):
+            column = raw[name]
+            empty = {index for index in (empty if number else range(len(values))) if column[index] is UNSET}
+            if not empty:
+                break
+        return {index for index in empty if values[index] is not None}
+
+    def _times(
+        self, moments: list[Any], raw: list[Any], inputs: Sequence[Record], empty: set[int]
+    ) -> tuple[tuple[int, ...], list[Any]]:
+        """The timestamps and the arrival times."""
+        times_ms, arrivals, fields = [], [], dict[str, Any]()
+        for index, (moment, record) in enumerate(zip(moments, inputs, strict=True)):
+            device_ms = record.timestamp_ms if moment is None else (moment - EPOCH) // _MS
+            time_ms, reason = stamp(fields, device_ms, record.timestamp_ms, self._age_s_max)
+            times_ms.append(time_ms)
+            arrivals.append(fields[ARRIVAL])
+            if index in empty or record.value is None:
+                continue
+            if reason and moment is not None:
+                shown = moment.isoformat(timespec="seconds")
+                self._report("clock", f"field `time`: {shown} is {reason}", USES_ARRIVAL)
+            elif self._needs_time and (raw[index] is None or raw[index] is UNSET):
+                self._report("time", "field `time`: a record has none", USES_ARRIVAL)
+        return tuple(times_ms), arrivals
+
+    def _with_rest(self, row: Any, payload: Document, headers: Headers) -> tuple[bytes, Headers]:
+        """Add the flattened objects or, if no rule selects a reading, the members that no rule has read."""
+        fields, types = dict(zip(self._names, msgspec.structs.astuple(row), strict=True)), []
+        if not self._wildcards:
+            fields |= {name: v for name, v in payload.items() if (name,) not in self._consumed and name not in fields}
+        for converter in self._wildcards:
+            rule = converter.rule
+            for path, value in _leaves(_walk([payload], rule.path)[0], rule.path):
+                name = rule.name[:-1] + "_".join(path[len(rule.path) :] or path[-1:])
+                if path in self._consumed:
+                    continue
+                if name in fields or len(fields) >= FIELDS_MAX:
+                    cause = "its name is taken" if name in fields else f"the record has over {FIELDS_MAX} fields"
+                    self._report(rule.name, f"field `{name[:63]}`: {cause}", "it is dropped")
+                    continue
+                fields[name] = converter.convert(value, name=name)
+                types += [(name, rule.type)] if rule.type else []
+        return encode_exact(fields), self._headers(headers, tuple(types))
+
+    def _typed_headers(self, headers: Headers, flattened: tuple[tuple[str, FieldType], ...] = ()) -> Headers:
+        inherited = {} if self._readings else parse_types(dict(headers).get(TYPES_HEADER))
+        types = {name: known for name, known in inherited.items() if (name,) not in self._consumed}
+        stale = (TYPES_HEADER, VALUE_ID_HEADER, *(KEY_ID_HEADER for rule in self.rules if rule.name == "key"))
+        kept = tuple([header for header in headers if header[0] not in stale])
+        return kept + types_header(types | self._types | dict(flattened))
+
+
+class Interpreted:
+    """A `Transform` that interprets the records for another one."""
+
+    def __init__(self, fields: Mapping[str, str], zone: tzinfo, transform: Transform) -> None:
+        self._notices, self._transform = Notices(), transform
+        self._interpreter = Interpreter(fields, zone, self._report)
+
+    def _report(self, subject: str, problem: str, result: str) -> None:
+        self._notices.add(subject, f"{problem}, so {result}")
+
+    def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
+        interpreted, origins, failed = self._interpreter.apply(records)
+        result = self._transform.apply(topic, partition, interpreted)
+        return Result(result.records, failed | {origins[index]: reason for index, reason in result.failed.items()})
+
+    @property
+    def warning(self) -> str:
+        names = ", ".join(f"`{name}`" for name in sorted(self._interpreter.missing - {"time"}))
+        missing = names and f"no record so far has a value at the path of {names}"
+        return "; ".join(filter(None, (str(self._notices), missing, self._transform.warning)))
+
+
+def _struct(types: Mapping[str, Any]) -> Callable[..., Any]:
+    names = {f"field_{index}": name for index, name in enumerate(types)}
+    return msgspec.defstruct("Row", [(at, types[name], UNSET) for at, name in names.items()], rename=names, gc=False)
+
+
+def _encode_row(row: Any) -> bytes:
+    """Lenient JSON may have infinite values, which only `encode_exact` can write."""
+    return encode_exact(dict(zip(row.__struct_encode_fields__, msgspec.structs.astuple(row), strict=True)))
+
+
+def _root_types(rules: Sequence[FieldRule]) -> dict[str, Any]:
+    """The decoder's type for each top-level member. Fractions are Decimals unless only doubles are needed."""
+    paths = [(rule.path, rule.type == FLOAT64 and not rule.is_scaled) for rule in rules if not rule.metadata]
+    exact = {path[0] for path, is_double in paths if path and (path[1:] or not is_double)}
+    return {path[0]: Any if path[0] in exact else float | str | bool | None for path, _ in paths if path}
+
+
+def _read(
+    rule: FieldRule, records: Sequence[Record], roots: Mapping[str, list[Any]], payloads: list[Document]
+) -> list[Any]:
+    """The value of a rule in each record, or UNSET."""
+    if rule.metadata:
+        return [_metadata(rule, record) for record in records]
+    return _walk(roots[rule.path[0]], rule.path[1:]) if rule.path else payloads
+
+
+def _walk(values: list[Any], path: Sequence[str]) -> list[Any]:
+    for step in path:
+        values = [value.get(step, UNSET) if type(value) is dict else _element(value, step) for value in values]
+    return values
+
+
+def _element(value: Any, step: str) -> Any:
+    with suppress(ValueError, IndexError):
+        return value[int(step)] if type(value) is list else None if value is None else UNSET
+    return UNSET
+
+
+def _leaves(value: Any, path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], Any]]:
+    if type(value) is dict:
+        for name, child in value.items():
+            yield from _leaves(child, (*path, name))
+    elif value is not UNSET:
+        yield path, value
+
+
+def _metadata(rule: FieldRule, record: Record) -> Any:
+    name = rule.path[0].lower() if rule.metadata == "$header" else f"http.{rule.metadata[1:]}"
+    matches = (value for header, value in record.headers if header.lower() == name)
+    if (data := record.key if rule.metadata in ("$topic", "$key") else next(matches, None)) is None:
+        return UNSET
+    text = data.decode(errors="replace")
+    if rule.metadata == "$query":
+        return dict(parse_qsl(text, keep_blank_values=True)).get(rule.path[0], UNSET)
+    if rule.metadata == "$header" or not rule.path:
+        return text
+    return _element((text.removeprefix("/") if rule.metadata == "$path" else text).split("/"), rule.path[0])

@@ -1,0 +1,200 @@
+"""Reads the rows of a lookup from a database table, a CSV file or a compacted topic. Read next: `lookups.py`."""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import stat
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
+from typing import NamedTuple, Protocol
+
+from headworks.connectors.csv_files.columns import Column, resolve_types
+from headworks.connectors.csv_files.decoding import detect_encoding
+from headworks.connectors.csv_files.layout import CsvOptions, detect_layout
+from headworks.errors import NotFound, Refused, Unavailable
+from headworks.model.stages import Address
+from headworks.stage.databases.sqlite_reader import SqliteReader
+from headworks.stage.databases.table_reader import Condition, OrderedTable, TableReader
+from headworks.stage.kafka.chain_state import id_of
+from headworks.stage.kafka.fetch_buffer import read_until
+from headworks.streams.client.interface import END, START, KafkaClient
+from headworks.streams.log.record_batch import Record
+from headworks.streams.sql_lookups import ROWS_MAX, Columns, LookupRow
+from headworks.streams.sql_rows import plain_value, text_or_bytes
+from headworks.streams.sql_statements import ALONE, columns_of
+from headworks.streams.truncation import is_marker
+from headworks.streams.typed_records import declared_types, decode_exact, decode_fields, encode_exact
+
+BYTES_MAX = 256 * 1024 * 1024
+STABLE_S = 1.0  # a file that changed more recently may be incomplete
+Clients = Callable[[Address], KafkaClient]
+
+
+class Contents(NamedTuple):
+    """A lookup at one moment. The rows need not be read if the `version` is unchanged."""
+
+    version: object
+    columns: Columns
+    rows: Iterable[LookupRow]
+
+
+class LookupSource(Protocol):
+    """Holds no connection between calls."""
+
+    def read(self, known_version: object) -> Contents | None:
+        """The current contents, or None if they still have this version. Raises the errors of `headworks.errors`."""
+
+
+class TableLookup:
+    """A table or view, read with one statement."""
+
+    def __init__(self, address: Address, _: Clients) -> None:
+        self._name = address.name
+        self._database: TableReader
+        if address.kind == "sqlite":
+            self._database = SqliteReader(address.place, only_reads=True)
+        else:
+            from headworks.stage.databases.postgresql_reader import PostgresqlReader
+
+            self._database = PostgresqlReader(address.place)
+
+    def read(self, known_version: object) -> Contents | None:
+        values, size_bytes = list[bytes](), 0
+        with closing(self._database) as database:
+            database.connect()
+            if not (table := database.describe(self._name)).columns:
+                raise NotFound(f"there is no table {self._name}")
+            sortable = [column for column in table.columns if not (column.type and column.type.kind == "json")]
+            ordered = OrderedTable(database, table, table.primary_key or sortable[:1] or table.columns)
+            for row in database.rows(ordered, Condition("true"), "asc", ROWS_MAX + 1):
+                if (size_bytes := size_bytes + len(row.value)) <= BYTES_MAX:
+                    values.append(row.value)
+        _check_size(size_bytes)
+        columns = {name: kind if database.enforces_types else None for name, kind in table.columns}
+        version = (columns, hash(tuple(values)))
+        return None if version == known_version else Contents(version, columns, map(decode_exact, values))
+
+
+class CsvLookup:
+    """A file, interpreted as by `hw topic produce --csv`."""
+
+    def __init__(self, address: Address, _: Clients) -> None:
+        self._path, options = address.place, address.options
+        lines = (int(options[name]) if name in options else None for name in ("header_line", "data_line", "last_line"))
+        header_line, data_line, last_line = lines
+        strings, nulls = (tuple(filter(None, options.get(name, "").split(","))) for name in ("string", "null"))
+        self._options = CsvOptions(
+            options.get("encoding"), options.get("delimiter"), header_line, data_line, last_line,
+            options.get("columns"), options.get("decimal"), strings, nulls,
+        )  # fmt: skip
+
+    def read(self, known_version: object) -> Contents | None:
+        try:
+            if (version := self._version()) == known_version:
+                return None
+            with open(self._path, "rb") as file:
+                content = file.read(BYTES_MAX)
+            time.sleep(min(max(0.0, version[-1] + STABLE_S - time.time()), STABLE_S))
+            if self._version() != version:
+                raise Unavailable(f"{self._path} is being written")
+        except OSError as error:
+            raise Unavailable(f"{self._path}: {error.strerror}") from error
+        try:
+            return self._parse(version, io.BytesIO(content))
+        except Refused as error:
+            raise Refused(error.message, hint=_with_address_options(error.hint)) from error
+
+    def _version(self) -> tuple[int, int, float]:
+        status = os.stat(self._path)
+        if not stat.S_ISREG(status.st_mode):
+            raise Refused(f"{self._path} is not a regular file")
+        _check_size(status.st_size)
+        return status.st_ino, status.st_size, status.st_ctime
+
+    def _parse(self, version: object, file: io.BytesIO) -> Contents:
+        options = self._options
+        text = io.TextIOWrapper(file, detect_encoding(file, options.encoding), newline="")
+        layout = detect_layout(text, options)
+        if unknown := {*options.strings} - {*layout.names}:
+            raise Refused(f"it has no column {min(unknown)!r}", hint=f"the columns are {', '.join(layout.names)[:500]}")
+        columns = {
+            index: Column(name, options.decimal, options.nulls, is_string=name in options.strings)
+            for index, name in enumerate(layout.names)
+            if name
+        }
+        for line, cells in layout.rows(text):
+            for index, column in columns.items():
+                column.observe(line, cells[index])
+        resolve_types(list(columns.values()), layout.delimiter)
+        rows = (
+            {column.name: column.convert(cells[index].strip()) for index, column in columns.items()}
+            for _, cells in layout.rows(text)
+        )
+        names: Columns = dict.fromkeys(filter(None, layout.names))
+        return Contents(version, names, map(decode_exact, map(encode_exact, rows)))
+
+
+def _with_address_options(hint: str) -> str:
+    """Spell the command-line options in a hint as options of an address."""
+    hint = re.sub(r"(--[a-z-]+) (?=N\b|a,b)|(?<=`)(--[a-z-]+) ", lambda match: f"{match[1] or match[2]}=", hint)
+    return re.sub(r"--([a-z-]+)", lambda match: f"?{match[1].replace('-', '_')}", hint)
+
+
+class TopicLookup:
+    """The latest record of each key. A refresh fetches only the new records."""
+
+    def __init__(self, address: Address, clients: Clients) -> None:
+        self._address, self._clients = address, clients
+        self._origin: object = None
+        self._offsets, self._records, self._size_bytes = dict[int, int](), dict[bytes, Record](), 0
+        self._read_at = time.monotonic()
+
+    def read(self, known_version: object) -> Contents | None:
+        topic = self._address.name
+        with self._clients(self._address) as client:
+            topic_id, count = id_of(client, topic)
+            partitions = [(topic, number) for number in range(count)]
+            starts, ends = ({n: at for (_, n), at in client.offsets(partitions, edge).items()} for edge in (START, END))
+            if (version := (topic_id, starts, ends)) == known_version:
+                self._read_at = time.monotonic()
+                return None
+            configs = client.topic_configs(topic)
+            if "compact" not in configs.get("cleanup.policy", ""):
+                raise Refused(f"the records of {topic} expire", hint="declare the topic with `compact: true`")
+            tombstones_s = int(configs.get("delete.retention.ms", 86_400_000)) / 1000
+            if self._origin != (topic_id, starts) or time.monotonic() - self._read_at > tombstones_s / 2:
+                self._origin, self._offsets, self._records, self._size_bytes = (topic_id, starts), starts, {}, 0
+            for record in read_until(client, topic, self._offsets, ends):
+                self._apply(record)
+            self._offsets, self._read_at = ends, time.monotonic()
+        columns: Columns = {"key": None}
+        for record in {record.headers: record for record in self._records.values()}.values():
+            types = declared_types(record)
+            for name, kind in zip(columns_of(types), types.values(), strict=True):
+                columns[name] = kind if columns.get(name, kind) == kind else None
+        return Contents(version, columns, self._rows())
+
+    def _apply(self, record: Record) -> None:
+        if is_marker(record):
+            self._records, self._size_bytes = {}, 0
+        key = record.key or b""
+        if replaced := self._records.pop(key, None):
+            self._size_bytes -= len(key) + len(replaced.value or b"")
+        if record.value is not None:
+            _check_size(self._size_bytes + len(key) + len(record.value))
+            self._records[key] = record
+            self._size_bytes += len(key) + len(record.value)
+
+    def _rows(self) -> Iterator[LookupRow]:
+        for key, record in self._records.items():
+            if (fields := decode_fields(record.value)) is None:
+                fields = {ALONE: plain_value(record)}
+            yield {"key": text_or_bytes(key), **dict(zip(columns_of(fields), fields.values(), strict=True))}
+
+
+def _check_size(size_bytes: int) -> None:
+    if size_bytes > BYTES_MAX:
+        raise Refused(f"it is larger than {BYTES_MAX >> 20} MB")

@@ -1,0 +1,88 @@
+"""Keeps the lookup tables of a stage current.
+
+A table is refreshed just before the query needs it, so an idle stage causes no load. If that fails, the stage waits: no
+record is joined against a missing, outdated or accidentally empty table.
+
+Read next: `lookup_sources.py`, `streams/sql_lookups.py`.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+from math import inf
+from pkgutil import resolve_name
+
+from headworks.connectors.lookups import DEFAULT_EVERY, LOOKUPS, parse_lookup
+from headworks.errors import Conflict, Error, Refused, Unavailable
+from headworks.extras import install_command
+from headworks.foundation.durations import duration
+from headworks.model.stages import Address, StageSpec
+from headworks.stage.transforms.lookup_sources import Clients, LookupSource
+from headworks.streams.sql_lookups import LookupTables
+from headworks.streams.sql_statements import joined_query_problem
+
+TIME_SHARE = 0.2  # slow lookups are refreshed less often
+
+
+@dataclass
+class _Lookup:
+    address: Address
+    source: LookupSource
+    version: object = None
+    due_at: float = -inf
+
+
+class Lookups:
+    """The lookups of one delivery."""
+
+    def __init__(self, stage: StageSpec, clients: Clients) -> None:
+        self._sql, self.tables = stage.sql, LookupTables(stage.sql)
+        self._lookups = {name: _create(name, text, clients) for name, text in stage.lookups.items()}
+        self._checked_columns: object = None
+
+    def refresh(self) -> bool:
+        """Reload the tables that are due, and return whether their columns have changed. Never raises Refused, which
+        would dead-letter the waiting records.
+        """
+        for name, lookup in self._lookups.items():
+            if time.monotonic() >= lookup.due_at:
+                try:
+                    self._load(name, lookup)
+                except Error as error:
+                    raise Unavailable(f"cannot read the lookup {name}: {error.message}", hint=error.hint) from error
+        if self.tables.columns == self._checked_columns:
+            return False
+        if problem := joined_query_problem(self._sql, self.tables.database):
+            for lookup in self._lookups.values():
+                lookup.due_at = -inf
+            raise Conflict(f"the query does not fit its lookups: {problem}")
+        self._checked_columns = dict(self.tables.columns)
+        return True
+
+    def _load(self, name: str, lookup: _Lookup) -> None:
+        began_at, options = time.monotonic(), lookup.address.options
+        if (contents := lookup.source.read(lookup.version)) is not None:
+            lookup.version, columns = None, contents.columns
+            if lookup.address.kind == "topic":  # like a record, it may lack a field
+                columns = dict.fromkeys(self.tables.qualified_columns(name)) | columns
+            if not self.tables.replace(name, columns, contents.rows) and options.get("empty") != "allow":
+                raise Unavailable("it has no rows", hint="if that is intended, add `empty=allow` to its address")
+            lookup.version = contents.version
+        took_s = time.monotonic() - began_at
+        lookup.due_at = began_at + max(duration(options.get("every", DEFAULT_EVERY)), took_s / TIME_SHARE)
+
+
+def _create(name: str, text: str, clients: Clients) -> _Lookup:
+    """Validates the address again, now that its variables are resolved."""
+    try:
+        address = parse_lookup(text)
+        connector = LOOKUPS[address.kind]
+        if problem := connector.problem(address):
+            raise ValueError(problem.message)
+        return _Lookup(address, resolve_name(connector.constructor)(address, clients))
+    except ValueError as error:
+        raise Refused(f"cannot use the lookup {name}: {error}") from error
+    except ImportError as error:
+        message = f"cannot use the lookup {name}: the package {error.name} is not installed"
+        raise Refused(message, hint=install_command(connector.scheme.extra), code="missing_package") from error

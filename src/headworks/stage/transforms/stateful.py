@@ -1,0 +1,170 @@
+"""A delivery whose transform has per-key state, and the SQL transform that reads `previous` and `last_output`.
+
+Read next: `state_store.py`; `rules/alert_rule.py` for the other user of state.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, cast
+
+import msgspec
+
+from headworks.errors import Conflict, Refused
+from headworks.model.field_types import FieldTypes
+from headworks.model.stages import StageSpec, StateSpec
+from headworks.stage.delivery import Delivery
+from headworks.stage.interface import Ends, Position
+from headworks.stage.kafka.topic_target import TopicTarget
+from headworks.stage.notices import Notices
+from headworks.stage.route import Route
+from headworks.stage.transforms.state_store import Checkpoint, StateStore, remember_changelog
+from headworks.stage.transforms.transform import Result, Sql, Transform
+from headworks.streams.client.interface import START
+from headworks.streams.log.record_batch import Record
+from headworks.streams.record_sql import RecordQuery, without_stale_schema_ids
+from headworks.streams.sql_state import LAST_OUTPUT, PREVIOUS
+
+if TYPE_CHECKING:
+    from headworks.stage.transforms.lookups import Lookups
+
+SWEEP_GROWTH = 1.25  # expired keys are removed whenever the state has grown by this factor
+
+
+class StatefulDelivery(Delivery):
+    """Commits the changes of `store` with each write. Source and target are topics of one cluster."""
+
+    def __init__(self, name: str, ends: Ends, transform: Transform, *, route: Route, store: StateStore) -> None:
+        super().__init__(name, ends, transform)
+        self._route, self._store, self._topic = route, store, f"{route.target_group}.state"
+        self._topic_target = cast(TopicTarget, ends.target)
+
+    def _resume(self, known: Mapping[int, Position]) -> None:
+        super()._resume(known)
+        checkpoint = self._store.load(self._topic_target.client, self._topic, self._route.report)
+        if checkpoint is not None and (checkpoint.kind != self._store.kind or self._check_rewound(checkpoint)):
+            checkpoint = None
+            for key in list(self._store.entries):
+                self._store.put(key, None)
+        if not self._store.matches(checkpoint, self._places):
+            self._commit_state([], self._places)
+        remember_changelog(self._topic)
+
+    def _check_rewound(self, checkpoint: Checkpoint) -> bool:
+        """Whether the state includes records that will be read again."""
+        pairs = [(at, checkpoint.positions.get(number, at)) for number, at in self._places.items()]
+        if not any(at.note == stored.note and at.offset < stored.offset for at, stored in pairs):
+            return False
+        starts = self._topic_target.client.offsets([(self._source.name, number) for number in self._places], START)
+        if any(self._places[number].offset > start for (_, number), start in starts.items()):
+            self._route.report("the position was moved back, so the stage continues without the state of its keys")
+        return True
+
+    def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
+        limit_bytes = (self._route.spec.state or StateSpec()).size_bytes_max
+        if self._store.size_bytes > limit_bytes:
+            message = f"the state of {len(self._store.entries):,} keys exceeds {limit_bytes / 2**20:.3g} MB"
+            hint = "narrow the rule with `key` or `by`, which also resets it, and set `forget_after`"
+            raise Conflict(message, hint=hint if self._route.spec.rule else "set `state.expire` or `state.max_size`")
+        if self._store.has_changes:
+            self._commit_state(records, positions)
+        else:
+            super()._write_output(records, positions)
+
+    def _commit_state(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
+        changes = self._store.changelog({**self._target.written, **positions}, int(time.time() * 1000))
+        try:
+            self._topic_target.write_with_state(records, positions, (self._topic, changes))
+            self._store.commit()
+        finally:
+            self._store.rollback()
+
+
+class KeyState(msgspec.Struct, array_like=True, gc=False):
+    """Whole records are stored, so that an edited query finds all their fields."""
+
+    partition: int
+    time_ms: int
+    previous: Record | None
+    last_output: Record | None
+
+
+_decode, _encode = msgspec.msgpack.Decoder(KeyState).decode, msgspec.msgpack.Encoder().encode
+
+
+class StatefulSql(Sql):
+    """A SELECT on each record and the earlier ones of its key. A record that fails leaves the state unchanged."""
+
+    def __init__(self, stage: StageSpec, types: FieldTypes, lookups: Lookups | None, store: StateStore) -> None:
+        super().__init__(stage.sql, types, lookups)
+        spec = stage.state or StateSpec()
+        self._store, self._spec, self._notices = store, spec, Notices()
+        self._expire_ms = spec.expire_s * 1000 or float("inf")
+        self._swept_bytes = dict[int, int]()  # by partition: the size after its last sweep
+
+    def apply(self, _: str, partition: int, records: Sequence[Record]) -> Result:
+        query = self._current_query()
+        if not all(record.key for record in records):
+            self._notices.add("key", "records without a key share one state; set `key` in `fields` or an earlier stage")
+        outputs = None if query.state.columns_of(LAST_OUTPUT) else self._apply_batch(query, partition, records)
+        result = self._apply_each(query, partition, records) if outputs is None else Result(outputs)
+        if self._spec.expire_s and records:
+            self._sweep(partition, records)
+        return result
+
+    def _apply_batch(self, query: RecordQuery, partition: int, records: Sequence[Record]) -> list[Record] | None:
+        if not query.prefers_batch(records):
+            return None
+        latest, previous = dict[bytes, Record](), list[Record | None]()
+        for record in records:
+            key = record.key or b""
+            if (earlier := latest.get(key)) is None:
+                previous.append(state.previous if (state := self._state(partition, record)) else None)
+            else:
+                previous.append(earlier if record.timestamp_ms - earlier.timestamp_ms <= self._expire_ms else None)
+            latest[key] = record
+        if (outputs := query.apply_batch(records, previous)) is not None:
+            for key, record in latest.items():
+                self._store.put(key, _encode(KeyState(partition, record.timestamp_ms, record, None)))
+        return outputs
+
+    def _apply_each(self, query: RecordQuery, partition: int, records: Sequence[Record]) -> Result:
+        outputs, failed = list[Record](), dict[int, str]()
+        keeps_input, keeps_output = (bool(query.state.columns_of(table)) for table in (PREVIOUS, LAST_OUTPUT))
+        for number, record in enumerate(records):
+            state = self._state(partition, record) or KeyState(partition, 0, None, None)
+            try:
+                results = query.apply(record, state.previous, state.last_output)
+            except Refused as error:
+                failed[number] = error.message
+                continue
+            outputs += [without_stale_schema_ids(result, record) for result in results]
+            last_output = (results[-1] if results else state.last_output) if keeps_output else None
+            state = KeyState(partition, record.timestamp_ms, record if keeps_input else None, last_output)
+            self._store.put(record.key or b"", None if record.value is None else _encode(state))
+        return Result(outputs, failed)
+
+    def _state(self, partition: int, record: Record) -> KeyState | None:
+        if (stored := self._store.entries.get(record.key or b"")) is None:
+            return None
+        state = _decode(stored)
+        if state.partition != partition and record.key:
+            self._notices.add("order", "a key occurs in several partitions, so the order of its records is undefined")
+        return state if record.timestamp_ms - state.time_ms <= self._expire_ms else None
+
+    def _sweep(self, partition: int, records: Sequence[Record]) -> None:
+        """Keys stay for twice `expire`, so that the time of a sweep cannot affect records that are somewhat late."""
+        store = self._store
+        if store.size_bytes <= min(self._swept_bytes.get(partition, 0) * SWEEP_GROWTH, self._spec.size_bytes_max):
+            return
+        recent_ms = min(time.time() * 1000, *(record.timestamp_ms for record in records[-100:]))
+        for key, stored in list(store.entries.items()):
+            state = _decode(stored)
+            if state.partition == partition and state.time_ms < recent_ms - 2 * self._expire_ms:
+                store.put(key, None)
+        self._swept_bytes[partition] = store.size_bytes
+
+    @property
+    def warning(self) -> str:
+        return "; ".join(filter(None, (super().warning, str(self._notices))))

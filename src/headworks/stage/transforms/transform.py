@@ -1,0 +1,218 @@
+"""The transforms of a stage: none, SQL, a program, or a plugin (`plugin.py`).
+
+A program reads records as JSON Lines on stdin and writes its results to stdout. It is started for each batch and exits
+at end of input, like `jq` and `awk`. No output can therefore linger in its buffers, and no record counts as processed
+until the program has exited successfully.
+
+Read next: `streams/record_sql.py`.
+"""
+
+from __future__ import annotations
+
+import base64
+import logging
+import os
+import signal
+import subprocess
+import threading
+from codecs import BOM_UTF8
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+
+import msgspec
+
+from headworks.errors import Refused, Unavailable
+from headworks.host.processes import family
+from headworks.model.escaping import encode_json
+from headworks.model.field_types import FieldTypes
+from headworks.streams.log.record_batch import Record
+from headworks.streams.record_fields import RecordFields
+from headworks.streams.record_sql import RecordQuery, without_stale_schema_ids
+from headworks.streams.sql_results import milliseconds
+from headworks.streams.typed_records import (
+    NO_TYPES,
+    decode_exact,
+    encode_exact,
+    raw_types,
+    with_infinities,
+    without_types,
+)
+
+if TYPE_CHECKING:
+    from headworks.stage.transforms.lookups import Lookups
+
+PROGRAM_S_MAX = 300.0  # for one batch
+STDERR_CHARS_MAX = 500
+STOPPED = {code for number in (signal.SIGTERM, signal.SIGINT) for code in (-number, 128 + number)}
+SIGNAL_S = 1.0  # a program may receive the stop signal this much earlier than its stage
+log = logging.getLogger("headworks")
+
+
+class Result(NamedTuple):
+    """The output records, and the reason for each failed input by its index in the batch."""
+
+    records: list[Record]
+    failed: Mapping[int, str] = MappingProxyType({})
+
+
+class Transform(Protocol):
+    """Maps input records to output records."""
+
+    def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
+        """Transform a batch. Raises Refused if it fails as a whole, and smaller batches may succeed."""
+
+    @property
+    def warning(self) -> str:
+        """A warning for the operator; usually empty."""
+
+
+class Unchanged:
+    """Passes records through."""
+
+    warning = ""
+
+    def apply(self, _: str, __: int, records: Sequence[Record]) -> Result:
+        return Result(list(records))
+
+
+class Sql:
+    """A SELECT on each record. `types`: the field types in the schema of the target."""
+
+    def __init__(self, sql: str, types: FieldTypes = NO_TYPES, lookups: Lookups | None = None) -> None:
+        self._sql, self._types, self._lookups = sql, types, lookups
+        self._query = RecordQuery(sql, types)
+
+    def _current_query(self) -> RecordQuery:
+        if self._lookups is not None and self._lookups.refresh():
+            self._query = RecordQuery(self._sql, self._types, self._lookups.tables)
+        return self._query
+
+    def apply(self, _: str, __: int, records: Sequence[Record]) -> Result:
+        if (results := self._current_query().apply_batch(records)) is not None:
+            return Result(results)
+        outputs, failed = list[Record](), dict[int, str]()
+        for number, record in enumerate(records):
+            try:
+                for result in self._query.apply(record):
+                    outputs.append(without_stale_schema_ids(result, record))
+            except Refused as error:
+                failed[number] = error.message
+        return Result(outputs, failed)
+
+    @property
+    def warning(self) -> str:
+        names = ", ".join(f"`{name}`" for name in sorted(self._query.unknown))
+        missing = [f"no record so far has the field {names}"] if names else []
+        of_lookups = list(self._lookups.tables.warnings.values()) if self._lookups else []
+        return "; ".join(filter(None, missing + self._query.warnings + of_lookups))
+
+
+class WithOffsets:
+    """Applies a transform to one record at a time, and gives each result the offset of its input."""
+
+    def __init__(self, transform: Transform) -> None:
+        self._transform = transform
+
+    def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
+        outputs, failed = list[Record](), dict[int, str]()
+        for index, record in enumerate(records):
+            result = self._transform.apply(topic, partition, [record])
+            outputs += [output._replace(offset=record.offset) for output in result.records]
+            if result.failed:
+                failed[index] = result.failed[0]
+        return Result(outputs, failed)
+
+    @property
+    def warning(self) -> str:
+        return self._transform.warning
+
+
+class Program:
+    """A program that reads and writes JSON Lines. `over` is set when the stage stops."""
+
+    warning = ""
+
+    def __init__(
+        self, command: Sequence[str], env: Mapping[str, str] | None = None, over: threading.Event | None = None
+    ) -> None:
+        self._command, self._env, self._over = list(command), env, over
+
+    def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
+        if not records:
+            return Result([])
+        inputs = {RecordFields(partition, record).line(topic): record for record in records}
+        lines = b"".join(line + b"\n" for line in inputs)
+        try:
+            completed = self._run(lines)
+        except OSError as error:
+            raise Unavailable(f"cannot start {self._command[0]}: {error.strerror}") from error
+        except subprocess.TimeoutExpired as error:
+            raise Refused(f"{self._command[0]} timed out after {PROGRAM_S_MAX:.0f} s") from error
+        if self._over is not None and self._over.wait(SIGNAL_S if completed.returncode in STOPPED else 0.0):
+            raise Unavailable(f"cannot finish a batch: {self._command[0]} was stopped with the stage")
+        stderr = completed.stderr.decode("utf-8", "replace").strip()
+        if completed.returncode:
+            stderr = stderr[-STDERR_CHARS_MAX:]
+            raise Refused(f"{self._command[0]} exited with status {completed.returncode}{stderr and ': '}{stderr}")
+        if stderr:
+            log.warning("%s", stderr)
+        output_lines = filter(None, map(bytes.strip, completed.stdout.removeprefix(BOM_UTF8).split(b"\n")))
+        input_types, results = {*map(raw_types, records)} - {None}, []
+        for line in output_lines:
+            if (result := inputs.get(line)) is None:
+                result = record_of_line(line, records[-1].timestamp_ms)
+                if raw_types(result) in input_types:  # copied from a record that the program has changed
+                    result = result._replace(headers=without_types(result.headers))
+            results.append(result)
+        return Result(results)
+
+    def _run(self, lines: bytes) -> subprocess.CompletedProcess[bytes]:
+        """Run the program. On a timeout, it is killed along with its descendants."""
+        pipe = subprocess.PIPE
+        with subprocess.Popen(self._command, env=self._env, stdin=pipe, stdout=pipe, stderr=pipe) as process:
+            try:
+                out, err = process.communicate(lines, PROGRAM_S_MAX)
+            finally:
+                for pid in family(process.pid) if process.returncode is None else ():
+                    with suppress(OSError):
+                        os.kill(pid, signal.SIGKILL)
+        return subprocess.CompletedProcess(self._command, process.returncode, out, err)
+
+
+def record_of_line(line: bytes, time_ms: int) -> Record:
+    """Parse a line of program output. `time_ms` is the default timestamp."""
+    try:
+        fields = decode_exact(line)
+    except (msgspec.DecodeError, ValueError, ArithmeticError, RecursionError) as error:
+        raise Refused(
+            f"the program wrote a line that is not valid JSON: {line[:80].decode('utf-8', 'replace')}"
+        ) from error
+    if not isinstance(fields, dict) or "value" not in fields:
+        shown = line[:80].decode("utf-8", "replace")
+        raise Refused(f'the program wrote a line without "value": {shown}', hint='write {"key": …, "value": …}')
+    try:
+        time_ms = time_ms if fields.get("time") is None else milliseconds(fields["time"])
+        headers = fields.get("all_headers") or list((fields.get("headers") or {}).items())
+        encoded_headers = tuple((str(name), value_bytes(value, encode_exact)) for name, value in headers)
+        return Record(
+            value_bytes(fields.get("key"), encode_exact),
+            value_bytes(fields["value"], encode_exact),
+            encoded_headers,
+            time_ms,
+        )
+    except (TypeError, ValueError, AttributeError) as error:
+        raise Refused(f"the program wrote a record with invalid `headers` or `base64`: {error}") from error
+
+
+def value_bytes(value: Any, encode: Callable[[Any], bytes] = encode_json) -> bytes | None:
+    """Encode a JSON value as a record's key, value or header."""
+    if value is None or isinstance(value, bytes):
+        return value
+    if isinstance(value, str):
+        return value.encode()
+    if isinstance(value, dict) and value.keys() == {"base64"}:
+        return base64.b64decode(value["base64"])
+    data = encode(value)
+    return encode(with_infinities(value)) if b"null" in data else data

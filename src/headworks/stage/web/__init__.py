@@ -1,0 +1,1 @@
+"""The HTTP connectors: webhooks, pollers and targets."""

@@ -1,0 +1,243 @@
+"""A webhook as a source: an HTTP server on the stage's `listen` sockets that responds once the records are durable.
+
+The server has its own thread. Requests wait in a queue, and those that arrive during a commit share the next one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import hmac
+import io
+import os
+import re
+import socket
+import threading
+import time
+import zlib
+from collections.abc import Mapping
+from concurrent.futures import Future
+from typing import NamedTuple
+from urllib.parse import unquote_plus
+
+from starlette.exceptions import HTTPException
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import Response
+from starlette.types import Receive, Scope, Send
+
+from headworks.errors import Refused
+from headworks.foundation.http_server import HttpServer, json_response
+from headworks.host.stage_workers import inherited_listeners
+from headworks.stage.interface import Backlog, Position
+from headworks.stage.live_source import LiveSource
+from headworks.stage.route import Route
+from headworks.stage.run_context import current_run
+from headworks.stage.web.json_bodies import FORM, records_in
+from headworks.streams.client.dead_letters import fault
+from headworks.streams.log.record_batch import Headers, Record
+from headworks.unit.topics import Topics
+
+BODY_BYTES_MAX = 1_000_000  # fits a topic's default record limit
+METADATA_BYTES_MAX = 8_000_000  # the path, query and headers of a request, times its records
+GITHUB_HEADERS = "X-GitHub-Event,X-GitHub-Delivery"
+SIGNATURE_HEADERS = {"github": "X-Hub-Signature-256", "stripe": "Stripe-Signature"}
+SIGNATURE_AGE_S_MAX = 300  # the default of Stripe's libraries
+REQUESTS_MAX = 64
+BODY_S = 30.0
+RETRY = {"Retry-After": "5"}
+
+
+class Submission(NamedTuple):
+    """The records of one request."""
+
+    records: list[Record]
+    is_stored: Future[bool]
+
+
+class WebhookSource(LiveSource):
+    """`LiveSource` for HTTP requests."""
+
+    def __init__(self, route: Route) -> None:
+        super().__init__(route)
+        self._address, self._spec = route.source, route.spec
+        self._topic = None if route.spec.changes_records else Topics().specs.get(route.target.name)
+        self._server = threading.Thread(target=lambda: asyncio.run(self._serve()), daemon=True)
+        self._finished = Future[None]()
+        self._changed = threading.Condition()
+        self._queued: list[Submission] = []
+        self._writing: list[Submission] = []
+        self._is_available, self._requests = True, 0
+
+    # --- the delivery's thread
+
+    def open(self) -> list[int]:
+        if self._server.ident is None:
+            self._server.start()
+        elif not self._server.is_alive():
+            raise RuntimeError("the webhook server has failed")  # restarts the stage
+        return super().open()
+
+    def receive(self, wait_s: float) -> list[Record]:
+        with self._changed:
+            self._is_available = True
+            self._changed.wait_for(lambda: self._queued, wait_s)
+            self._writing, self._queued = self._queued, []
+        return [record for submission in self._writing for record in submission.records]
+
+    def confirm(self) -> None:
+        while self._writing:
+            self._writing.pop().is_stored.set_result(True)
+
+    def backlog(self, places: Mapping[int, Position]) -> Backlog:
+        """See `Source`. Queued records already have timestamps, so downstream windows must wait for them."""
+        with self._changed:
+            count = sum(len(submission.records) for submission in self._queued)
+            return Backlog(count, self._queued[0].records[0].timestamp_ms / 1000 if count else 0.0)
+
+    def close(self) -> None:
+        """See `Source`. Uncommitted records are dropped, because their senders get status 503."""
+        with self._changed:
+            for submission in self._writing + self._queued:
+                submission.is_stored.set_result(False)
+            self._is_available, self._writing, self._queued, self._pending = False, [], [], []
+        if self._stopping.is_set() and self._server.is_alive():
+            self._finished.set_result(None)
+            self._server.join()
+
+    # --- the server's thread
+
+    async def _serve(self) -> None:
+        server = HttpServer(self._handle, interface="asgi3")
+        for descriptor in current_run().listeners or inherited_listeners():
+            await server.listen(socket.socket(fileno=os.dup(descriptor)))
+        await asyncio.wrap_future(self._finished)
+        await server.close()
+
+    async def _handle(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] != "http":
+            await send({"type": "websocket.close"})
+            return
+        request = Request(scope, receive)
+        self._requests += 1
+        try:
+            self._validate(request)
+            records = self._parse(request, await _read_body(request))
+            if records and not await self._store(records):
+                raise HTTPException(503, "the topic is unavailable", RETRY)
+            is_influx = self._spec.payload_format == "influx"  # its clients expect 204
+            response = Response(status_code=204) if is_influx else json_response({"records": len(records)})
+        except HTTPException as error:
+            response = json_response({"error": error.detail}, error.status_code)
+            response.headers.update(error.headers or {})
+        finally:
+            self._requests -= 1
+        await response(scope, receive, send)
+
+    def _validate(self, request: Request) -> None:
+        options, headers = self._address.options, request.headers
+        is_from_browser = "origin" in headers or (request.method == "GET" and "sec-fetch-site" in headers)
+        if token := options.get("token"):
+            scheme, _, bearer = headers.get("authorization", "").partition(" ")
+            offered = [request.query_params.get(name, "") for name in self._token_parameters()]
+            offered += [headers.get(options.get("header", ""), ""), bearer * (scheme.lower() in ("bearer", "token"))]
+            if not any(hmac.compare_digest(text.encode(), token.encode()) for text in offered):
+                raise HTTPException(401, "the token is missing or wrong", {"WWW-Authenticate": "Bearer"})
+        elif is_from_browser and "secret" not in options:  # any web page can send requests to a loopback port
+            raise HTTPException(403, "requests from browsers require a webhook with a token")
+        path, place = request.scope["path"], self._address.place
+        if path != place and not (place.endswith("/*") and f"{path}/".startswith(place[:-1])):
+            raise HTTPException(404, "there is no webhook at this path")
+        if request.method not in (methods := options.get("methods", "POST").split(",")):
+            raise HTTPException(405, f"use {' or '.join(methods)}", {"Allow": ", ".join(methods)})
+        if headers.get("content-encoding", "identity").lower() not in ("identity", "gzip"):
+            raise HTTPException(415, "the only supported compression is gzip", {"Accept-Encoding": "gzip"})
+        if self._requests > REQUESTS_MAX:
+            raise HTTPException(503, f"more than {REQUESTS_MAX} requests are in progress", RETRY)
+
+    def _token_parameters(self) -> set[str]:
+        options = self._address.options
+        return {"token", options.get("parameter", "token")} if "token" in options else set()
+
+    def _metadata(self, request: Request, query: bytes) -> Headers:
+        """The record headers for a request."""
+        options = self._address.options
+        names = options.get("headers", GITHUB_HEADERS if options.get("signature") == "github" else "").split(",")
+        path = request.scope["path"] if self._address.place.endswith("/*") or self._spec.fields else ""
+        chosen = [(name, ", ".join(request.headers.getlist(name)).encode("latin-1")) for name in names]
+        return tuple(pair for pair in (("http.path", path.encode()), ("http.query", query), *chosen) if pair[1])
+
+    def _parse(self, request: Request, body: bytes) -> list[Record]:
+        options, content_type = self._address.options, request.headers.get("content-type", "")
+        if "signature" in options and (
+            problem := signature_problem(options["signature"], options["secret"], request.headers, body, time.time())
+        ):
+            raise HTTPException(401, problem)
+        hidden, pairs = self._token_parameters(), request.scope["query_string"].split(b"&")
+        query = b"&".join(
+            pair for pair in pairs if unquote_plus(pair.partition(b"=")[0].decode("latin-1")) not in hidden
+        )
+        if request.method == "GET":
+            body, content_type = query, FORM
+        elif request.headers.get("content-encoding", "").lower() == "gzip":
+            body = _decompressed(body)
+        try:
+            records = records_in(body, content_type, self._spec.payload_format)
+        except Refused as error:
+            raise HTTPException(400, error.message) from error
+        if metadata := self._metadata(request, query):
+            if len(records) * sum(len(name) + len(value or b"") for name, value in metadata) > METADATA_BYTES_MAX:
+                raise HTTPException(
+                    413, f"the path, query and headers of all records exceed {METADATA_BYTES_MAX:,} bytes"
+                )
+            records = [record._replace(headers=(*record.headers, *metadata)) for record in records]
+        for number, record in enumerate(records, 1):
+            if reason := fault(record, self._topic):
+                raise HTTPException(400, f"record {number} does not match the schema: {reason}")
+        return records
+
+    async def _store(self, records: list[Record]) -> bool:
+        submission = Submission(records, Future())
+        with self._changed:
+            if not self._is_available:
+                return False
+            self._queued.append(submission)
+            self._changed.notify()
+        return await asyncio.wrap_future(submission.is_stored)
+
+
+def signature_problem(style: str, secret: str, headers: Mapping[str, str], body: bytes, now: float) -> str:
+    """The reason to reject a request; empty if its HMAC-SHA256 signature is valid. `body` is as it was sent."""
+    pairs = [part.strip().partition("=") for part in headers.get(SIGNATURE_HEADERS[style], "").split(",")]
+    signed_at = next((value for name, _, value in pairs if name == "t" and re.fullmatch("[0-9]{1,18}", value)), "0")
+    scheme, message = ("v1", f"{signed_at}.".encode() + body) if style == "stripe" else ("sha256", body)
+    expected = hmac.digest(secret.encode(), message, "sha256").hex().encode()
+    if not any(name == scheme and hmac.compare_digest(value.encode(), expected) for name, _, value in pairs):
+        return f"the signature in {SIGNATURE_HEADERS[style]} is missing or wrong"
+    if style == "stripe" and now - int(signed_at) > SIGNATURE_AGE_S_MAX:
+        return f"the signature is older than {SIGNATURE_AGE_S_MAX} s"
+    return ""
+
+
+def _decompressed(body: bytes) -> bytes:
+    try:
+        body = gzip.GzipFile(fileobj=io.BytesIO(body)).read(BODY_BYTES_MAX + 1)
+    except (OSError, EOFError, zlib.error):
+        raise HTTPException(400, "the body is not valid gzip") from None
+    if len(body) > BODY_BYTES_MAX:
+        raise HTTPException(413, f"the decompressed body exceeds {BODY_BYTES_MAX:,} bytes")
+    return body
+
+
+async def _read_body(request: Request) -> bytes:
+    """Reads an oversized body to its end, because many clients see no response before they have sent it."""
+    body = bytearray()
+    try:
+        async with asyncio.timeout(BODY_S):
+            async for part in request.stream():
+                if len(body) <= BODY_BYTES_MAX:
+                    body += part
+    except (TimeoutError, ClientDisconnect):
+        raise HTTPException(408, f"the body did not arrive within {BODY_S:.0f} s", {"Connection": "close"}) from None
+    if len(body) > BODY_BYTES_MAX:
+        raise HTTPException(413, f"the body exceeds {BODY_BYTES_MAX:,} bytes")
+    return bytes(body)

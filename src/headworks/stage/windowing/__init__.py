@@ -1,0 +1,1 @@
+"""Event-time windows, and the barriers that close them. Start with `window_delivery.py`."""

@@ -1,0 +1,1 @@
+"""Endpoints for nodes, assignments, replicated services and the cluster store."""

@@ -1,0 +1,261 @@
+"""The unit API as a WebSocket, `/v1/self/channel`, for programs that send many messages or need notifications.
+
+Messages are JSON objects with a `type`, at most 64 KiB each. A unit sends:
+
+    {"type": "hello", "after": n}                               sent first; replays the pushes after n
+    {"type": "ready"}   {"type": "status", "text": "…"}   {"type": "health", "ok": false, "detail": "…"}
+    {"type": "values", "values": [["plc.level", 1.62, 1789.5, "good"], …]}
+    {"type": "report", "id": "…", "report": "…", "base64": false}
+    {"type": "watch", "values": ["plc.*"], "shared": ["recipes"], "events": true}
+    {"type": "dropped", "count": n}                             readings dropped from the unit's own buffer
+    {"type": "targets", "targets": [{…}]}                       a stage: as in GET /v1/stages
+
+and receives:
+
+    {"type": "hello", "run": "main/web#3"}
+    {"type": "push", "push": {"seq": 7, "kind": "drain", "at": 1789.5, "data": {…}, "by": "root"}}
+    {"type": "kept", "id": "…"}                                 the report is on disk
+    {"type": "values", "values": [{…}], "lost": 0}              as in GET /v1/values
+    {"type": "shared", "name": "recipes", "last_update": …, "last_update_by": "…", "headers_version": 1}
+    {"type": "event", "event": {…}}                             an event from the platform's history
+    {"type": "lost", "count": n}                                `shared` and `event` messages that were dropped
+    {"type": "error", "error": {…}}                             the unit's last message was rejected
+
+Each unit has its own connection and bounded queues, and is read only as fast as its readings are processed, so one that
+floods or stops reading cannot delay the others. `self.py` is the plain HTTP equivalent.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
+
+import msgspec
+from starlette.websockets import WebSocket
+
+from headworks.errors import Error, Refused, Unavailable
+from headworks.model.events import HistoryEvent
+from headworks.model.stages import TargetState
+from headworks.system.api.context import ApiContext
+from headworks.system.api.data.given_values import listed
+from headworks.system.api.request_body import unit_of
+from headworks.system.api.websocket import WebSocketConnection
+from headworks.system.unit_data import reports
+from headworks.system.unit_data.shared_data import Head
+from headworks.system.unit_data.unit_data import CallingRun
+from headworks.values import Reading, Watch
+
+VALUES_AT_ONCE = 200
+CONNECTIONS_MAX = 16  # per run
+
+
+class HelloMessage(msgspec.Struct, frozen=True, tag="hello"):
+    """The first message."""
+
+    after: int = 0
+
+
+class ReadyMessage(msgspec.Struct, frozen=True, tag="ready"):
+    """The unit is ready."""
+
+
+class StatusMessage(msgspec.Struct, frozen=True, tag="status"):
+    """The unit's status text."""
+
+    text: str
+
+
+class HealthMessage(msgspec.Struct, frozen=True, tag="health"):
+    """The unit's self-reported health."""
+
+    ok: bool
+    detail: str = ""
+
+
+class ValuesMessage(msgspec.Struct, frozen=True, tag="values"):
+    """A batch of readings."""
+
+    values: list[Reading]
+
+
+class ReportMessage(msgspec.Struct, frozen=True, tag="report"):
+    """A report for `reports.json`."""
+
+    id: str
+    report: str
+    base64: bool = False
+
+
+class WatchMessage(msgspec.Struct, frozen=True, tag="watch"):
+    """Replaces the unit's subscriptions."""
+
+    values: list[str] = []
+    shared: list[str] = []
+    events: bool = False
+
+
+class DroppedMessage(msgspec.Struct, frozen=True, tag="dropped"):
+    """Readings that were lost before they were sent."""
+
+    count: int
+
+
+class TargetsMessage(msgspec.Struct, frozen=True, tag="targets"):
+    """A stage's progress on each target."""
+
+    targets: list[TargetState]
+
+
+_decoder = msgspec.json.Decoder(
+    HelloMessage
+    | ReadyMessage
+    | StatusMessage
+    | HealthMessage
+    | ValuesMessage
+    | ReportMessage
+    | WatchMessage
+    | DroppedMessage
+    | TargetsMessage
+)
+
+
+class UnitConnection(WebSocketConnection):
+    """The WebSocket connection of one run."""
+
+    def __init__(self, context: ApiContext, socket: WebSocket, me: CallingRun) -> None:
+        super().__init__(context, socket)
+        self._me, self._unit_data = me, context.unit_data
+        self._after = -1  # until the hello message arrives
+        self._watch: Watch | None = None
+        self._subscription = WatchMessage()
+
+    async def run(self) -> None:
+        """Serve the connection until it closes."""
+        self._unit_data.tables.on_change.append(self._on_shared)
+        try:
+            await super().run()
+        finally:
+            self._unit_data.tables.on_change.remove(self._on_shared)
+            if self._watch is not None:
+                self._watch.close()
+
+    async def handle(self, text: str | bytes) -> None:
+        """Decode and dispatch a message."""
+        try:
+            message = _decoder.decode(text)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            if (parsed := listed(text)) is None:
+                raise Refused(f"cannot parse the message: {error}", code="bad_message") from None
+            await self._set(*parsed)
+        else:
+            await self._do(message)
+
+    async def _do(self, message: Any) -> None:
+        match message:
+            case ValuesMessage(values):
+                await self._set(values, {})
+            case StatusMessage(text):
+                self._unit_data.status(self._me, text)
+            case ReadyMessage():
+                self._unit_data.ready(self._me)
+            case HealthMessage(ok, detail):
+                self._unit_data.health(self._me, ok, detail)
+            case ReportMessage():
+                await self._report(message)
+            case WatchMessage():
+                await self._follow(message)
+            case DroppedMessage(count):
+                self._unit_data.dropped += max(0, count)
+            case TargetsMessage(targets):
+                self._unit_data.note_targets(self._me, targets)
+            case HelloMessage(after):
+                is_new, self._after = self._after < 0, max(0, after)
+                await self.send({"type": "hello", "run": self._me.run})
+                if is_new:
+                    self.start_task(self._send_pushes)
+
+    async def _set(self, readings: Sequence[Reading], unread: dict[str, str]) -> None:
+        """Store readings. If any are rejected, raise an error with their count and the first reason."""
+        written = await self._unit_data.values.set(readings, self._me.instance)
+        if refused := {**unread, **written.refused}:
+            name, why = next(iter(refused.items()))
+            count = len(readings) - written.taken + len(unread)
+            text = f"cannot accept {count} values, including {name!r}: {why}"
+            raise Refused(text, code="values", count=count, name=name, why=why)
+
+    async def _report(self, message: ReportMessage) -> None:
+        try:
+            data = base64.b64decode(message.report, validate=True) if message.base64 else message.report.encode()
+        except (binascii.Error, ValueError):
+            raise Refused("cannot decode the report: invalid base64") from None
+        report = reports.reported(data, self._me.run, self._context.clock.now().wall, message.id[:100])
+        await self._unit_data.reporter.write(self._me.instance, report)
+        await self.send({"type": "kept", "id": message.id})
+
+    async def _follow(self, subscription: WatchMessage) -> None:
+        self._subscription = subscription
+        if self._watch is not None:
+            self._watch.close()
+            self._watch = None
+        if subscription.values:
+            watch = self._watch = await self._unit_data.values.watch(subscription.values)
+            self.start_task(lambda: self._send_values(watch))
+
+    async def _send_pushes(self) -> None:
+        while not self._unit_data.over:  # after that, the event stays set and the loop would never yield
+            changed = self._unit_data.pushes.changed(self._me.run)
+            run = self._unit_data.run_of(self._me)
+            for push in self._unit_data.pushes.after(
+                self._context.controller.state, run, self._after, self._context.clock.now()
+            ):
+                await self.send({"type": "push", "push": push})
+                self._after = push.seq
+            await changed.wait()
+
+    async def _send_values(self, watch: Watch) -> None:
+        while watch is self._watch:
+            changes = await watch.next()
+            for first in range(0, max(1, len(changes.values)), VALUES_AT_ONCE):
+                part = changes.values[first : first + VALUES_AT_ONCE]
+                await self.send({"type": "values", "values": part, "lost": 0 if first else changes.lost})
+
+    async def updates(self, lost: int) -> list[dict[str, Any]]:
+        """Return a `lost` message if any messages were dropped."""
+        return [{"type": "lost", "count": lost}] if lost else []
+
+    def wants(self, note: HistoryEvent) -> bool:
+        """Whether the unit has subscribed to events."""
+        return self._subscription.events
+
+    def _on_shared(self, app: str, name: str, head: Head) -> None:
+        if app == self._me.app and name in self._subscription.shared:
+            update = {"last_update": head.last_update, "last_update_by": head.last_update_by}
+            self.put({"type": "shared", "name": name, **update, "headers_version": head.headers_version})
+
+
+def endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
+    """Create the handler for /v1/self/channel."""
+    connections = Counter[str]()  # by run
+
+    async def channel(socket: WebSocket) -> None:
+        try:
+            me = unit_of(context, socket)
+            if connections[me.run] >= CONNECTIONS_MAX:
+                raise Unavailable(
+                    "cannot accept the connection: this run has too many open connections", code="too_many"
+                )
+        except Error as error:
+            await socket.close(1008, str(error.message)[:120])  # closing before the handshake sends a 403
+            return
+        connections[me.run] += 1
+        try:
+            await UnitConnection(context, socket, me).run()
+        finally:
+            connections[me.run] -= 1
+            if not connections[me.run]:
+                del connections[me.run]
+
+    return channel

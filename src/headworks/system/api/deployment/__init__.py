@@ -1,0 +1,1 @@
+"""Endpoints for the configuration, apps and releases, and their services, secrets and volumes."""

@@ -1,0 +1,284 @@
+"""The cluster-app side of the endpoints in `apps.py`.
+
+The data comes from the cluster store, so any node can serve these requests. `system/nodes/apps/cluster_apps.py` carries
+out the changes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterator, Mapping
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from headworks.core.cluster.apply_assignment import whole
+from headworks.core.cluster.convergence import NodeRelease, missing_instances, node_releases
+from headworks.core.releases.deployed_apps import release_of
+from headworks.core.releases.release_history import cluster_history
+from headworks.errors import Conflict, NotFound, Unavailable
+from headworks.model.assignments import ClusterApp, Ended, NodeAssignment
+from headworks.model.placement import STAYS
+from headworks.model.releases import Release
+from headworks.system.api.context import ApiContext
+from headworks.system.api.deployment.app_shapes import (
+    AppShape,
+    ReleaseShape,
+    ReleaseState,
+    Upgrade,
+    UpgradeBody,
+    UpgradeShape,
+    WaveShape,
+)
+from headworks.system.api.deployment.release_plan import plan_waves
+from headworks.system.requests import validate_release
+
+if TYPE_CHECKING:
+    from headworks.system.nodes.apps.cluster_apps import ClusterApps
+
+
+REASONS_MAX = 5  # per app
+BACK_S = 5.0  # how long a change waits for an unavailable cluster store
+NOT_YET = "the cluster store has not responded yet"
+
+
+def of(context: ApiContext, about: str | Release) -> ClusterApps | None:
+    """Return the cluster apps if the given app is one of them, or the given release makes it one."""
+    cluster = context.nodes.apps
+    if cluster is None:
+        return None
+    is_cluster_app = cluster.has(about) or cluster.had(about) if isinstance(about, str) else cluster.concerns(about)
+    if not is_cluster_app:
+        return None
+    if cluster.registry.mirror.place is None:  # not loaded since this process started
+        raise _store_unavailable(cluster)
+    return cluster
+
+
+async def check_store(several: ClusterApps) -> None:
+    """Reject a change while the cluster store is unavailable, before anything is recorded on this node."""
+    if not await several.has_store(BACK_S):
+        raise _store_unavailable(several)
+
+
+def _store_unavailable(apps: ClusterApps) -> Unavailable:
+    hint = "nothing was changed; check `hw node ls` and try again when the cluster store is available"
+    return Unavailable(f"cannot change cluster apps: {apps.trouble or NOT_YET}", hint=hint)
+
+
+def newest(context: ApiContext, app: str) -> int:
+    """Return the app's highest release number in the cluster, or 0."""
+    cluster = context.nodes.apps
+    return max(cluster.registry.releases.get(app, {0: None})) if cluster is not None else 0
+
+
+# --- changes
+
+
+async def deploy(context: ApiContext, several: ClusterApps, release: Release, by: str) -> Upgrade:
+    """Validate a new release and deploy it to the cluster."""
+    await check_store(several)
+    state, now = context.controller.state, context.clock.now()
+    release = msgspec.structs.replace(release, at=now.wall, by=release.by or by)
+    checked = validate_release.named(state, release)
+    deployment = state.deployments.get(release.app)
+    current = deployment.current if deployment is not None else 0
+    limit = context.store.limits.value_bytes_max
+    await asyncio.to_thread(validate_release.check_way, state, current, checked, now, limit, placed=False)
+    old_name = _name(several, release.app)
+    number, desired = await several.deploy(checked, by)
+    return Upgrade(release.app, old_name, release.name, number, desired.request, [])
+
+
+async def change(
+    context: ApiContext, several: ClusterApps, app: str, body: UpgradeBody, by: str, *, is_back: bool = False
+) -> Upgrade:
+    """Deploy an existing release to the cluster, or pause, resume or cancel a deployment."""
+    if not body.plan:
+        await check_store(several)
+    registry, old_name = several.registry, _name(several, app)
+    if body.control is not None:
+        desired = await registry.control(app, body.control, by)
+        return Upgrade(
+            app, old_name, registry.releases[app][desired.release].name, desired.release, desired.request, []
+        )
+    number = 0 if body.release == 0 else _release_number(several, app, body.release, is_back=is_back)
+    release = registry.releases[app].get(number)
+    state = context.controller.state
+    old, new = (release_of(state, app, release_number) for release_number in (registry.apps[app].current, number))
+    if is_back and new is not None:
+        validate_release.check_rollback(cluster_history(registry.apps[app], registry.releases[app]), new)
+    if release is not None and not body.allow_move:
+        several.check_storage(app, release)
+    units = [whole(side) if side is not None else {} for side in (old, new)]
+    planned = [WaveShape(*wave) for wave in plan_waves(*units, runs_tasks=not is_back)] if old or new else []
+    response = Upgrade(app, old_name, release.name if release is not None else "", number, None, planned)
+    if body.plan:
+        return response
+    if is_back and registry.apps[app].rollout is not None:
+        hint = f"wait, or roll back with `hw upgrade {app} --cancel`"
+        raise Conflict(f"cannot change {app}: a deployment is in progress", hint=hint, code="upgrading")
+    desired = await several.want(app, number, by, is_back=is_back)
+    return msgspec.structs.replace(response, request=desired.request)
+
+
+def _name(apps: ClusterApps, app: str) -> str:
+    """Return the name of an app's current release."""
+    state = apps.registry.apps.get(app, ClusterApp())
+    release = apps.registry.releases.get(app, {}).get(state.current)
+    return release.name if release is not None else ""
+
+
+def _release_number(apps: ClusterApps, app: str, selector: str | int | None, *, is_back: bool) -> int:
+    """Resolve a release name or number. The default is the newest release, or the previous one for a rollback."""
+    by_number, state = apps.registry.releases[app], apps.registry.apps[app]
+    if selector is None:
+        return validate_release.previous_release(app, cluster_history(state, by_number)) if is_back else max(by_number)
+    if matches := [number for number, release in by_number.items() if selector in (release.name, number)]:
+        return max(matches)
+    names = ", ".join(dict.fromkeys(by_number[number].name for number in sorted(by_number, reverse=True)))
+    raise NotFound(f"cannot find {app} {selector}", hint=f"available releases: {names}", code="no_such_release")
+
+
+# --- queries
+
+
+async def shown(context: ApiContext) -> dict[str, AppShape]:
+    """Return the API representations of all cluster apps, by name."""
+    cluster = context.nodes.apps
+    if cluster is None:
+        return {}
+    registry, assignments = cluster.registry, await cluster.shares()
+    shapes = {}
+    for name, app in registry.apps.items():
+        if not cluster.has(name) or not (app.current or app.rollout):
+            continue
+        release = registry.releases.get(name, {}).get(app.current)
+        failed = app.ended[-1] if app.ended and app.ended[-1].reason else None
+        tried = registry.releases[name].get(failed.tried) if failed is not None else None
+        placements = _places(name, assignments)
+        shapes[name] = AppShape(
+            name,
+            "deployment",
+            len(release.units) if release is not None else 0,
+            release.name if release is not None else None,
+            app.current or None,
+            _upgrade(cluster, name, app),
+            f"{tried.name}: {failed.reason}" if failed is not None and tried is not None else "",
+            several_nodes=True,
+            instances=placements,
+            reasons=app.reasons,
+            nodes=_node_releases(cluster, name),
+            missing=_missing(cluster, name),
+        )
+    return shapes
+
+
+def _node_releases(apps: ClusterApps, app: str) -> dict[str, NodeRelease]:
+    cluster = apps.status.cluster()
+    return node_releases(cluster, app) if cluster is not None else {}
+
+
+def _missing(apps: ClusterApps, app: str) -> dict[str, str]:
+    """Why instances are not running. Those that are assigned to a node are named like `api.2@edge`."""
+    cluster = apps.status.cluster()
+    missing = missing_instances(cluster, app) if cluster is not None else ()
+    return {f"{instance}@{node}" if node else instance: reason for instance, node, reason in missing}
+
+
+def marked(context: ApiContext, app: AppShape) -> AppShape:
+    """Mark a cluster app as stale if this node has no connection to the cluster store."""
+    cluster = context.nodes.apps
+    if cluster is None or not cluster.has(app.name):
+        return app
+    stale = cluster.trouble or (NOT_YET if cluster.registry.mirror.place is None else "")
+    return msgspec.structs.replace(app, stale=stale)
+
+
+def notes(context: ApiContext) -> Iterator[str]:
+    """Describe each problem and each deployment in progress among the cluster apps."""
+    cluster = context.nodes.apps
+    if cluster is None:
+        return
+    if cluster.share.refuses:
+        text = f"this node keeps its current units and ignores the cluster store because {cluster.share.refuses}"
+        yield f"{text}; run `hw node accept` to follow the store again"
+    if cluster.trouble:
+        yield f"cluster apps cannot be changed and lost instances are not rescheduled: {cluster.trouble}"
+    for name, app in sorted(cluster.registry.apps.items()):
+        by_number, last = cluster.registry.releases.get(name, {}), app.ended[-1] if app.ended else None
+        if (upgrade := _upgrade(cluster, name, app)) is not None:
+            progress = (
+                f"is paused: {upgrade.paused}"
+                if upgrade.paused
+                else f"has reached {len(upgrade.nodes)} node{'' if len(upgrade.nodes) == 1 else 's'}"
+            )
+            back = f"rolling back {name} from {upgrade.to} to {upgrade.from_}: {upgrade.reason}"
+            yield back if upgrade.goes_back else f"deployment of {name} {upgrade.to} {progress}"
+        elif last is not None and last.reason and last.tried in by_number and app.current in by_number:
+            rolled_back = f"rolled back {name} to {by_number[app.current].name}"
+            yield f"{rolled_back} from {by_number[last.tried].name}: {last.reason}"
+        yield from (f"{name}/{instance}: {reason}" for instance, reason in list(app.reasons.items())[:REASONS_MAX])
+
+
+def without_node(context: ApiContext) -> list[str]:
+    """Return the instances that are not running because no node can accept them."""
+    apps = context.nodes.apps.registry.apps if context.nodes.apps is not None else {}
+    return [
+        f"{name}/{instance}"
+        for name, app in sorted(apps.items())
+        for instance, reason in app.reasons.items()
+        if STAYS not in reason
+    ]
+
+
+def _places(app: str, assignments: Mapping[str, NodeAssignment]) -> dict[str, list[str]]:
+    """Map each instance to its assigned nodes."""
+    placements: dict[str, list[str]] = {}
+    for node, assignment in sorted(assignments.items()):
+        for name in assignment.apps[app].instances() if app in assignment.apps else ():
+            placements.setdefault(name, []).append(node)
+    return dict(sorted(placements.items()))
+
+
+def _upgrade(apps: ClusterApps, name: str, app: ClusterApp) -> UpgradeShape | None:
+    rollout = app.rollout
+    if rollout is None:
+        return None
+    by_number, desired = apps.registry.releases[name], apps.registry.wanted.get(name)
+    old, new = (by_number[number].name if number in by_number else "" for number in (rollout.old, rollout.new))
+    queued = by_number.get(desired.release) if desired is not None and desired.request != rollout.request else None
+    return UpgradeShape(
+        old, new, len(rollout.reached), len(apps.nodes()), [], rollout.is_back, rollout.reason, rollout.paused,
+        rollout.waits, rollout.request, queued.name if queued is not None else "", list(rollout.reached),
+    )  # fmt: skip
+
+
+def releases(context: ApiContext, app: str, used: Collection[str]) -> dict[int, ReleaseShape]:
+    """Return a cluster app's releases by number; empty for other apps."""
+    cluster = context.nodes.apps
+    if cluster is None or app not in cluster.registry.apps or (cluster.has_own(app) and not cluster.has(app)):
+        return {}
+    state, own = cluster.registry.apps[app], context.controller.state
+    ended = {outcome.tried: outcome for outcome in state.ended}
+    running = {node: actual.number for node, actual in _node_releases(cluster, app).items() if actual.up}
+    shapes = {}
+    for number, release in sorted(cluster.registry.releases.get(app, {}).items()):
+        end, here = ended.get(number), release_of(own, app, number)
+        needed = release.name in used or number in (state.current, state.goal)
+        shapes[number] = ReleaseShape(
+            number, release.name, release.digest, release.source, release.by, release.at, _state(state, number, end),
+            end.reason if end is not None else "", end.at if end is not None else None, needed,
+            here is not None and here.kept, nodes=[node for node, actual in running.items() if actual == number],
+        )  # fmt: skip
+    return shapes
+
+
+def _state(app: ClusterApp, number: int, end: Ended | None) -> ReleaseState:
+    if app.rollout is not None and number == app.rollout.new:
+        return "going back" if app.rollout.is_back else "upgrading"
+    if number == app.current:
+        return "current"
+    if end is None:
+        return "new"
+    return "released" if end.release == number else "rolled back"

@@ -1,0 +1,92 @@
+"""The applied configuration, for `hw config` and `hw apply`.
+
+The client sends the digest that it last saw, so that concurrent changes cannot silently overwrite each other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+
+from headworks.config.store_address import EMBEDDED
+from headworks.core.config_history import rolled_back
+from headworks.core.releases.deployed_apps import from_files, release_name
+from headworks.errors import Conflict
+from headworks.model.events import ConfigApplied
+from headworks.model.limits import CONFIG_BYTES_MAX
+from headworks.model.specs import PlatformSpec
+from headworks.system.api.context import ApiContext
+from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.request_body import body_of, caller_of, is_set
+from headworks.system.api.supervision.requests import committed
+from headworks.system.requests import validate
+from headworks.system.requests.new_config import NewConfig
+from headworks.system.requests.request_chain import apply_request, request_chain
+
+BODY_BYTES_MAX = 4 * CONFIG_BYTES_MAX  # allows for JSON escaping
+
+
+class Config(msgspec.Struct, frozen=True):
+    """Response of GET and PUT /v1/config.
+
+    `deployed` maps each deployed app to its release. `rolled_back` lists the digests that `hw up` does not reapply
+    automatically. After a PUT that changed anything, `request` is its request ID and `note` describes what has not
+    taken effect yet.
+    """
+
+    digest: str
+    spec: PlatformSpec | None
+    request: str | None = None
+    note: str = ""
+    deployed: dict[str, str] = {}
+    rolled_back: list[str] = []
+    schema: str = "hw.config/1"
+
+
+@endpoint("GET", "/v1/config", query=("all",))
+async def config(context: ApiContext, http: Http) -> Config:
+    """Get the applied file configuration; `all=1` includes deployed apps.
+
+    Only the part that comes from files can be compared with a file.
+    """
+    state = context.controller.state
+    spec = state.spec if is_set(http, "all") else from_files(state)
+    deployed = {app: release_name(state, app) for app in state.deployments}
+    return Config(
+        spec.digest if spec is not None else "", spec, deployed=deployed, rolled_back=list(rolled_back(state))
+    )
+
+
+@endpoint("PUT", "/v1/config", body=NewConfig)
+async def apply(context: ApiContext, http: Http) -> Config:
+    """Apply a file configuration.
+
+    The change is atomic. Deployed apps are not affected.
+    """
+    body, by = await body_of(http, NewConfig, BODY_BYTES_MAX), await caller_of(http)
+    spec = body.spec
+    async with context.controller.applying:
+        before = context.controller.state
+        old = from_files(before)
+        digest = old.digest if old is not None else None
+        is_first = old is not None and not digest and not old.units  # the node has only run units of the cluster
+        if body.expect is not msgspec.UNSET and (body.expect or None) != (digest or None) and not is_first:
+            raise Conflict(
+                "cannot apply this configuration: another one was applied after the plan was created",
+                hint="run `hw plan` again",
+                code="digest",
+                digest=digest,
+            )
+        limit = context.store.limits.value_bytes_max
+        await asyncio.to_thread(validate.check_config, before, spec, context.clock.now(), limit)
+        if old == spec:
+            return Config(spec.digest, None)
+        await context.nodes.follow_file(spec.engines.get("store", EMBEDDED))
+        chain = request_chain(before, body.parent, body.ttl, body.ancestors)
+        request = apply_request(chain, by, context.clock.now().wall)
+        event = ConfigApplied(spec, body.by or request.by, request)
+        state = await committed(context, event, lambda state: request.id in state.requests)
+        assert state.spec is not None
+        note = await context.boot_connection.stops.applied(before.spec, state.spec)
+    return Config(spec.digest, None, request.id, note)

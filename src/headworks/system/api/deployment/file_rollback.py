@@ -1,0 +1,75 @@
+"""Rolls back platform.yaml by reapplying an earlier configuration, as `hw apply` would.
+
+Only the settings are restored, not the programs next to the file. Afterwards, `hw up` does not reapply the file
+automatically.
+
+Called by `apps.py` for the app `main`. `core/config_history.py` keeps the earlier configurations.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+
+from headworks.config.planning import Change
+from headworks.core.config_history import applied_before
+from headworks.core.releases.deployed_apps import from_files
+from headworks.errors import NotFound
+from headworks.model.events import ConfigApplied
+from headworks.model.releases import OF_FILES, Release
+from headworks.model.state import State
+from headworks.system.api.context import ApiContext
+from headworks.system.api.deployment.release_plan import plan_waves
+from headworks.system.api.supervision.requests import committed
+from headworks.system.requests import validate
+from headworks.system.requests.request_chain import apply_request, request_chain
+
+
+class FileRollback(msgspec.Struct, frozen=True):
+    """The changes of a rollback. `request` is empty for a plan."""
+
+    old: str
+    new: Release
+    changes: list[Change]
+    request: str = ""
+
+
+async def roll_back_files(context: ApiContext, selector: str | int | None, by: str, *, only_plan: bool) -> FileRollback:
+    """Apply an earlier configuration, by default the previous one. The caller must hold `Controller.applying`."""
+    state, now = context.controller.state, context.clock.now()
+    old, release = from_files(state), _chosen(state, selector)
+    planned = [
+        change
+        for _, changes in plan_waves(old.units if old is not None else {}, release.spec.units)
+        for change in changes
+    ]
+    rollback = FileRollback(old.digest[:8] if old is not None else "", release, planned)
+    limit = context.store.limits.value_bytes_max
+    await asyncio.to_thread(validate.check_config, state, release.spec, now, limit)
+    if only_plan:
+        return rollback
+    request = apply_request(request_chain(state, None, None, ()), by, now.wall)
+    event = ConfigApplied(release.spec, by, request, rolls_back=True)
+    after = await committed(context, event, lambda state: request.id in state.requests)
+    assert after.spec is not None
+    await context.boot_connection.stops.applied(state.spec, after.spec)
+    return msgspec.structs.replace(rollback, request=request.id)
+
+
+def _chosen(state: State, selector: str | int | None) -> Release:
+    """Return the configuration with this name or number, or by default the newest that was not rolled back."""
+    applied = applied_before(state)
+    current = applied[-1].digest if applied else ""
+    earlier = [release for release in applied[:-1] if release.spec.units and release.digest != current]
+    if selector is not None:
+        matches = [release for release in earlier if selector in (release.name, release.number)]
+    else:
+        matches = [release for release in earlier if release.outcome != "rolled back"]
+    if matches:
+        return matches[-1]
+    hint = f"list applied configurations with `hw releases {OF_FILES}`"
+    reason = (
+        "no earlier configuration is available" if selector is None else f"no earlier configuration matches {selector}"
+    )
+    raise NotFound(f"cannot roll back platform.yaml: {reason}", hint=hint, code="no_such_release")

@@ -1,0 +1,90 @@
+"""Endpoints for sending release sources to other nodes, and for reporting the result of their preparation.
+
+They are called by `operations/releases/fetching.py`, which fetches a source and prepares the release locally.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import msgspec
+from starlette.responses import FileResponse
+
+from headworks.core.releases.deployed_apps import release_of
+from headworks.errors import NotFound, Refused, Unavailable
+from headworks.host.releases.folders import AppFolder
+from headworks.host.releases.shared_sources import ARCHIVE, NOTE
+from headworks.model.events import ReleasePrepared
+from headworks.model.limits import NAME, RELEASE
+from headworks.model.releases import Release
+from headworks.model.state import State
+from headworks.nodes.identity import edge_denied
+from headworks.system.api.context import ApiContext
+from headworks.system.api.deployment.config import BODY_BYTES_MAX
+from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.request_body import body_of, calling_edge
+from headworks.system.api.supervision.requests import committed
+
+GRANT_S = 2.0  # an edge node may have learned of a release from a faster server
+
+
+class RefusedRelease(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/apps/{app}/sources/refused: why this node cannot prepare a release. `again`: retry later."""
+
+    number: int
+    reason: str
+    again: bool = False
+
+
+class Prepared(msgspec.Struct, frozen=True):
+    """Acknowledges a report on the preparation of a release."""
+
+    app: str
+    release: int
+    schema: str = "hw.prepared/1"
+
+
+@endpoint("GET", "/v1/apps/{app}/sources/{file}", nodes=True, edges=True)
+async def source(context: ApiContext, http: Http) -> FileResponse:
+    """Download a release's source (`1.4.tar.gz`) or deployment metadata (`1.4.json`) to another node."""
+    app, file = http.path_params["app"], http.path_params["file"]
+    if (edge := calling_edge(http)) is not None:
+        await _check_grant(context, edge, app, file.removesuffix(ARCHIVE if file.endswith(ARCHIVE) else NOTE))
+    path = AppFolder(Path(context.home), app).sources / file
+    is_name = RELEASE.fullmatch(file.removesuffix(ARCHIVE).removesuffix(NOTE)) and file.endswith((ARCHIVE, NOTE))
+    if not NAME.fullmatch(app) or not is_name or not await asyncio.to_thread(path.is_file):
+        raise NotFound(f"cannot send {app} {file}: not found on this node", code="no_such_source")
+    return FileResponse(path)
+
+
+async def _check_grant(context: ApiContext, edge: str, app: str, release: str) -> None:
+    if (apps := context.nodes.apps) is None or not apps.edges.is_known:
+        raise Unavailable(f"cannot send {app} {release}: the cluster store is unavailable")
+    await apps.registry.until(lambda: (app, release) in apps.edges.of(edge).releases, GRANT_S)
+    if (app, release) not in apps.edges.of(edge).releases:
+        raise edge_denied(edge, f"download {app} {release}, which has no units for the node")
+
+
+@endpoint("POST", "/v1/apps/{app}/sources/prepared", body=Release)
+async def prepared(context: ApiContext, http: Http) -> Prepared:
+    """Report that a cluster app's release is prepared on this node."""
+    release = await body_of(http, Release, BODY_BYTES_MAX)
+    if release.app != http.path_params["app"] or not release.number:
+        raise Refused(f"cannot accept this release of {release.app}", code="bad_release")
+
+    def is_known(state: State) -> bool:
+        return release_of(state, release.app, release.number) is not None
+
+    await committed(context, ReleasePrepared(release), is_known)
+    return Prepared(release.app, release.number)
+
+
+@endpoint("POST", "/v1/apps/{app}/sources/refused", body=RefusedRelease)
+async def refused(context: ApiContext, http: Http) -> Prepared:
+    """Report that a cluster app's release cannot run on this node."""
+    app, body = http.path_params["app"], await body_of(http, RefusedRelease)
+    if context.nodes.apps is not None:
+        reason = (await asyncio.to_thread(context.secrets.redactor)).known(body.reason)  # all nodes display it
+        context.nodes.apps.fetch.failed(app, body.number, reason, again=body.again)
+    return Prepared(app, body.number)

@@ -1,0 +1,78 @@
+"""Prepares responses for other nodes, by qualifying names with this node's name and redacting secrets.
+
+Users of the calling node may have fewer privileges, and its console cannot redact this node's secrets, so these never
+leave the node. Program output is otherwise unchanged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterable
+from typing import Any
+
+import msgspec
+from starlette.responses import Response
+
+from headworks.foundation.http_server import json_response
+from headworks.names import app_of, on_node
+from headworks.system.api.context import ApiContext
+
+NAMED = {"run", "unit", "instance", "about", "output_of", "id"}  # fields with the name of a unit, an instance or a run
+OF_PROGRAMS = {"output", "stderr", "lines", "arguments"}  # fields with program output or arguments
+EVENT = {"about", "text", "kind"}  # fields that identify an event …
+REQUEST = {"id", "verb", "targets"}  # … a request …
+UNIT = {"app", "name", "instance", "wanted"}  # … and an entry of `hw.ps/1`
+OF_FILES = "spec"  # the field with user-written configuration
+_NAME = re.compile(r"[\w-]+/[\w-]+(?:\.\d+)?(?:#\d+)?", re.ASCII)
+
+
+async def for_node(context: ApiContext, response: Any, status: int) -> Response:
+    """Build the redacted and qualified response for another node."""
+    assert context.nodes.identity is not None
+    known, secrets, settings = context.controller.state.instances, context.secrets, hasattr(response, OF_FILES)
+    marks = Marks(context.nodes.identity.name, {app_of(name) for name in known})
+
+    def prepared() -> Any:
+        plain = msgspec.to_builtins(response)
+        redactor = secrets.redactor()
+        if settings or redactor.has_known(msgspec.json.encode(plain).decode()):
+            plain = redactor.cleaned(plain, settings=settings)
+        return marks.marked(plain)
+
+    return json_response(await asyncio.to_thread(prepared), status)
+
+
+class Marks:
+    """Appends this node's name to the names of its units. `apps` lists the node's apps."""
+
+    def __init__(self, node: str, apps: Iterable[str]) -> None:
+        self._node = node
+        named = "|".join(map(re.escape, sorted(apps)))
+        self._in_text = re.compile(
+            rf"(?<![\w./@-])(?:{named})/[\w-]+(?:\.\d+)?(?:#\d+)?(?![\w/@-]|\.\w)" if named else r"(?!)", re.ASCII
+        )
+
+    def marked(self, value: Any, field: str = "") -> Any:
+        """Return the value with qualified names. `field` is the key that holds it."""
+        if isinstance(value, str):
+            if "/" not in value:
+                return on_node(value, self._node) if field == "request" and value else value
+            if field in NAMED and _NAME.fullmatch(value):
+                return on_node(value, self._node)
+            return value if field in OF_PROGRAMS else self._in_text.sub(rf"\g<0>@{self._node}", value)
+        if isinstance(value, list | tuple):
+            return [self.marked(item, field) for item in value]
+        if isinstance(value, dict) and field != OF_FILES:
+            if field in OF_PROGRAMS:
+                return {name: self.marked(item, name if name in NAMED else field) for name, item in value.items()}
+            marked = {self.marked(name): self.marked(item, name) for name, item in value.items()}
+            if value.keys() >= EVENT and marked["about"] == value["about"]:  # `platform`, `storage:/var`, an ID
+                about = marked["about"] = on_node(value["about"], self._node)
+                marked["text"] = re.sub(f"^{re.escape(value['about'])}(?![\\w-])", about, marked["text"])
+            elif value.keys() >= REQUEST:
+                marked["id"] = on_node(value["id"], self._node)
+            elif value.keys() >= UNIT:
+                marked |= {"node": self._node, "here": False}
+            return marked
+        return value

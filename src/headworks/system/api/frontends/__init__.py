@@ -1,0 +1,1 @@
+"""Endpoints that start the console and interactive sessions."""

@@ -1,0 +1,1 @@
+"""Endpoints for logs, events and their archives."""

@@ -1,0 +1,1 @@
+"""Endpoints for the platform's status, health, alerts and metrics."""

@@ -1,0 +1,1 @@
+"""Endpoints for topics, records, consumer groups and stages."""

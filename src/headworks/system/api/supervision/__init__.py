@@ -1,0 +1,1 @@
+"""Endpoints for units, their schedules, and the requests that control them."""

@@ -1,0 +1,197 @@
+"""The graph of dependencies, triggers and data flows between units and topics, for the console.
+
+Dependencies and triggers come from the configuration, which is the part that `hw graph` shows. A topic's consumers are
+inferred from consumer groups named after a unit, as `headworks.unit` names them, and its producers from the
+`hw-producer` header of its newest records.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Literal
+
+import msgspec
+
+from headworks import names
+from headworks.errors import Error
+from headworks.model.specs import UnitSpec
+from headworks.model.stages import is_topic, units_of_group
+from headworks.model.triggers import After, Data
+from headworks.model.unit_list import severity
+from headworks.streams.broker.journal_topics import is_reserved
+from headworks.system.api.context import ApiContext
+from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.request_body import number
+from headworks.system.api.streaming.group_readers import is_late, renamed_stage
+from headworks.system.api.streaming.records import rates_of
+from headworks.system.views.snapshot import Snapshot, found_of
+
+if TYPE_CHECKING:
+    from headworks.streams.client.interface import KafkaClient, TopicPartition
+    from headworks.system.processes.broker import Broker
+
+NODES_MAX = 80  # more would be unreadable; `around` selects a different part
+TOPICS_MAX = 200
+STEPS_MAX = 5
+PATIENCE_S = 1.0
+UNIT, TOPIC = "unit:", "topic:"
+
+
+class Edge(msgspec.Struct, frozen=True):
+    """An edge of the graph.
+
+    `needs`: `to` may start once `from` meets the condition. `after`: that triggers `to`. `starts`: a topic's records
+    trigger a unit. `reads` and `writes`: records flow. `lag` counts unread records, and `late` means that the lag is
+    unusually high.
+    """
+
+    from_: str = msgspec.field(name="from")
+    to: str
+    kind: Literal["needs", "after", "starts", "reads", "writes"]
+    condition: str = ""
+    lag: int = 0
+    late: bool = False
+
+
+class Graph(msgspec.Struct, frozen=True):
+    """Response of GET /v1/graph. Nodes have names like `unit:main/web` and `topic:plc.raw`.
+
+    `alone` lists the units without edges. `count` is the number of nodes with edges; above 80, only those near `around`
+    are listed.
+    """
+
+    nodes: list[str]
+    edges: list[Edge]
+    alone: list[str]
+    count: int
+    around: str = ""
+    states: dict[str, str] = {}  # for each unit in `nodes`, the worst state of its instances
+    rates: dict[str, float] = {}  # for each topic in `nodes`, records per second over the last minute
+    schema: str = "hw.graph.nodes/1"
+
+
+@endpoint("GET", "/v1/graph", query=("around",), numbers=("steps",))
+async def graph(context: ApiContext, http: Http) -> Graph:
+    """Get the graph of units and topics.
+
+    `around` limits the graph to `steps` (default 2) edges from a unit or `topic:NAME`.
+    """
+    snapshot = await context.snapshot()
+    state = snapshot.state
+    specs = state.spec.units if state.spec is not None else {}
+    edges, rates = list(configured(specs.values())), dict[str, float]()
+    if context.broker.state in ("up", "external"):
+        with suppress(Error):  # the topics page reports the error; still show the configured edges
+            flows, rates = await asyncio.to_thread(_flows, context.broker, specs)
+            edges += flows
+    edges = list({(edge.from_, edge.to, edge.kind): edge for edge in edges}.values())  # flows carry the lag
+    linked = {node for edge in edges for node in (edge.from_, edge.to)}
+    around = http.query_params.get("around", "")
+    if around and not around.startswith(TOPIC):
+        around = UNIT + names.unit_of(names.resolve_one(around.removeprefix(UNIT), state.instances))
+    if not around and len(linked) > NODES_MAX:
+        around = most_connected(edges)
+    shown = near(edges, around, int(number(http, "steps", 2, STEPS_MAX))) if around else linked
+    alone = [name for name in specs if UNIT + name not in linked]
+    edges = [edge for edge in edges if edge.from_ in shown and edge.to in shown]
+    units = [node.removeprefix(UNIT) for node in shown if node.startswith(UNIT)]
+    states = {name: _worst_state(snapshot, name) for name in units}
+    rates = {topic: rate for topic, rate in rates.items() if TOPIC + topic in shown}
+    return Graph(sorted(shown), edges, alone[:NODES_MAX], len(linked), around, states, rates)
+
+
+def _worst_state(snapshot: Snapshot, unit: str) -> str:
+    spec, instances = snapshot.state.unit(unit), snapshot.state.instances
+    existing = [instances[name] for name in spec.instance_names() if name in instances] if spec is not None else []
+    return min((found_of(snapshot, instance).value for instance in existing), key=severity, default="")
+
+
+def configured(specs: Iterable[UnitSpec]) -> Iterable[Edge]:
+    """Yield the edges that the configuration declares."""
+    for spec in specs:
+        own = UNIT + spec.full_name
+        for needed, condition in spec.depends_on.items():
+            yield Edge(UNIT + needed, own, "needs", condition)
+        for trigger in spec.triggers:
+            if isinstance(trigger, After):
+                for source, condition in trigger.units.items():
+                    yield Edge(UNIT + source, own, "after", condition)
+            elif isinstance(trigger, Data):
+                yield Edge(TOPIC + trigger.topic, own, "starts")
+        if spec.stage is not None:
+            if is_topic(spec.stage.source):
+                yield Edge(TOPIC + spec.stage.source, own, "reads")
+            yield from (Edge(TOPIC + topic, own, "reads") for topic in spec.stage.lookup_topics.values())
+            yield from (Edge(own, TOPIC + target, "writes") for target in spec.stage.target_topics)
+
+
+def most_connected(edges: Iterable[Edge]) -> str:
+    """The node with the most edges."""
+    counts: dict[str, int] = {}
+    for edge in edges:
+        for node in (edge.from_, edge.to):
+            counts[node] = counts.get(node, 0) + 1
+    return max(counts, key=lambda node: (counts[node], node))
+
+
+def near(edges: Iterable[Edge], start: str, steps: int) -> set[str]:
+    """Return the nodes within `steps` edges of `start`, stopping early at `NODES_MAX`."""
+    neighbours: dict[str, set[str]] = {}
+    for edge in edges:
+        neighbours.setdefault(edge.from_, set()).add(edge.to)
+        neighbours.setdefault(edge.to, set()).add(edge.from_)
+    reached, frontier = {start}, {start}
+    for _ in range(steps):
+        frontier = {other for node in frontier for other in neighbours.get(node, ())} - reached
+        room = NODES_MAX - len(reached)
+        reached |= set(sorted(frontier)[:room])
+        if len(frontier) >= room:
+            break
+    return reached
+
+
+def _flows(broker: Broker, units: Mapping[str, UnitSpec]) -> tuple[list[Edge], dict[str, float]]:
+    """Return the current consumer and producer edges, and the rate of each topic. Blocking."""
+    from headworks.streams.client import group_offsets
+    from headworks.streams.client.connect import connect
+    from headworks.streams.client.interface import END
+
+    with connect(broker.place(), PATIENCE_S) as client:
+        topics = client.topics()
+        shown = [name for name in sorted(topics) if not name.startswith("__") and not is_reserved(name)][:TOPICS_MAX]
+        partitions = [(name, part.number) for name in shown for part in topics[name].partitions]
+        ends = client.offsets_and_damage(partitions, END)[0]
+        edges, rates = list(_writers(client, ends, units)), rates_of(client, ends)
+        lags: dict[tuple[str, str], int] = {}
+        for lag in group_offsets.lags(client, group_offsets.readers(client)):
+            if lag.topic in shown and (unit := _unit_of(lag.group, units)):
+                lags[lag.topic, unit] = lags.get((lag.topic, unit), 0) + lag.records
+    for (topic, unit), records in lags.items():
+        late = is_late(units[unit], records, rates.get(topic, 0.0))
+        edges.append(Edge(TOPIC + topic, UNIT + unit, "reads", lag=records, late=late))
+    return edges, rates
+
+
+def _writers(client: KafkaClient, ends: Mapping[TopicPartition, int], units: Mapping[str, UnitSpec]) -> Iterable[Edge]:
+    """Infer the producers from the newest record of each partition."""
+    from headworks.streams.client.interface import START
+    from headworks.streams.log.record_batch import header_text
+
+    starts = client.offsets_and_damage(list(ends), START)[0]
+    newest = {partition: end - 1 for partition, end in ends.items() if starts.get(partition, end) < end}
+    producers = set()
+    for batch in client.fetch(newest) if newest else ():
+        for record in batch.records[-1:]:
+            if unit := _unit_of(header_text(record, "hw-producer"), units):
+                producers.add((unit, batch.topic))
+    return [Edge(UNIT + unit, TOPIC + topic, "writes") for unit, topic in sorted(producers)]
+
+
+def _unit_of(name: str, units: Mapping[str, UnitSpec]) -> str:
+    """Return the unit that a consumer group or producer is named after, or an empty string."""
+    spec = next((units[candidate] for candidate in units_of_group(name) if candidate in units), None) or renamed_stage(
+        name, units
+    )
+    return spec.full_name if spec else ""

@@ -1,0 +1,1 @@
+"""The permissions and connections of edge nodes. Start with `edge_grants.py`."""

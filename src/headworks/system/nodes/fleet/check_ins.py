@@ -1,0 +1,140 @@
+"""Check-ins: each node records its version, backlog and conditions in the cluster store.
+
+They provide the last contact for `hw node status`, and let a rollout detect an offline edge node before its heartbeat
+expires (`core/cluster/fleet.py`). Their timestamps also reveal a node whose clock differs (`clock_skew.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+
+from msgspec.structs import replace
+
+import headworks
+from headworks.core.cluster.fleet import is_awaited
+from headworks.core.cluster.view import Cluster
+from headworks.errors import Error
+from headworks.model.assignments import NodeReport
+from headworks.model.conditions import Condition, Kind
+from headworks.model.fault_tolerance import unit_copies
+from headworks.model.fleet import CHECK_INS, CONDITIONS_MAX, COPIES_MAX, RESPONSE_S, CheckIn
+from headworks.model.notifications import destination_ids
+from headworks.model.placement import Node
+from headworks.model.stages import TargetState
+from headworks.model.state import State
+from headworks.system.nodes.apps.app_registry import AppRegistry, ThisNode
+from headworks.system.nodes.fleet.clock_skew import ClockSkew
+from headworks.system.nodes.members import ALIVE_S
+from headworks.system.nodes.mirror import Mirror, decode, encode
+
+AWAITED_S, CHANGED_S, IDLE_S = 4.0, 60.0, 300.0  # intervals: while awaited, if the backlog changed, and otherwise
+CONDITIONS_S = 6.0  # the interval while the conditions keep changing
+StageTargets = dict[str, list[TargetState]]
+
+
+class CheckIns:
+    """This node's check-ins and, on a server, those of all nodes."""
+
+    def __init__(self, node: ThisNode, registry: AppRegistry, report: Callable[[], NodeReport]) -> None:
+        self._node, self._registry, self._report = node, registry, report
+        self.mirror = Mirror(node.store, CHECK_INS, self._receive)
+        self.mirror.on_change.append(node.controller.conditions.notify)
+        self._skew = ClockSkew(node.name, node.controller.conditions)
+        self._latest: dict[str, CheckIn] = {}
+        self._received_at: dict[str, float] = {}
+        self._awaited: dict[str, tuple[CheckIn | None, float]] = {}  # the latest check-in, and since when (steady)
+
+    def _receive(self, name: str, data: bytes) -> CheckIn:
+        check_in = decode(data, CheckIn)
+        is_first = self.mirror.place is not None and name not in self._latest
+        self._skew.note(name, check_in.at, is_live=is_first or name in self.mirror.values)
+        if name in self.mirror.values:  # a live update, not a listing after a reconnection
+            self._received_at[name] = time.time()
+        elif check_in != self._latest.get(name):
+            self._received_at[name] = min(check_in.at, time.time())
+        self._latest[name] = check_in
+        return check_in
+
+    def last_contact_at(self, name: str) -> float | None:
+        """When a node last checked in, or a server's heartbeat stopped.
+
+        This server's clock is preferred, because an edge node's clock may be wrong.
+        """
+        members, at = self._node.members, self._received_at.get(name) if name in self.mirror.values else None
+        if at is None or name not in members.were_up or members.is_up(name) or members.is_edge(name):
+            return at
+        # After a store outage the expiry is noticed late, but a live server would have checked in again.
+        return max(at, min(members.seen[name].since_at - ALIVE_S, at + IDLE_S))
+
+    def silent(self, cluster: Cluster, now: float) -> tuple[frozenset[str], float]:
+        """Return the awaited edge nodes that do not check in, and when to evaluate this again (steady)."""
+        previous, self._awaited = self._awaited, {}
+        for name, node in cluster.nodes.items():
+            if node.edge and cluster.lives(name) and is_awaited(cluster, name):
+                latest = self._latest.get(name)
+                is_unchanged = name in previous and previous[name][0] == latest
+                self._awaited[name] = previous[name] if is_unchanged else (latest, now)
+        silent = frozenset(name for name, (_, since) in self._awaited.items() if now >= since + RESPONSE_S)
+        return silent, now + AWAITED_S / 2 if self._awaited else inf
+
+    async def follow(self, stage_targets: Callable[[], StageTargets]) -> None:
+        """Run until cancelled."""
+        await asyncio.gather(self._send(stage_targets), *(() if self._node.edge else (self.mirror.follow(),)))
+
+    async def _send(self, stage_targets: Callable[[], StageTargets]) -> None:
+        sent_at, sent_backlog, sent_summary = -inf, None, None
+        while True:
+            state = self._node.controller.state
+            backlog, age_s = _backlog(state, stage_targets()), time.monotonic() - sent_at
+            conditions = _own_conditions(self._node.controller.conditions.all())
+            notifies = tuple(destination_ids(state.spec.alerts)) if state.spec is not None else ()
+            units = state.spec.units.values() if state.spec is not None else ()
+            copies = tuple(sorted(set(unit_copies(units, self._node.name)))[:COPIES_MAX])
+            summary = ({condition.id for condition in conditions}, notifies, copies)
+            interval_s = IDLE_S if backlog == sent_backlog else 0.0 if sent_backlog is None else CHANGED_S
+            interval_s = interval_s if summary == sent_summary else min(interval_s, CONDITIONS_S)
+            self._skew.update(self._node.members)
+            is_due = age_s >= min(interval_s, self._node.members.connected_s() or inf) or self._skew.is_check_in_due()
+            if is_due or self._is_awaited():
+                with suppress(Error):  # the heartbeat reports store outages
+                    check_in = CheckIn(
+                        round(time.time(), 3), headworks.__version__, backlog, conditions, notifies, copies
+                    )
+                    await self._node.store.put(f"{CHECK_INS}/{self._node.name}", encode(check_in))
+                    sent_at, sent_backlog, sent_summary = time.monotonic(), backlog, summary
+                    self._skew.checked_in()
+            await asyncio.sleep(AWAITED_S)
+
+    def _is_awaited(self) -> bool:
+        name, report = self._node.name, self._report()
+        if (seen := self._node.members.seen.get(name)) is None or not seen.member.edge:
+            return False
+        own = Node(name, seen.member.labels, capabilities=frozenset(report.capabilities), edge=True)
+        cluster = Cluster({name: own}, self._registry.apps, releases=self._registry.releases, reports={name: report})
+        return is_awaited(cluster, name)
+
+
+def _own_conditions(conditions: list[Condition]) -> tuple[Condition, ...]:
+    """The conditions that servers cannot see for themselves, without details, because the link may be metered."""
+    own = [
+        replace(condition, details=(), affects=condition.affects[:1])
+        for condition in conditions
+        if not (condition.pending or condition.cluster_wide or condition.node or condition.kind == Kind.CLUSTER_STORE)
+    ]
+    if len(own) > CONDITIONS_MAX:
+        omitted = f"{len(own) - CONDITIONS_MAX + 1} further conditions are not listed"
+        own[CONDITIONS_MAX - 1 :] = [Condition("conditions:more", omitted, kind=Kind.NODE)]
+    return tuple(own)
+
+
+def _backlog(state: State, targets: StageTargets) -> int | None:
+    """Sum the lag of each stage's slowest target. None if a stage is not reporting."""
+    units = state.spec.units.values() if state.spec is not None else ()
+    names = [name for unit in units if unit.stage is not None for name in unit.instance_names()]
+    if not all(map(targets.get, names)):
+        return None
+    return sum(max(target.waiting for target in targets[name]) for name in names)

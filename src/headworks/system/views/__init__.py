@@ -1,0 +1,1 @@
+"""Descriptions of the committed state, shared by the API and the health checks. Start with `snapshot.py`."""
