@@ -19,7 +19,7 @@ from headworks.system.nodes.members import Alive, Member, Seen
 @pytest.mark.parametrize("then", [[{"node": "edge", "draining": False}], []], ids=["ended", "removed"])
 def test_the_wait_for_a_drain_ends_with_the_drain(then: list[Any]) -> None:
     answers = iter([[{"node": "edge", "draining": True, "instances": {"shop/api": ""}}], then])
-    client: Any = SimpleNamespace(call=lambda *_: {"shares": next(answers)})
+    client: Any = SimpleNamespace(fetch=lambda *_: {"shares": next(answers)})
     cli: Any = SimpleNamespace(message=lambda _: None)
     with pytest.raises(Conflict, match="the drain was cancelled"):
         _until_empty(cli, client, "edge", None)
