@@ -203,3 +203,27 @@ def test_a_recovered_standby_gets_new_members(cluster: Cluster) -> None:
     apply(node, port, "nodes: [a, b, c]")
     query(node, "INSERT INTO kept VALUES (3)", "postgres")
     assert query(cluster["a"], "TABLE kept", "postgres") == ["1", "2", "3"]
+
+
+@pytest.mark.nightly
+def test_change_capture_survives_a_switchover(cluster: Cluster) -> None:
+    node, port = cluster["a"], free_ports(9)
+    stage = "stages: {copy: {from: 'service:db?table=t&capture=changes', to: 'service:db?table=r&upsert=id'}}\n"
+    apply(node, port, "nodes: [a, b, c]", units=stage)
+
+    def change(sql: str, *ids: str) -> None:
+        wait_for(lambda: query(node, f"SET ROLE app_main; {sql}", "app_main"), "a primary", timeout_s=120)
+        wait_for(
+            lambda: query(node, "SELECT id FROM r ORDER BY 1", "app_main") == list(ids), "the replica", timeout_s=120
+        )
+
+    change("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2), (3)", "1", "2", "3")
+    node.hw("stop", "copy").good()
+    time.sleep(6)  # Patroni drops unknown slots every two seconds
+    node.hw("start", "copy").good()
+    change("DELETE FROM t WHERE id = 1", "2", "3")
+    assert "copied again" not in node.hw("logs", "copy").out
+    (standby,) = query(node, SYNCHRONOUS, "postgres")
+    node.hw("service", "exec", "db", "--", "patronictl", "switchover", "--force", "--candidate", standby).good()
+    change("DELETE FROM t WHERE id = 2", "3")
+    assert "failed over" in node.hw("logs", "copy").out

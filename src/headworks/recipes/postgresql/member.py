@@ -74,6 +74,7 @@ def _shared_settings(options: tuple[str, ...]) -> dict[str, Any]:
         "retry_timeout": 9,
         "primary_start_timeout": 20,
         "maximum_lag_on_failover": 2**62,  # a synchronous standby lacks only WAL that was never acknowledged
+        "member_slots_ttl": 7 * 86400,  # keeps WAL for an absent standby, up to max_slot_wal_keep_size
         "synchronous_mode": True,
         "synchronous_mode_strict": True,
         "synchronous_node_count": len(MEMBERS) // 2,
