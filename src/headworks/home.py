@@ -33,7 +33,7 @@ class Layout:
     UNITS = "runtime/units"  # `APP/UNIT/INSTANCE` for each instance: its output, its reports, its lock
     VOLUME_RECORDS = "runtime/volumes"  # one record for each volume, and each `data:` directory that has held data
     SERVICE_PINS = "runtime/services"  # `NAME.json` for each service with `use:`: its recipe, ports, user and programs
-    REPLICATED = "runtime/replicated"  # `NAME.json` for each replicated service, its local units, and account claims
+    REPLICATED = "runtime/replicated"  # `NAME.json` of each replicated service; units, claims, package source
     RECIPES = "runtime/recipes"  # `DIGEST` for each pinned copy of a recipe
     PACKAGES = "runtime/packages"  # the conda environments of services; not backed up
     CONTAINERS = "runtime/containers"  # podman's storage, and a record for each complete image; not backed up
