@@ -1,8 +1,7 @@
-"""One pytest process of a stage: starts it, shows its output, reads its report, and ends what its tests left behind.
+"""Runs one pytest process for stages.py: shows its output, reads its report, and kills leftover processes.
 
-The output goes to a file and is copied from there to the screen: a program that a test left behind can hold the file
-open, but never this script, as it could with a pipe. The counts come from pytest's own report, not from reading the
-screen. Who calls this: stages.py.
+Output goes to a file that is copied to the terminal, because a leftover process could hold a pipe open and block this
+script. The counts come from pytest's XML report.
 """
 
 from __future__ import annotations

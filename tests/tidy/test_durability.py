@@ -32,7 +32,7 @@ UNSYNCED = {
     "temporary files and probes": (
         "nodes/bootstrap.py:main", "foundation/disk_space.py:is_full",
         "operations/doctor/homes.py:home_writable", "operations/plugin_packages.py:_own_constraint",
-        "operations/platform_start.py:_see_that_there_is_room", "operations/self_update/rehearsal.py:*",
+        "operations/platform_start.py:_require_space", "operations/self_update/rehearsal.py:*",
         "config/importers/__init__.py:_check", "host/releases/signatures.py:*",
         "operations/backup/archive.py:add_dump", "operations/releases/fetching.py:_check_signature",
         "operations/backup/exclusions.py:exclude_unused_builds", "store/sqlite/live_copy.py:*",

@@ -77,7 +77,7 @@ def begin_boot(home: Path) -> BootStart:
         env = (runs and boot_process.saved_env(home)) or boot_process.preserved_environment()
         boot_process.install_boot(home, system_argv(home), env, keep_code=bool(_launcher_argv(home)))
         if not runs and not (home / Layout.DISK_RESERVE).is_dir():
-            _see_that_there_is_room(home)
+            _require_space(home)
         return boot_process.BootStart(home, lambda: platform_service.start_service(home))
     except OSError as error:
         reason = (error.strerror or "unknown error").lower()
@@ -103,7 +103,7 @@ def home_mode() -> int:
     return 0o700 if os.geteuid() else 0o711
 
 
-def _see_that_there_is_room(home: Path) -> None:
+def _require_space(home: Path) -> None:
     """Raise OSError on a full disk, where a system process without a disk reserve would only crash-loop."""
     probe = home / Layout.RUNTIME / f".room.{os.getpid()}"
     try:

@@ -8,6 +8,7 @@ import signal
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -203,6 +204,26 @@ def test_a_recovered_standby_gets_new_members(cluster: Cluster) -> None:
     apply(node, port, "nodes: [a, b, c]")
     query(node, "INSERT INTO kept VALUES (3)", "postgres")
     assert query(cluster["a"], "TABLE kept", "postgres") == ["1", "2", "3"]
+
+
+@pytest.mark.nightly
+def test_a_primary_without_a_standby_acknowledges_no_commit(cluster: Cluster) -> None:
+    apply(cluster["a"], free_ports(9), "nodes: [a, c]")
+    leader = primary(cluster["a"])
+    node = cluster[leader]
+    query(node, "CREATE TABLE kept (id int)", "postgres")
+    names = query(node, "SHOW synchronous_standby_names", "postgres")
+    power_off(cluster.pop("c" if leader == "a" else "a"))
+    wait_for(lambda: query(node, "SHOW synchronous_standby_names", "postgres") != names, "Patroni", timeout_s=SLOW_S)
+    end_waiting = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+    with ThreadPoolExecutor() as pool:
+        insert = pool.submit(
+            node.hw, "service", "exec", "db", "--", "psql", "-c", "INSERT INTO kept VALUES (1)", "postgres"
+        )
+        wait_for(
+            lambda: not query(node, end_waiting, "postgres") and insert.done(), "the end of psql", timeout_s=SLOW_S
+        )
+    assert insert.result().code != 0 and "synchronous replication" in insert.result().err
 
 
 @pytest.mark.nightly

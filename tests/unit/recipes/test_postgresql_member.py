@@ -9,12 +9,22 @@ from pathlib import Path
 from headworks.config.recipes.recipe import SHIPPED
 
 
+def member(data: Path, command: str) -> subprocess.CompletedProcess[str]:
+    env = dict.fromkeys(("PGHOST", "PGTARGETSESSIONATTRS", "PGCONNECT_TIMEOUT"), "")
+    env |= {"PGDATA": str(data / "pgdata"), "MEMBERS": "1 a 1 2\n2 b 3 4", "MEMBER_ID": "1"}
+    argv = [sys.executable, str(SHIPPED / "postgresql/member.py"), command]
+    return subprocess.run(argv, env=env, capture_output=True, text=True, check=False)
+
+
 def test_a_restored_member_does_not_rejoin(tmp_path: Path) -> None:
     """The store may still name it as the synchronous standby, and its promotion would lose commits."""
     for name in ("patroni-password", "snapshot-state"):
         (tmp_path / name).touch()
-    env = dict.fromkeys(("PGHOST", "PGTARGETSESSIONATTRS", "PGCONNECT_TIMEOUT"), "")
-    env |= {"PGDATA": str(tmp_path / "pgdata"), "MEMBERS": "1 a 1 2\n2 b 3 4", "MEMBER_ID": "1"}
-    command = [sys.executable, str(SHIPPED / "postgresql/member.py"), "run"]
-    result = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+    result = member(tmp_path, "run")
     assert result.returncode == 78 and "a restored member may lack commits" in result.stderr
+
+
+def test_a_member_that_never_copied_the_data_cannot_recover_the_service(tmp_path: Path) -> None:
+    """It would start an empty database in place of the lost one."""
+    result = member(tmp_path, "recover")
+    assert result.returncode == 78 and "no copy of the data" in result.stderr

@@ -72,7 +72,7 @@ async def _restore(context: ApiContext, name: str) -> str:
 async def _put_away(context: ApiContext, by: str) -> str:
     directory, system = _folder(context), Path(context.home) / Layout.SYSTEM_FOLDER
     name = str(int(time.time() * 1000))
-    await asyncio.to_thread(_see_that_there_is_room, system)
+    await asyncio.to_thread(_require_space, system)
     before = await context.history.begin_segments()
     context.controller.report(RecordsArchived(name, by))  # this event is the first in the new segments
     for _ in range(60):
@@ -89,7 +89,7 @@ async def _put_away(context: ApiContext, by: str) -> str:
     return name
 
 
-def _see_that_there_is_room(directory: Path) -> None:
+def _require_space(directory: Path) -> None:
     """Raise Unavailable if there is no space for new segments.
 
     Running out later, once the old segments are closed, would terminate the system process.
