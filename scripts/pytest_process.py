@@ -20,7 +20,7 @@ from typing import Self
 
 OUT = Path("build/tests")  # in the project
 END_GRACE_S = 30
-FAILURE_LINES, LINE_LENGTH = 8, 300  # what is repeated of each failure after the last stage
+FAILURE_LINES, LINE_LENGTH = 8, 300  # of each failure in the final summary
 NO_TESTS = 5  # exit code of pytest when it found none to run
 
 
@@ -35,11 +35,11 @@ class Result:
 
     @property
     def failed(self) -> int:
-        """How many tests have failed."""
+        """The number of failed tests."""
         return len(self.failures)
 
     def add(self, part: Result) -> None:
-        """Add what came of a part."""
+        """Add the result of one pytest process."""
         self.passed += part.passed
         self.failures += part.failures
         self.skipped += part.skipped
@@ -50,7 +50,7 @@ class Result:
 
 
 class PytestProcess:
-    """It starts at once, and writes `name`.log and `name`.xml. `sizes` are added to its environment."""
+    """Starts on creation, and writes `name`.log and `name`.xml. `sizes` are added to its environment."""
 
     def __init__(self, root: Path, name: str, arguments: Sequence[str], sizes: Mapping[str, str]) -> None:
         self._log = OUT / f"{name}.log"
@@ -74,7 +74,7 @@ class PytestProcess:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """After Ctrl-C it still runs. An interrupt first: its tests then end their platforms, which lack the mark."""
+        """Interrupt pytest before killing it, so that tests stop their platforms, which lack the marker variable."""
         if self._process.poll() is None:
             os.killpg(self._process.pid, signal.SIGINT)
         with suppress(subprocess.TimeoutExpired, KeyboardInterrupt):  # a second Ctrl-C shortens the wait
@@ -86,7 +86,7 @@ class PytestProcess:
             print(f"killed processes leaked by tests: {', '.join(left)}")
 
     def wait(self, deadline: float) -> Result:
-        """Show its output until it ends, at the latest at this time of the monotonic clock."""
+        """Show the output until the process exits or the monotonic deadline passes."""
         in_time = self._follow(deadline)
         result, code = read(self._report), self._process.returncode
         if not in_time:
@@ -99,7 +99,7 @@ class PytestProcess:
         return result
 
     def _follow(self, deadline: float) -> bool:
-        """Copy the output to the screen until the process ends; False when it had to be ended at the deadline."""
+        """Copy the output to the terminal until the process exits. Return False if it was stopped at the deadline."""
         in_time = True
         with (self._root / self._log).open("rb") as copy:
             while True:
@@ -109,14 +109,14 @@ class PytestProcess:
                 if ended:
                     return in_time
                 if time.monotonic() > deadline:
-                    # An interrupt first: pytest then still says where it was and writes its report.
+                    # After an interrupt, pytest still prints the current test and writes its report.
                     os.killpg(self._process.pid, signal.SIGINT if in_time else signal.SIGKILL)
                     in_time, deadline = False, time.monotonic() + END_GRACE_S
                 time.sleep(0.1)
 
 
 def environment(mark: str) -> dict[str, str]:
-    """The caller's environment, with a mark by which what is left behind is found.
+    """The caller's environment, with a marker variable that identifies leftover processes.
 
     Compiled modules are kept, also when the caller does not want that: else each command would compile all it loads.
     """

@@ -213,11 +213,11 @@ def run(stage: Stage, extra: Sequence[str], sizes: Mapping[str, str], targets: S
 
 
 def parts(stage: Stage, extra: Sequence[str], nightly: bool) -> dict[str, list[str]]:
-    """The pytest processes of a stage, one after the other: the name of each one's log, and its options."""
-    if "-m" in extra:  # the caller chooses among the marks
+    """Map the log name of each pytest process of a stage to its options, in order."""
+    if "-m" in extra:  # the caller selects the markers
         return {stage.name: []}
     today = "" if nightly else " and not nightly"
-    # Without a part for them, tests marked `alone` run with the others: else they would never run.
+    # In stages without a separate process for them, tests marked `alone` run with the others.
     together = ["-m", f"not alone{today}" if stage.whole_files else today.removeprefix(" and ")]
     if stage.processes > 1:
         how = ["--dist=loadscope", "--no-loadscope-reorder"] if stage.whole_files else ["--dist=worksteal"]
@@ -233,7 +233,7 @@ def unexpected(skipped: Sequence[str]) -> list[str]:
 
 
 if __name__ == "__main__":
-    for number in (signal.SIGTERM, signal.SIGHUP):  # like Ctrl-C: pytest has a session of its own, and would run on
+    for number in (signal.SIGTERM, signal.SIGHUP):  # like Ctrl-C: pytest has its own session, and would keep running
         if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
             signal.signal(number, signal.default_int_handler)
     sys.exit(main(sys.argv[1:]))
