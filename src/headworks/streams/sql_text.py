@@ -16,6 +16,7 @@ _TOKEN = re.compile(
 )
 _WORD = re.compile(r'"[\w%*]+"')  # a field with such a name would hardly be quoted
 _COMPARING = (["="], ["<", ">"], ["like"], ["glob"], ["in", "("])
+LONE_WINDOW_FUNCTION = "window functions such as `lag` see only the current record", "use `previous.NAME`"
 
 
 def tokens_of(sql: str) -> list[str]:
@@ -51,6 +52,13 @@ def groups_by_key(sql: str) -> bool:
         return False
     terms = " ".join(takewhile(lambda word: word not in ("having", "order", ";"), words[words.index("group") + 2 :]))
     return "key" in re.sub(r"\(.*\)", "()", terms).split(" , ")
+
+
+def has_lone_window_function(sql: str) -> bool:
+    """Whether a query on single records has a window function, and no join that would give it several rows."""
+    words = [word.casefold() for word in tokens_of(sql) if word.strip()]
+    has_more_rows = not {"join", "union", "json_each", "json_tree"}.isdisjoint(words)
+    return (")", "over") in pairwise(words) and not has_more_rows
 
 
 def quoting_problem(sql: str) -> str:

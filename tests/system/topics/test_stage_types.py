@@ -67,6 +67,8 @@ def test_the_types_of_a_topic_schema_reach_the_end_of_a_chain(platform: Site, se
     assert archived(settings["directory"], "readings", "kwh", "day") == [{"kwh": 0.9, "day": date(2024, 1, 31)}]
     assert '"kwh":0.9' in platform.hw("stage", "try", "scale").good().out
     assert '"ok":true' in platform.hw("stage", "try", "readings").good().out
+    running_sum = platform.hw("stage", "try", "scale", "--sql", "select count(*) over () as n from records").good()
+    assert "see only the current record" in running_sum.err
 
 
 def test_avro_decimals_are_summed_exactly(platform: Site, settings: dict[str, Any]) -> None:

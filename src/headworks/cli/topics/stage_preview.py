@@ -43,6 +43,7 @@ from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
 from headworks.streams.sql_statements import stage_query_problem
+from headworks.streams.sql_text import LONE_WINDOW_FUNCTION, has_lone_window_function
 from headworks.streams.typed_records import raw_types
 from headworks.streams.window_sql import WindowQuery
 
@@ -54,6 +55,8 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
     if sql is not None:
         if problem := stage_query_problem(sql, stage.lookups):
             raise Refused(f"cannot run this query: {problem[0]}", hint="select from the table `records`")
+        if not stage.window_s and has_lone_window_function(sql):
+            cli.message("; ".join(LONE_WINDOW_FUNCTION), "yellow")
         stage = msgspec.structs.replace(stage, sql=sql, program=(), plugin="")
     source = parse_address(stage.source)
     origin = source.name or source.shown

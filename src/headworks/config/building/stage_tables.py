@@ -12,6 +12,7 @@ from headworks.connectors.declaration import UNRESOLVED
 from headworks.connectors.lookups import LOOKUPS, parse_lookup
 from headworks.model.specs import TopicSpec
 from headworks.model.stages import StageSpec
+from headworks.streams.sql_text import LONE_WINDOW_FUNCTION, has_lone_window_function
 
 _TABLE = re.compile(r"(?!(records|previous|last_output)$|sqlite_)[a-z_][a-z0-9_]{0,63}", re.ASCII)
 _REFERENCE = re.compile(r"\$\{[^}]*\}")
@@ -45,8 +46,8 @@ def check_state(declared: Declared, stage: StageSpec, sql: str) -> None:
     """Check the settings of a stage against the state that its query uses."""
     from headworks.streams.sql_statements import state_references
 
-    if not stage.window_s and re.search(r"(?i)\b(lag|lead)\s*\(", sql) and not re.search(r"(?i)json_|\bjoin\b", sql):
-        declared.warn(("sql",), "`lag` and `lead` are null, because the query sees one record", "use `previous.NAME`")
+    if not stage.window_s and has_lone_window_function(sql):
+        declared.warn(("sql",), *LONE_WINDOW_FUNCTION)
     if state_references(sql, stage.lookups).names:
         if re.search(r"(?i)\bas\s+\"?key\b", sql):
             message = "the state belongs to the key of the input, not to the `key` that the query selects"
