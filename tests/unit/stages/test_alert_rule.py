@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import time
 
 import pytest
 
 from headworks.model.alert_rules import ALARMS_MAX, RuleSpec
 from headworks.stage.rules.alert_rule import AlertRule
 from headworks.streams.log.record_batch import Record
+from headworks.streams.truncation import truncate_marker
 
 PUMPS = [f"pump-{number}" for number in range(20)]
 
@@ -112,3 +114,21 @@ def test_the_list_is_bounded_and_a_tombstone_retires_a_key():
     watch.rule.apply("readings", 0, [Record(b"\x1b0", None)])
     watch.wait(1)
     assert (watch.listed()[0], len(watch.listed()), watch.rule.alarms.more) == ("\\x1b1", ALARMS_MAX, 49 - ALARMS_MAX)
+
+
+@pytest.mark.parametrize(
+    ("violation_s", "recovery_s", "resolves"),
+    [(-10, -3000, False), (-10, -5, True), (86400, 0, True), (-10, None, True)],
+)
+def test_a_late_record_does_not_resolve_an_alarm_unless_a_clock_is_wrong(violation_s, recovery_s, resolves):
+    watch, now = Watch(when="c > 90"), time.time()
+    watch.send("a", at=now + violation_s, c=95)
+    watch.send("a", at=5 if recovery_s is None else now + recovery_s, c=20)
+    assert watch.transitions() == [("firing", "a"), *[("resolved", "a")] * resolves]
+
+
+def test_a_truncation_resolves_the_alarms_of_all_rows():
+    watch = Watch(when="c > 90", key="pump-*")
+    watch.send("pump-1", c=95)
+    watch.records += watch.rule.apply("readings", 0, [truncate_marker(["id"], 1, 1)]).records
+    assert watch.transitions() == [("firing", "pump-1"), ("resolved", "pump-1")]

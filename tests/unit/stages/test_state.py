@@ -12,6 +12,7 @@ from headworks.stage.assemble import transform_of
 from headworks.stage.transforms.state_store import StateStore
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_statements import stage_query_problem, state_references
+from headworks.streams.truncation import truncate_marker
 
 DELTA = "select n - previous.n as d from records"
 
@@ -167,3 +168,12 @@ def test_mutated_queries_are_judged_without_an_exception():
 def test_quoted_numbers_are_ordered_as_numbers():
     transform = stage("select n from records where records.n > previous.n")
     assert results(transform, *(record({"n": n}) for n in ("99.5", "100.5", "n/a", "7"))) == [{"n": "100.5"}]
+
+
+@pytest.mark.parametrize("rows", [2, 100])
+@pytest.mark.parametrize("table", ["previous", "last_output"])
+def test_a_snapshot_after_a_truncation_is_not_mistaken_for_repeated_values(table, rows):
+    transform = stage(f"select n from records where n is not {table}.n")
+    snapshot, expected = [record({"n": n}, key=str(n)) for n in range(rows)], [{"n": n} for n in range(rows)]
+    assert results(transform, *snapshot) == expected
+    assert results(transform, truncate_marker(["id"], 1000, 0), *snapshot) == [None, *expected]

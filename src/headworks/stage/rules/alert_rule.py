@@ -20,6 +20,7 @@ from headworks.errors import Refused
 from headworks.foundation.control_characters import spelled
 from headworks.foundation.durations import span
 from headworks.model.alert_rules import ALARMS_MAX, FIRING, Alarm, Alarms, RuleSpec
+from headworks.model.device_values import UNSET_BEFORE_MS
 from headworks.model.predicate import parse
 from headworks.stage.notices import Notices
 from headworks.stage.positions.claims import digest
@@ -27,10 +28,12 @@ from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.transform import Result, Sql
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
+from headworks.streams.truncation import is_marker
 from headworks.streams.typed_records import decode_fields, field_text
 
 LISTED_S_MIN = 15.0  # even a brief alarm must last long enough to raise an alert
 PRECISION = 0.05  # times are stored after this fraction of the rule's duration, not with each record
+CLOCK_AHEAD_MS_MAX = 60_000
 SAMPLE_BYTES_MAX = KEY_CHARS_MAX = 200
 _TOPIC, _KEY = b"topic", b":"  # the entry of the whole topic, and the prefix of the others
 
@@ -82,6 +85,9 @@ class AlertRule:
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         transitions, failed, spec = list[Record](), dict[int, str](), self._spec
         for number, record in enumerate(records):
+            if is_marker(record):
+                transitions += [item for key in [*self.store.entries] if key != _TOPIC for item in self._forget(key)]
+                continue
             if spec.key and not fnmatchcase(key := (record.key or b"").decode(errors="replace"), spec.key):
                 if fnmatchcase(key.casefold(), spec.key.casefold()):
                     self._notices.add("key", f"the rule ignores keys that differ from `{spec.key}` only in case")
@@ -109,7 +115,7 @@ class AlertRule:
         subject = _decode(stored) if (stored := self.store.entries.get(key)) else None
         if not spec.when:
             return self._hear(key, subject)
-        if subject is None and verdict["violates"] != 1:
+        if verdict["violates"] != 1 and (subject is None or _precedes_violation(record, subject)):
             return []
         return self._judge(key, subject or Subject(self.timers.now), record, verdict)
 
@@ -215,6 +221,11 @@ class AlertRule:
             matching = "matching " * bool(spec.key or spec.where)
             return Alarm(name, f"{self._topic} has had no {matching}records for {span(spec.silent_s)}")
         return Alarm(name, f"{name or 'a sender without a key'} has sent nothing for {span(spec.silent_s)}")
+
+
+def _precedes_violation(record: Record, subject: Subject) -> bool:
+    """Whether the record is late, as from a device's buffer. False if either timestamp is clearly wrong."""
+    return UNSET_BEFORE_MS <= record.timestamp_ms < subject.since_ms <= time.time() * 1000 + CLOCK_AHEAD_MS_MAX
 
 
 def _text(data: bytes, bytes_max: int) -> str:

@@ -61,6 +61,11 @@ class StateStore:
             self.size_bytes += len(value) + (ENTRY_BYTES + len(key) if old is None else -len(old))
             self.entries[key] = value
 
+    def clear(self) -> None:
+        """Delete all values."""
+        for key in list(self.entries):
+            self.put(key, None)
+
     @property
     def has_changes(self) -> bool:
         """Whether there is anything to commit."""

@@ -25,6 +25,7 @@ from headworks.streams.client.interface import START
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_sql import RecordQuery, without_stale_schema_ids
 from headworks.streams.sql_state import LAST_OUTPUT, PREVIOUS
+from headworks.streams.truncation import is_marker, marker_indexes
 
 if TYPE_CHECKING:
     from headworks.stage.transforms.lookups import Lookups
@@ -45,8 +46,7 @@ class StatefulDelivery(Delivery):
         checkpoint = self._store.load(self._topic_target.client, self._topic, self._route.report)
         if checkpoint is not None and (checkpoint.kind != self._store.kind or self._check_rewound(checkpoint)):
             checkpoint = None
-            for key in list(self._store.entries):
-                self._store.put(key, None)
+            self._store.clear()
         if not self._store.matches(checkpoint, self._places):
             self._commit_state([], self._places)
         remember_changelog(self._topic)
@@ -114,7 +114,7 @@ class StatefulSql(Sql):
         return result
 
     def _apply_batch(self, query: RecordQuery, partition: int, records: Sequence[Record]) -> list[Record] | None:
-        if not query.prefers_batch(records):
+        if not query.prefers_batch(records) or marker_indexes(records):
             return None
         latest, previous = dict[bytes, Record](), list[Record | None]()
         for record in records:
@@ -133,6 +133,8 @@ class StatefulSql(Sql):
         outputs, failed = list[Record](), dict[int, str]()
         keeps_input, keeps_output = (bool(query.state.columns_of(table)) for table in (PREVIOUS, LAST_OUTPUT))
         for number, record in enumerate(records):
+            if is_marker(record):  # the rows that follow are new to the replica, even if they have not changed
+                self._store.clear()
             state = self._state(partition, record) or KeyState(partition, 0, None, None)
             try:
                 results = query.apply(record, state.previous, state.last_output)
