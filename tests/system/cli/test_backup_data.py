@@ -10,6 +10,8 @@ import subprocess
 import tarfile
 from pathlib import Path
 
+import certifi
+
 from support.cli import Site, site
 from support.manual_postgresql import database_service, database_url
 from support.ports import free_port
@@ -180,6 +182,28 @@ services:
         here.until("cache", "ready")
         here.until("db", "ready")
         assert (data / "rows").read_text() == "hello\nhello\n"
+
+
+def test_the_files_of_a_stage_are_saved(tmp_path: Path) -> None:
+    with site() as here:
+        files = {
+            "site list.csv": "meter,site\nm1,North\n",
+            "ca.pem": Path(certifi.where()).read_text(),
+            "notes.csv": "",
+        }
+        for name, text in files.items():
+            (here.folder / name).write_text(text)
+        here.up("""
+topics: {meters: {}}
+stages:
+  join:
+    from: meters
+    lookup: {sites: "csv:site%20list.csv?every=1m"}
+    sql: select site from records join sites using (meter)
+    to: "https://127.0.0.1:1/readings?ca=ca.pem"
+""")
+        with tarfile.open(here.hw("backup", str(tmp_path), "--json").good().json["file"]) as archive:
+            assert {Path(name).name for name in archive.getnames()} & files.keys() == {"site list.csv", "ca.pem"}
 
 
 def test_only_active_releases_keep_their_virtualenv(tmp_path: Path) -> None:

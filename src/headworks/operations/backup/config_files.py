@@ -7,9 +7,11 @@ A restore never writes outside the home, so `/srv/plant/platform.yaml` is restor
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from urllib.parse import unquote
 
 from headworks.config.env_files import env_files_of
 from headworks.config.reading.applied_from import applied_from
@@ -17,6 +19,7 @@ from headworks.config.reading.variables import late_references
 from headworks.foundation.sizes import size
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec
+from headworks.model.stages import StageSpec
 from headworks.model.state import State
 from headworks.operations.backup.archive import Archive
 from headworks.operations.backup.instant import open_file
@@ -27,6 +30,7 @@ CONFIG = f"{Layout.RESTORED}/config"
 FILE_BYTES_MAX = 16 << 20
 ENTRIES_MAX = 2000  # in the directory of platform.yaml
 SCRIPT_SUFFIXES = (".sh", ".py", ".js", ".mjs", ".rb", ".pl", ".php", ".sql", ".conf", ".ini", ".toml", ".yaml", ".yml")
+_ADDRESS_FILE = re.compile(r"(?:^csv:|[?&](?:ca|certificate|cert|cert_key|key)=)([^?&]+)")
 
 
 def save_config(home: Path, state: State, archive: Archive, report: Report) -> None:
@@ -87,6 +91,9 @@ def _scripts_in(root: str, home: Path) -> list[str]:
 def _files_of(unit: UnitSpec, home: Path, root: str) -> Iterator[str]:
     yield from (file.path for files in env_files_of(unit, str(home)) for file in files)
     arguments = [*unit.command, *unit.stop.command, *((*unit.data.dump, *unit.data.load) if unit.data else ())]
+    if unit.stage is not None:
+        arguments += unit.stage.program
+        yield from (os.path.join(unit.directory, path) for path in _files_in_addresses(unit.stage))
     if unit.data is not None and unit.data.snapshot is not None:
         arguments += (*unit.data.snapshot.command, *unit.data.snapshot.flush)
     for probe in (unit.ready.probe, unit.health):
@@ -100,3 +107,9 @@ def _files_of(unit: UnitSpec, home: Path, root: str) -> Iterator[str]:
         )
         if is_script and Path(path).is_relative_to(root) and not os.path.islink(path):
             yield path
+
+
+def _files_in_addresses(stage: StageSpec) -> Iterator[str]:
+    """CSV lookups and TLS files, relative to the stage's directory."""
+    for address in stage.addresses:
+        yield from (unquote(match[1]) for match in _ADDRESS_FILE.finditer(address))

@@ -222,7 +222,10 @@ class CaptureCatalog:
         ((free,),) = self._database.select(_FREE_SLOTS)
         self._database.commit()
         if free <= SPARE_SLOTS:
-            hint = "drop unused slots, or raise max_replication_slots and max_wal_senders"
+            hint = (
+                f"drop the inactive {SLOT_PREFIX}… slots of removed stages with pg_drop_replication_slot, "
+                "or raise max_replication_slots and max_wal_senders"
+            )
             raise self._error(f"the last {SPARE_SLOTS} replication slots are left for backups and standbys", hint)
 
     def to_json(self, column: Column, values: Sequence[bytes | None]) -> list[tuple[str, bool]]:
