@@ -37,7 +37,6 @@ nav:
   - Run programs:
       - guides/services.md
       - guides/provisioned-services.md
-      - guides/databases.md
       - guides/third-party-apps.md
       - guides/tasks.md
       - guides/dependencies.md
@@ -98,6 +97,7 @@ nav:
           - reference/shipped-recipes.md
           - reference/replicated-services.md
           - reference/service-management.md
+          - reference/proxy.md
       - Data:
           - reference/topics.md
           - reference/kafka.md
@@ -120,18 +120,15 @@ nav:
           - reference/shared-store.md
           - reference/edge-connectivity.md
           - reference/ports.md
-          - HTTP proxy: reference/proxy.md
           - reference/pgbouncer.md
       - Operations:
           - reference/platforms.md
           - reference/backups.md
           - reference/disk-space.md
-          - reference/health.md
           - reference/conditions.md
           - reference/events.md
           - reference/metrics.md
           - reference/secrets.md
-          - reference/redaction.md
       - Migration:
           - reference/compatibility.md
           - reference/third-party.md

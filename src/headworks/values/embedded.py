@@ -5,7 +5,7 @@ therefore loses at most a few seconds of readings, and a running source resends 
 (`headworks.unit` does). The snapshot is not synced, so after a power failure it may be stale or missing. Readings that
 must not be lost belong in a topic.
 
-A reading costs about a microsecond. docs/contributors/formats/values.md specifies the file.
+A reading costs about a microsecond. docs/contributors/formats/unit-data.md specifies the file.
 """
 
 from __future__ import annotations

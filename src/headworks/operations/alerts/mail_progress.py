@@ -1,6 +1,6 @@
 """Remembers which recipients have accepted the mail of an alert task, so that its retries skip them.
 
-They are stored in the unit's reports (docs/contributors/formats/reports.md).
+They are stored in the unit's reports (docs/contributors/formats/unit-data.md).
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ The platform reports each start (`spawn`), each `exit` and, once a minute, a run
 file is replaced atomically, so it is readable at any time, even after a crash.
 
 The platform's reports are derived from the state, again after a restart, and deduplicated by ID, so none is lost or
-repeated. Called by `unit_data.py`. Format: docs/contributors/formats/reports.md.
+repeated. Called by `unit_data.py`. Format: docs/contributors/formats/unit-data.md.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ before it is acknowledged, so it survives a crash of this process. It is synced 
 in a power failure. A failed change has no effect. Corruption loses only the changes that it hits, and a record whose
 data is lost is evicted.
 
-Format: docs/contributors/formats/shared-data.md. `shared_data.py` defines the changes. Called by
+Format: docs/contributors/formats/unit-data.md. `shared_data.py` defines the changes. Called by
 `api/data/shared_data.py`.
 """
 
