@@ -100,6 +100,7 @@ def test_a_link_is_cut_for_72_hours(forgets: bool, tmp_path: Path) -> None:
             write_hour(edge.address, clock, 0)
             wait_for(lambda: all(one.count >= HOUR_S for one in seen.values()), "an hour", timeout_s=3 * TIMEOUT_S)
             wait_for(lambda: all(kafka.committed(group) for group in readers(kafka)), "the positions")
+            groups = [group for group in readers(kafka) if not group.endswith(".claim")]
             for loss, line in lines.items():
                 line.cut_at_commit(loss)
             write_hour(edge.address, clock, 1)
@@ -114,7 +115,7 @@ def test_a_link_is_cut_for_72_hours(forgets: bool, tmp_path: Path) -> None:
                         stage.start()
                     edge.kill()
             wait_for(lambda: all(f"{loss}: cannot" in stages[0].log() for loss in LOSSES), "messages about the links")
-            wait_for(lambda: len([one for one in readers(kafka) if kafka.committed(one)]) == 2 * (not forgets))
+            wait_for(lambda: sum(bool(kafka.committed(group)) for group in groups) == 2 * (not forgets))
             assert seen["request"].count == HOUR_S
             for line in lines.values():
                 line.mend()

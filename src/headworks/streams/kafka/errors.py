@@ -40,7 +40,7 @@ _PERMISSIONS = {
 _BY_GROUPS = (error_codes.GROUP_AUTHORIZATION_FAILED, error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
 _PASSING = ("Local: ", "Disconnected")  # transient: a broker went down during authentication
 _DOORS = {  # librdkafka's log lines for an immediate disconnect, with the likely cause
-    re.compile(r"^(?!\w*ssl://).*Disconnected.* in state APIVERSION_QUERY"): "may require TLS ({0.tls})",
+    re.compile(r"^(?!\w*ssl://).*Disconnected.* in state APIVERSION_QUERY"): "may require TLS ({0.tls}) or be down",
     re.compile(r"^(?!sasl).*Disconnected.*after \d{1,3}ms in state UP"): "may require a password ({0.sasl})",
 }
 _NODE = re.compile(r"^(?:\w+://)?(?P<node>[^/ ]+)/\S+: (?P<text>.*?)(?: \(after .*\))?$", re.S)
