@@ -299,7 +299,7 @@ async def remove(context: ApiContext, http: Http) -> NodeList:
     warnings, spec = [], context.controller.state.spec
     if is_up and name in shares and (apps := ", ".join(sorted(shares[name].apps))):
         moved = "" if is_edge else ", which other nodes are now starting too"
-        warnings.append(f"{name} is still running its instances of {apps}{moved}; run `hw down` there to stop them")
+        warnings.append(f"{name} may still run its instances of {apps}{moved}; run `hw down` there to stop them")
     if own.identity is None and spec is not None and any(unit.publish for unit in spec.units.values()):
         warnings.append(
             "published ports and hostnames are unavailable until you run `hw node invite` or `hw node join` on "
