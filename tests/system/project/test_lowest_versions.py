@@ -42,9 +42,12 @@ def test_the_lowest_versions_work(tmp_path: Path) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     python = str(tmp_path / "env/bin/python")
     env = {name: value for name, value in os.environ.items() if name not in NIGHTLY}
+    install = [python, "-m", "pip", "install", "-q", "-e"]
+    extras = ",".join(project["optional-dependencies"].keys() - {"test"})
     for command in (
         [sys.executable, "-m", "venv", str(tmp_path / "env")],
-        [python, "-m", "pip", "install", "-q", "-e", f"{ROOT}[modbus,test]", *map(lowest, project["dependencies"])],
+        [*install, f"{ROOT}[modbus,test]"],  # separately, so that development tools do not raise the minimums
+        [*install, f"{ROOT}[{extras}]", *map(lowest, project["dependencies"])],
         [python, "-m", "pytest", "-q", "-p", "no:cacheprovider", *SUITES],
     ):
         done = subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True, check=False)

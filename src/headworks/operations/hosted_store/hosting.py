@@ -110,7 +110,7 @@ def remove_superseded(client: Client, progress: Progress, *, unfinished: bool = 
                 if not lost:
                     progress(f"kept {name}, which is used by {users}")
                     continue
-                progress(f"run `hw service recover` for {users}")
+                progress(f"run `hw service recover` for {users}, and for any other service that has lost its majority")
             unreachable = ", ".join(replicated.remove(client, name, managed_by=OWNER))
             progress(f"removed {name}" + (f", except on unreachable nodes ({unreachable})" if unreachable else ""))
 
