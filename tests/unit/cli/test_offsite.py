@@ -12,7 +12,7 @@ import pytest
 
 from headworks.config import Checks, ConfigError, load
 from headworks.errors import Corrupt
-from headworks.foundation.timeline import Moment
+from headworks.foundation.timeline import Moment, Sample, advance
 from headworks.home import Layout
 from headworks.host.offsite_status import BackupStatus, DrillStatus, KitStatus, offsite_conditions, write_status
 from headworks.model.offsite import OffsiteSettings, offsite_settings
@@ -21,6 +21,7 @@ from headworks.operations.backup.scratch import scratch_directory
 from headworks.operations.offsite.catalog import Catalog, Cut
 from headworks.operations.offsite.cut_archive import covering_paths
 from headworks.operations.offsite.kit import SCHEMA, Kit, read_kit
+from headworks.operations.offsite.shipping import may_continue
 
 HOUR, DAY = 3600, 86400
 NOW = 1000.0 * DAY
@@ -164,3 +165,11 @@ def test_only_abandoned_scratch_directories_are_deleted(tmp_path: Path) -> None:
         with scratch_directory(tmp_path, ".copy-") as second:
             assert set(tmp_path.iterdir()) == {first, second}
     assert not any(tmp_path.iterdir())
+
+
+def test_power_cuts_do_not_prolong_the_wait_of_a_restored_copy() -> None:
+    start = 1.8e9
+    restored = advance(None, Sample("first", 5.0, start + 60))
+    assert may_continue(start, 300, restored)
+    rebooted = advance(restored, Sample("second", 5.0, start + 700))
+    assert rebooted.age_s(start) < 600 and not may_continue(start, 300, rebooted)

@@ -17,7 +17,7 @@ from headworks.client import Client
 from headworks.client.boot import pid_of
 from headworks.errors import Conflict, Error, Unavailable
 from headworks.foundation import files
-from headworks.foundation.timeline import timeline_of
+from headworks.foundation.timeline import Moment, timeline_of
 from headworks.home import Layout
 from headworks.host.offsite_status import BackupStatus, read_status, write_status
 from headworks.host.service_data import record_backup
@@ -139,12 +139,13 @@ class _Shipment:
 
     def _check_takeover(self, catalog: Catalog) -> None:
         """A scheduled backup begins a lineage only after the previous writer has missed its turn."""
-        status, hold_s = self._status, min(2 * self._settings.every_s + 10, HOLD_S_MAX)
+        status, every_s = self._status, self._settings.every_s
         if not status.lineage:
             status.inherited = status.inherited or catalog.writers
         if catalog.has_active_original(status.inherited, status.lineage):
             raise Conflict("this is a restored copy, and its original still writes to the repository", hint=FORCE_HINT)
-        if self._is_scheduled and catalog.cuts and not (status.lineage or self._is_older(catalog.cuts[0].at, hold_s)):
+        is_first = self._is_scheduled and not status.lineage
+        if is_first and catalog.cuts and may_continue(catalog.cuts[0].at, every_s, self._now):
             raise Postponed("another copy of this platform has just made a backup; waiting to see whether it continues")
 
     def _write(self) -> tuple[Written, Cut]:
@@ -193,6 +194,15 @@ class _Shipment:
 
     def _is_older(self, at: float | None, age_s: float) -> bool:
         return at is None or not 0 <= self._now.age_s(at) < age_s
+
+
+def may_continue(last_at: float, every_s: float, now: Moment) -> bool:
+    """Whether the writer of a backup has yet to miss its turn.
+
+    The wall clock counts too, because trusted time omits the period before a power cut until it is confirmed.
+    """
+    age_s = now.age_s(last_at)
+    return age_s >= 0 and max(age_s, now.wall - last_at) < min(2 * every_s + 10, HOLD_S_MAX)
 
 
 def _first_gap(report: Report) -> str:
