@@ -71,7 +71,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
 
 ALONE = (
     "upgrades ",  # its good releases have little time to become ready, as its bad ones are to fail quickly
-    "store_faults ",  # watchers of etcd 3.4 catch up only with idle CPUs: benchmarks/results.md
+    "store_faults ",  # watchers of etcd 3.4 catch up only with idle CPUs
 )
 
 
