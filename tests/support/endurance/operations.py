@@ -93,9 +93,12 @@ def _correct_clock(world: World, node: str) -> None:
 
 @contextmanager
 def clock_forward(world: World, random: Random, node: str) -> Iterator[str]:
-    world.set_clock(node, world.now() + random.choice((2 * HOUR, 10 * DAY, 2 * YEAR)))
+    first_reading = world.now() + random.choice((2 * HOUR, 10 * DAY, 2 * YEAR))
+    world.set_clock(node, first_reading)
     yield "^clock:"
     _correct_clock(world, node)
+    if first_reading <= world.now() < world.near_future:  # windows stay closed while the clock repeats its readings
+        world.advance(world.near_future - world.now())
 
 
 @contextmanager
