@@ -10,9 +10,8 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-import certifi
-
 from support.cli import Site, site
+from support.kafka_cluster import make_certificates
 from support.manual_postgresql import database_service, database_url
 from support.ports import free_port
 from support.postgresql import program
@@ -185,10 +184,11 @@ services:
 
 
 def test_the_files_of_a_stage_are_saved(tmp_path: Path) -> None:
+    make_certificates(tmp_path)
     with site() as here:
         files = {
             "site list.csv": "meter,site\nm1,North\n",
-            "ca.pem": Path(certifi.where()).read_text(),
+            "ca.pem": (tmp_path / "ca.pem").read_text(),
             "notes.csv": "",
         }
         for name, text in files.items():
