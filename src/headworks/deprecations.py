@@ -54,6 +54,6 @@ def deprecated_command(argv: Sequence[str]) -> str | None:
     """Return the entry of `COMMANDS` that a command line uses. Misses a command that follows a global option."""
     if not argv or os.path.basename(argv[0]) not in ("hw", "headworks"):
         return None
-    options = [word.partition("=")[0] for word in argv[2:] if word.startswith("--")]
+    options = [argument.partition("=")[0] for argument in argv[2:] if argument.startswith("--")]
     candidates = [argv[1:2], argv[1:3], *([*argv[1:2], option] for option in options)]
     return next((line for words in candidates if (line := " ".join(["hw", *words])) in COMMANDS), None)

@@ -34,7 +34,9 @@ class Error(Exception):
     def to_dict(self) -> dict[str, Any]:
         """Serialize for the API. A subclass from another module is sent as its base class here, with its own code."""
         return {
-            "kind": next(kind.__name__ for kind in type(self).__mro__ if kind.__module__ == __name__),
+            "kind": next(
+                error_class.__name__ for error_class in type(self).__mro__ if error_class.__module__ == __name__
+            ),
             "code": self.code,
             "message": self.message,
             "hint": self.hint,
@@ -94,16 +96,18 @@ class Corrupt(Error):
 
 NODE_AWAY = "node_away"  # the code of `Unavailable` when another node does not respond
 
-_KINDS: dict[str, type[Error]] = {
+_ERROR_CLASSES: dict[str, type[Error]] = {
     kind.__name__: kind for kind in (Error, Refused, NotFound, Denied, Conflict, Unavailable, Corrupt)
 }
 
 
 def from_dict(body: Mapping[str, Any]) -> Error:
     """The inverse of `to_dict`. An unknown kind becomes a plain `Error`."""
-    kind = _KINDS.get(str(body.get("kind")), Error)
-    error = kind(
-        str(body.get("message", "unknown error")), hint=str(body.get("hint", "")), code=str(body.get("code", kind.code))
+    error_class = _ERROR_CLASSES.get(str(body.get("kind")), Error)
+    error = error_class(
+        str(body.get("message", "unknown error")),
+        hint=str(body.get("hint", "")),
+        code=str(body.get("code", error_class.code)),
     )
     detail = body.get("detail")
     error.detail = dict(detail) if isinstance(detail, Mapping) else {}

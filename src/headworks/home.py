@@ -165,11 +165,11 @@ def apps_folder(home: str | os.PathLike[str]) -> str:
     return target if os.path.isabs(target) else os.path.realpath(modules)
 
 
-def watched_path(home: str | os.PathLike[str], folder: str) -> str:
+def watched_path(home: str | os.PathLike[str], directory: str) -> str:
     """Resolve the directory of a file trigger or `watch:`.
 
     Those of deployed apps are stored as `modules/APP/…`, so they remain valid when the home or the apps directory
     moves.
     """
-    inner = folder.removeprefix(f"{Layout.APPS}/")
-    return folder if inner == folder else f"{apps_folder(home)}/{inner}"
+    relative = directory.removeprefix(f"{Layout.APPS}/")
+    return directory if relative == directory else f"{apps_folder(home)}/{relative}"

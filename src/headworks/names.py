@@ -28,16 +28,16 @@ DEFAULT_APP = "main/"
 EVERY = "every"  # in place of a node: `web@every`
 LISTED_MAX = 8
 CANDIDATES_MAX = 50
-NO_GUESS = "list units with `hw ps`"
-NO_PATTERNS = "wildcards are not supported; name each unit, or select units with `--label` or `--app`"
+DEFAULT_HINT = "list units with `hw ps`"
+WILDCARD_HINT = "wildcards are not supported; name each unit, or select units with `--label` or `--app`"
 
 
 def split_node(name: str) -> tuple[str, str]:
     """`main/web.2#17` and `edge-1` for `main/web.2#17@edge-1`. The node is empty for local names."""
     if (at := name.find("@", 1)) < 0:
         return name, ""
-    node, mark, run = name[at + 1 :].partition("#")  # also accept `web@edge-1#17`
-    return name[:at] + mark + run, node
+    node, separator, run = name[at + 1 :].partition("#")  # also accept `web@edge-1#17`
+    return name[:at] + separator + run, node
 
 
 def on_node(name: str, node: str) -> str:
@@ -62,8 +62,8 @@ def is_instance(text: str) -> bool:
         return False
     unit, number = split_instance(text)
     parts = unit.split("/")
-    is_plain = len(parts) == 2 and all(part.replace("-", "a").replace("_", "a").isalnum() for part in parts)
-    return is_plain and unit.isascii() and "#" not in text and (not number or number.isdecimal())
+    is_well_formed = len(parts) == 2 and all(part.replace("-", "a").replace("_", "a").isalnum() for part in parts)
+    return is_well_formed and unit.isascii() and "#" not in text and (not number or number.isdecimal())
 
 
 def number_of(name: str) -> int | None:
@@ -183,16 +183,16 @@ def refuse_runs(verb: str, words: Iterable[str]) -> None:
 
 def abbreviations(words: Iterable[str], instances: Collection[str]) -> dict[str, str]:
     """Map each word that is only a prefix to the unit or instance that it resolves to."""
-    plain = {split_node(name)[0] for name in instances}
-    exact = {spelling for name in plain for spelling in spellings(name)}
+    bare_names = {split_node(name)[0] for name in instances}
+    exact = {spelling for name in bare_names for spelling in spellings(name)}
     typed = {word: split_node(word)[0] for word in words}
     expansions = dict[str, str]()
     for word in (word for word, name in typed.items() if instance_of(name) not in exact):
-        on_its_node = [name for name, node in map(split_node, instances) if node == split_node(word)[1]]
+        node_instances = [name for name, node in map(split_node, instances) if node == split_node(word)[1]]
         try:
-            expansions[word] = resolve_one(typed[word], on_its_node)
+            expansions[word] = resolve_one(typed[word], node_instances)
         except NotFound:
-            expansions[word] = resolve_one(typed[word], plain)
+            expansions[word] = resolve_one(typed[word], bare_names)
     return expansions
 
 
@@ -203,10 +203,10 @@ class Names:
     """
 
     def __init__(self, instances: Iterable[str], was_unit: Callable[[str], bool] = never, here: str = "") -> None:
-        own, self._elsewhere = list[str](), list[str]()
+        local, self._remote_instances = list[str](), list[str]()
         for name in instances:
-            (self._elsewhere if "@" in name else own).append(name)
-        self._own, self._here = _Units(own, was_unit), here
+            (self._remote_instances if "@" in name else local).append(name)
+        self._local_units, self._local_node = _Units(local, was_unit), here
         self._is_lenient = was_unit is never  # otherwise require full names on other nodes, whose history is unknown
         self._by_node: dict[str, _Units] = {}
 
@@ -214,27 +214,27 @@ class Names:
         """Resolve a short form across nodes, as the function `resolve` does."""
         name, node = split_node(word)
         if node not in ("", EVERY):
-            return self._on(node, word).resolve(name)
+            return self._units_on(node, word).resolve(name)
         try:
-            matches = self._own.resolve(name)
+            matches = self._local_units.resolve(name)
         except NotFound as error:
-            if not self._elsewhere:
+            if not self._remote_instances:
                 raise
             try:
-                return self._on(EVERY, word).resolve(name)
-            except NotFound as other:
-                raise (other if self._is_lenient and other.hint != NO_GUESS else error) from None
-        if not self._elsewhere:
+                return self._units_on(EVERY, word).resolve(name)
+            except NotFound as remote_error:
+                raise (remote_error if self._is_lenient and remote_error.hint != DEFAULT_HINT else error) from None
+        if not self._remote_instances:
             return matches
         unit, number = unit_of(matches[0]), split_instance(name)[1]
-        return matches + tuple(self._on(EVERY, word).of(unit, number))
+        return matches + tuple(self._units_on(EVERY, word).of(unit, number))
 
-    def _on(self, node: str, word: str) -> _Units:
+    def _units_on(self, node: str, word: str) -> _Units:
         """The units of a node, or of all other nodes for `every`."""
-        if node == self._here:
-            return self._own
+        if node == self._local_node:
+            return self._local_units
         if node not in self._by_node:
-            instances = [name for name in self._elsewhere if node in (EVERY, split_node(name)[1])]
+            instances = [name for name in self._remote_instances if node in (EVERY, split_node(name)[1])]
             if not instances:
                 text = f"cannot find {word!r}: no known units on node {node[:80]}"
                 raise NotFound(text, hint="list nodes with `hw node ls`", code="no_such_node")
@@ -248,7 +248,7 @@ class _Units:
     def __init__(
         self, instances: Iterable[str], was_unit: Callable[[str], bool] = never, *, whole_only: bool = False
     ) -> None:
-        self._was_unit, self._whole_only = was_unit, whole_only
+        self._was_unit, self._exact_only = was_unit, whole_only
         self._by_unit: dict[str, list[str]] = {}
         for name in instances:
             self._by_unit.setdefault(split_node(unit_of(name))[0], []).append(name)
@@ -256,27 +256,27 @@ class _Units:
     def resolve(self, word: str) -> tuple[str, ...]:
         """Resolve a short form without a node: exact matches first, then prefixes."""
         unit, number = split_instance(word)
-        exact = [unit, DEFAULT_APP + unit, *self._called(unit)]
-        if matches := self._first(word, number, *([candidate] for candidate in exact[:2]), exact[2:]):
+        exact = [unit, DEFAULT_APP + unit, *self._exact_matches(unit)]
+        if matches := self._first_match(word, number, *([candidate] for candidate in exact[:2]), exact[2:]):
             return matches
         reason = "no such unit"
         if any(candidate in self._by_unit for candidate in exact):
             reason = f"{short(unit)} has no instance {number}"
-        elif self._whole_only:
+        elif self._exact_only:
             reason = "no such unit (changes on other nodes require the full name)"
         elif unit and self._was_unit(unit):
             reason = "the unit was removed"
-        elif matches := self._first(word, number, self._beginning(unit), self._of_app(unit)):
+        elif matches := self._first_match(word, number, self._prefix_matches(unit), self._app_matches(unit)):
             return matches
-        hint = self._near(unit) or NO_GUESS
+        hint = self._suggestion(unit) or DEFAULT_HINT
         raise NotFound(f"cannot find {word!r}: {reason}", hint=hint, code="no_such_unit")
 
-    def _first(self, word: str, number: str, *candidates: Iterable[str]) -> tuple[str, ...]:
+    def _first_match(self, word: str, number: str, *candidates: Iterable[str]) -> tuple[str, ...]:
         """The instances of the first candidate group that matches. Raises Refused if it matches several units."""
         for units in candidates:
             matches = {unit: names for unit in units if (names := self.of(unit, number))}
             if len(matches) > 1:
-                raise _ambiguous(word, sorted(matches))
+                raise _ambiguity_error(word, sorted(matches))
             if matches:
                 return tuple(next(iter(matches.values())))
         return ()
@@ -291,18 +291,22 @@ class _Units:
         """A sorted index of the units, by name with and without the app."""
         return sorted((spelling, unit) for unit in self._by_unit for spelling in (unit, without_app(unit)))
 
-    def _called(self, word: str) -> list[str]:
-        return [unit for spelling, unit in self._from(word) if spelling == word]
+    def _exact_matches(self, word: str) -> list[str]:
+        return [unit for spelling, unit in self._spellings_with_prefix(word) if spelling == word]
 
-    def _beginning(self, word: str) -> list[str]:
+    def _prefix_matches(self, word: str) -> list[str]:
         """Match by prefix. Without a slash, the app is ignored: `mai` matches `mail`, not all of `main/`."""
-        matches = (unit for spelling, unit in self._from(word) if "/" in word or "/" not in spelling)
+        matches = (unit for spelling, unit in self._spellings_with_prefix(word) if "/" in word or "/" not in spelling)
         return list(dict.fromkeys(matches))
 
-    def _of_app(self, word: str) -> list[str]:
-        return [unit for spelling, unit in self._from(word) if spelling == unit and not unit.startswith(DEFAULT_APP)]
+    def _app_matches(self, word: str) -> list[str]:
+        return [
+            unit
+            for spelling, unit in self._spellings_with_prefix(word)
+            if spelling == unit and not unit.startswith(DEFAULT_APP)
+        ]
 
-    def _from(self, word: str) -> Iterable[tuple[str, str]]:
+    def _spellings_with_prefix(self, word: str) -> Iterable[tuple[str, str]]:
         if not word or word.endswith("/"):
             return
         for index in range(bisect_left(self._spellings, (word, "")), len(self._spellings)):
@@ -310,18 +314,18 @@ class _Units:
                 return
             yield self._spellings[index]
 
-    def _near(self, word: str) -> str:
+    def _suggestion(self, word: str) -> str:
         from difflib import get_close_matches  # slow to import, and needed only for errors
 
         if any(char in word for char in "*?["):
-            return NO_PATTERNS
+            return WILDCARD_HINT
         known = [short(unit) for unit in self._by_unit]
-        near = [unit for unit in known if unit.lower() == short(word.lower())]
-        near = near or get_close_matches(short(word), known, n=2, cutoff=0.5)
-        return f"did you mean {' or '.join(near)}?" if near else ""
+        similar = [unit for unit in known if unit.lower() == short(word.lower())]
+        similar = similar or get_close_matches(short(word), known, n=2, cutoff=0.5)
+        return f"did you mean {' or '.join(similar)}?" if similar else ""
 
 
-def _ambiguous(word: str, units: list[str]) -> Refused:
+def _ambiguity_error(word: str, units: list[str]) -> Refused:
     listed = ", ".join(map(short, units[:LISTED_MAX]))
     more = f" and {len(units) - LISTED_MAX} more" if len(units) > LISTED_MAX else ""
     return Refused(

@@ -23,8 +23,9 @@ from headworks.errors import NotFound
 from headworks.home import Layout
 
 GROUP = "headworks.transforms"
-_NAMED = re.compile(r"\s*([\w.-]+)\s*(?:[\[(<>=!~;@]|$)")  # a requirement that begins with the name of a package
-_OF_INSTALLERS = frozenset({"RECORD", "INSTALLER", "REQUESTED", "direct_url.json", "uv_cache.json"})
+# A requirement that begins with the name of a package.
+_REQUIREMENT_NAME = re.compile(r"\s*([\w.-]+)\s*(?:[\[(<>=!~;@]|$)")
+_INSTALLER_FILES = frozenset({"RECORD", "INSTALLER", "REQUESTED", "direct_url.json", "uv_cache.json"})
 
 
 class InstalledPlugin(NamedTuple):
@@ -47,11 +48,11 @@ def plugins_in(folder: Path, package: str = "") -> list[InstalledPlugin]:
     plugins = []
     for dist in metadata.distributions(path=[str(folder)]):
         try:
-            name, points = package_name(dist.metadata["Name"] or ""), dist.entry_points.select(group=GROUP)
+            name, entry_points = package_name(dist.metadata["Name"] or ""), dist.entry_points.select(group=GROUP)
         except (OSError, TypeError, ValueError):
             continue
         if package in ("", name):
-            plugins += [InstalledPlugin(point.name, name, dist.version, point.value, folder) for point in points]
+            plugins += [InstalledPlugin(point.name, name, dist.version, point.value, folder) for point in entry_points]
     return plugins
 
 
@@ -61,13 +62,20 @@ def asked_for(folder: Path, requirement: str) -> str:
     The REQUESTED file is of no use, because uv writes it for all packages.
     """
     packages = {package_name(dist.metadata["Name"] or ""): dist for dist in metadata.distributions(path=[str(folder)])}
-    if not os.path.exists(requirement) and (named := _NAMED.match(requirement)) and package_name(named[1]) in packages:
-        return package_name(named[1])
-    needed = {
-        package_name(name[1]) for dist in packages.values() for name in map(_NAMED.match, dist.requires or ()) if name
+    if (
+        not os.path.exists(requirement)
+        and (match := _REQUIREMENT_NAME.match(requirement))
+        and package_name(match[1]) in packages
+    ):
+        return package_name(match[1])
+    dependencies = {
+        package_name(name[1])
+        for dist in packages.values()
+        for name in map(_REQUIREMENT_NAME.match, dist.requires or ())
+        if name
     }
     from_files = sorted(name for name, dist in packages.items() if dist.read_text("direct_url.json"))
-    return min(from_files, key=lambda name: name in needed, default="")
+    return min(from_files, key=lambda name: name in dependencies, default="")
 
 
 def installed(home: str | os.PathLike[str]) -> list[InstalledPlugin]:
@@ -78,10 +86,10 @@ def installed(home: str | os.PathLike[str]) -> list[InstalledPlugin]:
 
 def find(home: str | os.PathLike[str], name: str) -> InstalledPlugin:
     """Look up an installed plugin. Raises NotFound."""
-    known = installed(home)
-    if match := next((plugin for plugin in known if plugin.name == name), None):
+    plugins = installed(home)
+    if match := next((plugin for plugin in plugins if plugin.name == name), None):
         return match
-    others = f"; installed plugins: {', '.join(plugin.name for plugin in known)}" if known else ""
+    others = f"; installed plugins: {', '.join(plugin.name for plugin in plugins)}" if plugins else ""
     hint = f"install it with `hw plugin add PACKAGE`{others}"
     raise NotFound(f"cannot find the plugin `{name}`: it is not installed", hint=hint, code="no_such_plugin")
 
@@ -91,11 +99,11 @@ def digest_of(plugin: InstalledPlugin) -> str:
     hasher = hashlib.sha256()
     for package in metadata.distributions(name=plugin.package, path=[str(plugin.folder)]):
         for file in sorted(package.files or ()):
-            if file.name in _OF_INSTALLERS or file.suffix == ".pyc" or file.parts[0] in ("..", "bin"):
+            if file.name in _INSTALLER_FILES or file.suffix == ".pyc" or file.parts[0] in ("..", "bin"):
                 continue
             try:
-                with (plugin.folder / file).open("rb") as opened:
-                    hasher.update(f"{file} {hashlib.file_digest(opened, 'sha256').hexdigest()}\0".encode())
+                with (plugin.folder / file).open("rb") as stream:
+                    hasher.update(f"{file} {hashlib.file_digest(stream, 'sha256').hexdigest()}\0".encode())
             except OSError:
                 hasher.update(f"{file} missing\0".encode())
     return hasher.hexdigest()

@@ -83,20 +83,20 @@ class Client:
         node: str | None = None,
     ) -> None:
         self.home, self.node = Path(home), node
-        self._read_s, self._outage_s, self._notify = read_s, away_s, tell
+        self._read_timeout_s, self._outage_s, self._notify = read_s, away_s, tell
 
     def with_nodes_of(self, names: Iterable[str]) -> Client:
         """Return a client that also covers the nodes of these instances."""
         nodes = {split_node(name)[1] for name in names} - {""}
         return (
-            Client(self.home, read_s=self._read_s, away_s=self._outage_s, tell=self._notify, node=EVERY)
+            Client(self.home, read_s=self._read_timeout_s, away_s=self._outage_s, tell=self._notify, node=EVERY)
             if nodes
             else self
         )
 
     def at_once(self) -> Client:
         """Return a client that fails immediately if the system process is unavailable."""
-        return Client(self.home, read_s=self._read_s, node=self.node)
+        return Client(self.home, read_s=self._read_timeout_s, node=self.node)
 
     def call(
         self, method: str, target: str, body: Any = None, *, timeout_s: float | None = None, **query: Any
@@ -107,7 +107,7 @@ class Client:
         payload = None if body is None else json.dumps(body).encode()
         target = with_query(target, query)
         if query.get("node") not in (None, EVERY) or "@" in target or "%40" in target:
-            timeout_s = (timeout_s or self._read_s) + REMOTE_S
+            timeout_s = (timeout_s or self._read_timeout_s) + REMOTE_S
         status, received = self.exchange(method, target, payload, timeout_s=timeout_s)
         try:
             response = json.loads(received) if received else {}
@@ -128,16 +128,16 @@ class Client:
         self, method: str, target: str, body: bytes | None = None, *, timeout_s: float | None = None
     ) -> tuple[int, bytes]:
         """Return the status and body of a request. If it may have taken effect, it is retried only if idempotent."""
-        patience, path = SystemWait(self.home, self._outage_s, self._notify), str(self.home / Layout.SYSTEM_SOCKET)
-        read_s = timeout_s or self._read_s
+        system_wait, path = SystemWait(self.home, self._outage_s, self._notify), str(self.home / Layout.SYSTEM_SOCKET)
+        read_s = timeout_s or self._read_timeout_s
         while True:
             try:
-                return exchange(path, method, target, body or b"", timeout_s=read_s, is_away=patience.silent)
+                return exchange(path, method, target, body or b"", timeout_s=read_s, is_away=system_wait.silent)
             except Unavailable as error:
                 is_unsafe = method != "GET" and not target.startswith(TWICE_IS_ONCE)
-                if patience.over or (is_unsafe and "unsent" not in error.detail):
+                if system_wait.over or (is_unsafe and "unsent" not in error.detail):
                     raise
-                patience.refused(error)
+                system_wait.refused(error)
             time.sleep(AGAIN_S)
 
     # -- queries
@@ -221,7 +221,9 @@ class Client:
 
         Query parameters: after, limit, about, kind, since.
         """
-        return self.fetch(Events, "GET", "/v1/events", wait=wait_s, timeout_s=self._read_s + (wait_s or 0), **query)
+        return self.fetch(
+            Events, "GET", "/v1/events", wait=wait_s, timeout_s=self._read_timeout_s + (wait_s or 0), **query
+        )
 
     def requests(self, *, only_open: bool = False, old_too: bool = False, of_sessions: bool = False) -> Requests:
         """Return change requests (`hw.requests/1`), optionally including old and session requests."""
@@ -244,9 +246,9 @@ class Client:
         """Read log lines in chronological order, even if the platform is down. `filters` takes `LogQuery` fields."""
         from headworks.host.output.reader import LogQuery, read_logs
 
-        chosen = self._resolve_for_output(names) if names else ()
-        filters["run"] = filters.get("run") or named_run(names, chosen)
-        return read_logs(self.home, chosen, LogQuery(**filters))
+        selected = self._resolve_for_output(names) if names else ()
+        filters["run"] = filters.get("run") or named_run(names, selected)
+        return read_logs(self.home, selected, LogQuery(**filters))
 
     def _resolve_for_output(self, words: Sequence[str]) -> tuple[str, ...]:
         """Resolve names to the instances whose logs to read, even if the platform is down."""
@@ -315,8 +317,8 @@ class Client:
         from headworks.host.output.pages import part_query
         from headworks.host.output.search import search
 
-        chosen = {instance for name in names for instance in self._expand(name)}
-        matches = search(self.home, chosen, part_query(find, stream, level, redact), **position)
+        selected = {instance for name in names for instance in self._expand(name)}
+        matches = search(self.home, selected, part_query(find, stream, level, redact), **position)
         return dict(to_builtins(matches))
 
     def log_lines(
@@ -370,7 +372,7 @@ class Client:
                 "GET",
                 f"/v1/requests/{quote(id, errors=ANY_BYTES)}",
                 wait=wait_s,
-                timeout_s=self._read_s + (wait_s or 0),
+                timeout_s=self._read_timeout_s + (wait_s or 0),
             )
         )
 

@@ -44,14 +44,14 @@ def wait_gone(pid: int, timeout_s: float) -> bool:
     except ProcessLookupError:
         return True
     except (OSError, AttributeError):  # no pidfd support
-        return _poll_until_gone(pid, timeout_s)
+        return _poll_until_exit(pid, timeout_s)
     try:
         return polling.is_readable(descriptor, timeout_s)
     finally:
         os.close(descriptor)
 
 
-def _poll_until_gone(pid: int, timeout_s: float) -> bool:
+def _poll_until_exit(pid: int, timeout_s: float) -> bool:
     """`wait_gone` by polling."""
     deadline, start = time.monotonic() + timeout_s, stat(pid).start_ticks
     while is_running(pid, start):

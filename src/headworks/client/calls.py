@@ -28,8 +28,8 @@ def connect(path: str, timeout_s: float) -> socket.socket:
             "cannot connect to this platform: it belongs to another user", hint="run hw as that user, or with sudo"
         ) from error
     except OSError as error:
-        is_gone = isinstance(error, (FileNotFoundError, ConnectionRefusedError))
-        text = f"cannot reach the platform: it {'is not running' if is_gone else 'is not responding'}"
+        is_stopped = isinstance(error, (FileNotFoundError, ConnectionRefusedError))
+        text = f"cannot reach the platform: it {'is not running' if is_stopped else 'is not responding'}"
         raise Unavailable(text, hint="start it with `hw up`", unsent=True) from error
 
 

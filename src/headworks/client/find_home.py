@@ -97,19 +97,20 @@ def is_path(word: str, env: Mapping[str, str] | None = None) -> bool:
 
 def home_with_node(node: str, env: Mapping[str, str] | None = None, folder: Path | None = None) -> Path:
     """The local home of the named node. If several platforms have one, prefer the platform configured in `folder`."""
-    homes = {home: identity for home in known_homes(env) if (identity := _node_in(home)) is not None}
+    homes = {home: identity for home in known_homes(env) if (identity := _load_identity(home)) is not None}
     matches = [home for home, identity in homes.items() if identity.name == node]
     if len(matches) > 1 and (file := file_above(folder or here())) is not None:
         matches = [home for home in matches if homes[home].platform == naming.platform_name(file)] or matches
     if len(matches) == 1:
         return matches[0]
     if matches:
-        named = ", ".join(name_of(home, env) for home in matches)
+        listing = ", ".join(name_of(home, env) for home in matches)
         raise Refused(
-            f"cannot select node {node}: several platforms have a node with this name", hint=f"use --home with {named}"
+            f"cannot select node {node}: several platforms have a node with this name",
+            hint=f"use --home with {listing}",
         )
-    named = ", ".join(identity.name for identity in homes.values()) or "none"
-    raise NotFound(f"cannot find the node {node} on this machine", hint=f"local nodes: {named}", code="no_such_node")
+    listing = ", ".join(identity.name for identity in homes.values()) or "none"
+    raise NotFound(f"cannot find the node {node} on this machine", hint=f"local nodes: {listing}", code="no_such_node")
 
 
 def home_for_node(platform: str, node: str, env: Mapping[str, str] | None = None) -> Path:
@@ -123,11 +124,11 @@ def home_for_node(platform: str, node: str, env: Mapping[str, str] | None = None
         if not known_homes(env):
             _check_service_access()
         default = SERVICE if _is_home(SERVICE) else default
-    identity = _node_in(default)
+    identity = _load_identity(default)
     return default if identity is None or node in ("", identity.name) else home_of(f"{platform}.{node}", env)
 
 
-def _node_in(home: Path) -> Identity | None:
+def _load_identity(home: Path) -> Identity | None:
     """The home's node identity, or None if it is not in a cluster."""
     from headworks.nodes.identity import load
 
@@ -152,13 +153,17 @@ def home_for(platform: str, folder: str | Path, env: Mapping[str, str] | None = 
     if not default.exists() and _is_home(SERVICE) and shown_name(SERVICE) == platform:
         default = SERVICE
     owner = applied_from(default)
-    is_own, is_taken = _belongs(owner, folder), bool(owner.layers)
+    is_own, is_taken = _belongs_to(owner, folder), bool(owner.layers)
     if move and is_taken and not is_own:
         return default
-    own = [default] if is_own else [home for home in _namesakes(platform, env) if _belongs(applied_from(home), folder)]
+    own = (
+        [default]
+        if is_own
+        else [home for home in _homes_named(platform, env) if _belongs_to(applied_from(home), folder)]
+    )
     if len(own) > 1:
-        named = ", ".join(name_of(home, env) for home in own)
-        raise Refused(f"cannot select a platform: several belong to {folder}", hint=f"use --home with {named}")
+        listing = ", ".join(name_of(home, env) for home in own)
+        raise Refused(f"cannot select a platform: several belong to {folder}", hint=f"use --home with {listing}")
     if own and is_running(own[0]):
         return own[0]
     former = former_homes(platform, folder, env)
@@ -166,7 +171,7 @@ def home_for(platform: str, folder: str | Path, env: Mapping[str, str] | None = 
     if move and not own and len(running or former) == 1:
         return (running or former)[0]
     if running:
-        raise _renamed(running, platform, folder, env)
+        raise _renamed_error(running, platform, folder, env)
     if own:
         return own[0]
     check_folder(default, folder, env)
@@ -175,10 +180,12 @@ def home_for(platform: str, folder: str | Path, env: Mapping[str, str] | None = 
 
 def former_homes(platform: str, folder: str | Path, env: Mapping[str, str] | None = None) -> list[Path]:
     """The homes that were configured from this directory when the same files had a different `platform:`."""
-    return [home for home in known_homes(env) if _belongs(applied_from(home), folder) and _takes_name(home, platform)]
+    return [
+        home for home in known_homes(env) if _belongs_to(applied_from(home), folder) and _is_renamed_to(home, platform)
+    ]
 
 
-def _takes_name(home: Path, platform: str) -> bool:
+def _is_renamed_to(home: Path, platform: str) -> bool:
     """Whether this home's configuration files have since renamed its platform to `platform`."""
     if shown_name(home) == platform:
         return False
@@ -188,7 +195,7 @@ def _takes_name(home: Path, platform: str) -> bool:
         return False
 
 
-def _renamed(running: list[Path], platform: str, directory: str | Path, env: Mapping[str, str] | None) -> Refused:
+def _renamed_error(running: list[Path], platform: str, directory: str | Path, env: Mapping[str, str] | None) -> Refused:
     """The error for a directory whose platform is still running under its former name."""
     path, name = shlex.quote(os.path.relpath(directory, here())), name_of(running[0], env)
     is_free = len(running) == 1 and not applied_from(home_of(platform, env)).layers
@@ -208,7 +215,7 @@ def _renamed(running: list[Path], platform: str, directory: str | Path, env: Map
 def check_folder(home: Path, folder: str | Path, env: Mapping[str, str] | None = None) -> None:
     """Raise Refused if the home belongs to another directory, since applying this one would stop its units."""
     owner = applied_from(home)
-    if not owner.is_there or _belongs(owner, folder):
+    if not owner.is_there or _belongs_to(owner, folder):
         return
     path, name = shlex.quote(os.path.relpath(folder, here())), name_of(home, env)
     alternative = _free_name(Path(folder).name or name, name, env)
@@ -228,10 +235,10 @@ def check_platform(home: Path, platform: str, *, move: bool = False) -> None:
     current = _platform_in(home)
     if not current or current == platform:
         return
-    takes_name = _takes_name(home, platform)
-    if move and takes_name:
+    is_renamed = _is_renamed_to(home, platform)
+    if move and is_renamed:
         return
-    if takes_name:
+    if is_renamed:
         hint = f"use --move to rename {current}"
     elif not (home / Layout.PLATFORM_NAME).exists():
         hint = "that home is a cluster node; unset HEADWORKS_HOME or omit --home to use a separate home directory"
@@ -255,7 +262,7 @@ def _platform_in(home: Path) -> str:
     try:
         return (home / Layout.PLATFORM_NAME).read_text().strip()
     except OSError:
-        identity = _node_in(home)
+        identity = _load_identity(home)
         return identity.platform if identity is not None else ""
 
 
@@ -325,22 +332,22 @@ def not_running(home: Path, env: Mapping[str, str] | None = None) -> Unavailable
             unsent=True,
         )
     if home.parent != platforms_folder(env):
-        text, guess = f"cannot reach the platform: none exists in {home}", ""
+        text, suggestion = f"cannot reach the platform: none exists in {home}", ""
     else:
         file = file_above(here())
         if file is not None and naming.platform_name(file) == name:
             text = f"cannot reach the platform {name}: it was never started"
             return Unavailable(text, hint="start it with `hw up`", unsent=True)
         text = f"cannot reach the platform {name}: no such platform"
-        guess = _near(name, env)
-    return Unavailable(text, hint=f"{guess}`hw ls` lists your platforms", unsent=True)
+        suggestion = _suggestion(name, env)
+    return Unavailable(text, hint=f"{suggestion}`hw ls` lists your platforms", unsent=True)
 
 
-def _near(name: str, env: Mapping[str, str] | None) -> str:
+def _suggestion(name: str, env: Mapping[str, str] | None) -> str:
     from difflib import get_close_matches  # slow to import, needed only when something is wrong
 
-    near = get_close_matches(name, [name_of(home, env) for home in known_homes(env)], n=2, cutoff=0.5)
-    return f"did you mean {' or '.join(near)}? " if near else ""
+    similar = get_close_matches(name, [name_of(home, env) for home in known_homes(env)], n=2, cutoff=0.5)
+    return f"did you mean {' or '.join(similar)}? " if similar else ""
 
 
 def here() -> Path:
@@ -360,11 +367,11 @@ def platform_name(file: Path) -> str | None:
     return naming.platform_name(file) or None
 
 
-def _namesakes(platform: str, env: Mapping[str, str] | None) -> Iterator[Path]:
+def _homes_named(platform: str, env: Mapping[str, str] | None) -> Iterator[Path]:
     return (home for home in known_homes(env) if shown_name(home) == platform)
 
 
-def _belongs(owner: AppliedFrom, directory: str | Path) -> bool:
+def _belongs_to(owner: AppliedFrom, directory: str | Path) -> bool:
     """Whether a home was configured from this directory, even if it has since been renamed."""
     names = {owner.folder, *(os.path.dirname(layer) for layer in owner.layers[:1])}
     return (

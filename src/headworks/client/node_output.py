@@ -64,25 +64,25 @@ class NodeOutput:
             self._read_head()
         except OSError as error:
             raise unreachable(error, source.node) from error
-        self._heard_at = time.monotonic()
+        self._received_at = time.monotonic()
 
     def _read_head(self) -> None:
         with self._socket.makefile("rb", buffering=0) as file:  # unbuffered, so that no frames are consumed
             try:
                 status, _ = http_client.read_head(file)
             except Unavailable:
-                raise self._broken() from None
+                raise self._closed_error() from None
             if status != OK:
                 raise from_dict(json.loads(file.readall()))
 
     def _receive(self) -> None:
-        part = self._socket.recv(PART_BYTES)
-        if not part:
-            raise self._broken()
-        self._received += part
-        self._heard_at = time.monotonic()
+        chunk = self._socket.recv(PART_BYTES)
+        if not chunk:
+            raise self._closed_error()
+        self._received += chunk
+        self._received_at = time.monotonic()
 
-    def _broken(self) -> Unavailable:
+    def _closed_error(self) -> Unavailable:
         text = f"cannot finish reading logs from {self.source.node.name}: connection closed"
         return Unavailable(text, hint="try again")
 
@@ -111,14 +111,14 @@ class NodeOutput:
             pass
         except OSError as error:
             raise unreachable(error, self.source.node) from error
-        if time.monotonic() > self._heard_at + SILENT_S:
+        if time.monotonic() > self._received_at + SILENT_S:
             self.check_alive()
         return [line for frame in whole_frames(self._received) for line in frame or ()]
 
     def check_alive(self) -> None:
         """Raise Unavailable if the node does not respond. Silence alone may just be a long search."""
         call(self._identity, self.source.node, "GET", "/livez", timeout_s=self.source.open_s)
-        self._heard_at = time.monotonic()
+        self._received_at = time.monotonic()
 
     def fileno(self) -> int:
         """The socket's descriptor, for `select`."""
@@ -185,90 +185,90 @@ class AllFollower:
     def __init__(
         self, own: Follower | None, identity: Identity, sources: Sequence[Source], filters: Wanted, tell: Tell
     ) -> None:
-        self._own, self._identity, self._wanted, self._notify = own, identity, {**filters, "follow": True}, tell
-        self._newest = dict[str, int]()  # by instance: the offset of its last line
+        self._local, self._identity, self._filters, self._notify = own, identity, {**filters, "follow": True}, tell
+        self._last_offsets = dict[str, int]()  # by instance: the offset of its last line
         self._last_at = dict[str, float]()  # by node: the time of its last line
         self._reconnected = SimpleQueue[NodeOutput]()  # reconnected nodes
         self._is_closed = False
-        self._ready = select.epoll()  # covers all streams
-        self._opened, failed = open_all(identity, sources, self._wanted)
-        for fd in (*(output.fileno() for output in self._opened), *([] if own is None else [own.fileno()])):
-            self._ready.register(fd, select.EPOLLIN)
+        self._epoll = select.epoll()  # covers all streams
+        self._outputs, failed = open_all(identity, sources, self._filters)
+        for fd in (*(output.fileno() for output in self._outputs), *([] if own is None else [own.fileno()])):
+            self._epoll.register(fd, select.EPOLLIN)
         for source, error in failed.items():
-            self._lose(source, error)
+            self._start_reconnect(source, error)
 
     def past(self) -> Iterator[Line]:
         """The existing lines that match."""
-        own = iter(()) if self._own is None else self._own.past()
-        merged = past_of_all(own, self._opened, self._wanted.get("tail"), self._lost)
+        local = iter(()) if self._local is None else self._local.past()
+        merged = past_of_all(local, self._outputs, self._filters.get("tail"), self._on_disconnect)
         return (line for line in merged if self._is_new(line))
 
     def lines(self) -> list[Line]:
         """The lines received since the last call."""
-        received = [] if self._own is None else self._own.lines()
+        received = [] if self._local is None else self._local.lines()
         while not self._reconnected.empty():
             output = self._reconnected.get()
-            self._opened.append(output)
-            self._ready.register(output.fileno(), select.EPOLLIN)
+            self._outputs.append(output)
+            self._epoll.register(output.fileno(), select.EPOLLIN)
             self._notify(f"{output.source.node.name} is reachable again")
-        for output in list(self._opened):
+        for output in list(self._outputs):
             try:
                 received += filter(self._is_new, output.lines())
             except Error as error:
-                self._lost(output, error)
+                self._on_disconnect(output, error)
         return sorted(received, key=attrgetter("at"))
 
     def rest(self) -> Iterator[Line]:
         """The remaining lines of runs that have ended."""
-        own = iter(()) if self._own is None else self._own.rest()
-        sources = [output.source for output in self._opened]
-        opened, _ = open_all(self._identity, sources, {**self._wanted, "follow": False})
-        return filter(self._is_new, past_of_all(own, opened, None, lambda *_: None))
+        local = iter(()) if self._local is None else self._local.rest()
+        sources = [output.source for output in self._outputs]
+        opened, _ = open_all(self._identity, sources, {**self._filters, "follow": False})
+        return filter(self._is_new, past_of_all(local, opened, None, lambda *_: None))
 
     def _is_new(self, line: Line) -> bool:
         """Whether a line has not been seen yet. Some are repeated after a reconnection."""
         node = split_node(line.run)[1]
         if node:
-            if 0 <= line.offset <= self._newest.get(line.instance, -1):
+            if 0 <= line.offset <= self._last_offsets.get(line.instance, -1):
                 return False
-            self._newest[line.instance], self._last_at[node] = line.offset, line.at
+            self._last_offsets[line.instance], self._last_at[node] = line.offset, line.at
         return True
 
-    def _lost(self, output: NodeOutput, error: Error) -> None:
-        if output in self._opened:
-            self._opened.remove(output)
+    def _on_disconnect(self, output: NodeOutput, error: Error) -> None:
+        if output in self._outputs:
+            self._outputs.remove(output)
             output.close()
-            self._lose(output.source, error)
+            self._start_reconnect(output.source, error)
 
-    def _lose(self, source: Source, error: Error) -> None:
+    def _start_reconnect(self, source: Source, error: Error) -> None:
         self._notify(f"{error.message}; its logs will resume when it is reachable")
-        Thread(target=self._find_again, args=(source,), daemon=True).start()
+        Thread(target=self._reconnect, args=(source,), daemon=True).start()
 
-    def _find_again(self, source: Source) -> None:
+    def _reconnect(self, source: Source) -> None:
         """Retry until the node responds, and resume from the last line received from it."""
         while not self._is_closed:
             time.sleep(AGAIN_S)
             since = self._last_at.get(source.node.name)
             resume = {"tail": 0} if since is None else {"tail": None, "since": since}
             with suppress(Error):
-                self._reconnected.put(NodeOutput(self._identity, source, {**self._wanted, **resume}))
+                self._reconnected.put(NodeOutput(self._identity, source, {**self._filters, **resume}))
                 return
 
     def wait(self, timeout_s: float) -> None:
         """Block until there may be new lines, for at most `timeout_s` or one second."""
-        self._ready.poll(min(timeout_s, LOOK_S))
+        self._epoll.poll(min(timeout_s, LOOK_S))
 
     def fileno(self) -> int:
         """For `select`: readable when there may be new lines."""
-        return self._ready.fileno()
+        return self._epoll.fileno()
 
     def __enter__(self) -> AllFollower:
         return self
 
     def __exit__(self, *_: object) -> None:
         self._is_closed = True
-        self._ready.close()
-        for output in self._opened:
+        self._epoll.close()
+        for output in self._outputs:
             output.close()
-        if self._own is not None:
-            self._own.close()
+        if self._local is not None:
+            self._local.close()

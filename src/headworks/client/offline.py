@@ -25,7 +25,7 @@ def unavailable_reason(home: Path, error: Unavailable) -> tuple[Unavailable, boo
     """Diagnose why the system process did not respond, and whether waiting can help. Only boot can restart it."""
     if pid_of(home) is None:
         was_down = "unsent" in error.detail  # otherwise it exited while responding
-        return _orphaned(home) or (not_running(home) if was_down else error), False
+        return _orphaned_units_error(home) or (not_running(home) if was_down else error), False
     try:
         with connect_to_boot(home, timeout_s=2.0) as boot:
             state = boot.call("hello")["system"]["state"]
@@ -45,10 +45,12 @@ def unavailable_reason(home: Path, error: Unavailable) -> tuple[Unavailable, boo
     return reason, True
 
 
-def _orphaned(home: Path) -> Unavailable | None:
+def _orphaned_units_error(home: Path) -> Unavailable | None:
     """The error for units that outlived both boot and the system process, or None if there are none."""
     count = (
-        0 if pid_of(home, "system") else sum(running_pid(directory / "pid") is not None for directory in _folders(home))
+        0
+        if pid_of(home, "system")
+        else sum(running_pid(directory / "pid") is not None for directory in _instance_directories(home))
     )
     if not count:
         return None
@@ -67,11 +69,11 @@ def units(home: Path, reason: str) -> dict[str, Any]:
     """`hw.ps/1` without the system process. Raises Unavailable if no part of the platform is running."""
     runs = _runs(home)
     if runs is None:
-        entries = [_from_folder(directory) for directory in _folders(home)]
+        entries = [_entry_from_directory(directory) for directory in _instance_directories(home)]
         if pid_of(home) is None and not any(entry["pid"] for entry in entries):  # otherwise boot is merely busy
             raise not_running(home)
     else:
-        entries = [entry_of(run) for run in _newest(runs).values()]
+        entries = [entry_of(run) for run in _latest_runs(runs).values()]
     entries.sort(key=lambda entry: (entry["app"], entry["name"], entry["instance"] or 0))
     return {"schema": "hw.ps/1", "platform": shown_name(home), "stale": reason, "units": entries}
 
@@ -97,7 +99,7 @@ def _runs(home: Path) -> list[dict[str, Any]] | None:
         return None
 
 
-def _newest(runs: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
+def _latest_runs(runs: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
     newest: dict[str, dict[str, Any]] = {}
     for run in runs:
         last = newest.get(instance_of(run["run"]))
@@ -110,7 +112,7 @@ def entry_of(run: dict[str, Any]) -> dict[str, Any]:
     """Convert a run from boot's list to a `hw.ps/1` entry."""
     state, ended = run.get("state", ""), run.get("ended")
     actual = "ready" if run.get("ready") and state == "running" else FOUND.get(state, "stopping")
-    entry = _entry(instance_of(run["run"]))
+    entry = _default_entry(instance_of(run["run"]))
     entry.update(
         found=actual,
         run=run["run"],
@@ -135,21 +137,21 @@ def _signal_name(number: int | None) -> str | None:
         return str(number)
 
 
-def _from_folder(directory: Path) -> dict[str, Any]:
+def _entry_from_directory(directory: Path) -> dict[str, Any]:
     app, unit, number = directory.parts[-3:]
     pid = running_pid(directory / "pid")
-    entry = _entry(f"{app}/{unit}" + ("" if number == "0" else f".{number}"))
+    entry = _default_entry(f"{app}/{unit}" + ("" if number == "0" else f".{number}"))
     entry.update(
         pid=pid, found="unknown" if pid else "inactive", reason="the boot process is also unavailable" if pid else ""
     )
     return entry
 
 
-def _folders(home: Path) -> list[Path]:
+def _instance_directories(home: Path) -> list[Path]:
     return [directory for directory in (home / Layout.UNITS).glob("*/*/*") if directory.name.isdigit()]
 
 
-def _entry(instance: str) -> dict[str, Any]:
+def _default_entry(instance: str) -> dict[str, Any]:
     unit = unit_of(instance)
     return {
         "app": app_of(unit), "name": without_app(unit), "instance": number_of(instance), "kind": None,

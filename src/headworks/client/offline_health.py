@@ -31,14 +31,14 @@ def health(home: Path, reason: str, part_id: str | None = None) -> dict[str, Any
     """The report, or only its component `part_id`. Raises Unavailable if no part of the platform is running."""
     units = offline.units(home, reason)["units"]
     boot = pid_of(home)
-    parts = [_processes(boot, reason), *_machine(home, boot), _units(units)]
-    whole = group("", "platform", parts, "")
-    shown = [_named(whole.parts, part_id)] if part_id else whole.parts
-    report = HealthReport(shown_name(home), time.time(), whole.state, whole.reason, counts=whole.counts, parts=shown)
+    parts = [_process_health(boot, reason), *_machine_health(home, boot), _unit_health(units)]
+    root = group("", "platform", parts, "")
+    shown = [_find_component(root.parts, part_id)] if part_id else root.parts
+    report = HealthReport(shown_name(home), time.time(), root.state, root.reason, counts=root.counts, parts=shown)
     return {**msgspec.to_builtins(report), "stale": reason}
 
 
-def _processes(boot: int | None, reason: str) -> HealthPart:
+def _process_health(boot: int | None, reason: str) -> HealthPart:
     boot_state = HealthState.OK if boot else HealthState.FAILED
     boot_reason = (
         "the boot process is running, and units keep running"
@@ -52,7 +52,7 @@ def _processes(boot: int | None, reason: str) -> HealthPart:
     return group("", PROCESSES, parts, "")
 
 
-def _machine(home: Path, boot: int | None) -> list[HealthPart]:
+def _machine_health(home: Path, boot: int | None) -> list[HealthPart]:
     reader = MachineReader([str(home), str(home / Layout.TOPICS), str(home / Layout.RUNTIME)])
     pids = [("boot", boot)] if boot else []
     readings = [reader.read((), pids)]
@@ -61,13 +61,13 @@ def _machine(home: Path, boot: int | None) -> list[HealthPart]:
     return machine_parts(ReadingHistory(readings))
 
 
-def _units(entries: list[dict[str, Any]]) -> HealthPart:
+def _unit_health(entries: list[dict[str, Any]]) -> HealthPart:
     running = sum(entry["pid"] is not None for entry in entries)
     reason = f"{running} of {len(entries)} running; health is unknown without the system process"
     return group("", UNITS, [part(UNITS, "all", HealthState.UNKNOWN, reason)], "")
 
 
-def _named(parts: list[HealthPart], name: str) -> HealthPart:
+def _find_component(parts: list[HealthPart], name: str) -> HealthPart:
     components = list(all_parts(parts))
     match = next((component for component in components if component.id == name), None)
     match = match or next((component for component in components if component.id.endswith(f"{SEPARATOR}{name}")), None)

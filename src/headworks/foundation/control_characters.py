@@ -13,10 +13,10 @@ _CONTROL = regex(
     r"|(?:\x1b[\]PX^_]|[\x90\x98\x9d-\x9f])[^\x07\x1b\x9c]*(?:\x07|\x1b\\|\x9c)"  # titles and other control strings
     r"|\x1b[ -/]*[0-~]?|[\x00-\x08\x0b-\x1f\x7f-\x9f\udc80-\udc9f]"
 )
-_DIRECTION = regex("[\u202a-\u202e\u2066-\u2069]")  # bidirectional formatting characters
-_BREAKS = regex("[\n\v\f\x1c-\x1e\x85\u2028\u2029]|\r(?!\n?$)")
-_SIGNS = regex(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\udc80-\udcff]")
-_NOT_IN_JSON = regex(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+_BIDI_CONTROLS = regex("[\u202a-\u202e\u2066-\u2069]")  # bidirectional formatting characters
+_LINE_BREAKS = regex("[\n\v\f\x1c-\x1e\x85\u2028\u2029]|\r(?!\n?$)")
+_UNPRINTABLE = regex(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\udc80-\udcff]")
+_ESCAPED_IN_JSON = regex(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
 
 def plain(text: str) -> str:
@@ -26,7 +26,7 @@ def plain(text: str) -> str:
 
 def without_controls(text: str) -> str:
     """Remove control sequences other than colours. The remainder can never form a new sequence."""
-    return _DIRECTION.sub("", _CONTROL.sub(lambda match: match[1] or "", text))
+    return _BIDI_CONTROLS.sub("", _CONTROL.sub(lambda match: match[1] or "", text))
 
 
 def last_state(line: str) -> str:
@@ -51,12 +51,12 @@ def terminal_line(line: str) -> str:
 
 def one_line(text: str) -> str:
     """Escape line breaks, so that program output, a file name or a record cannot forge a line of Headworks."""
-    return _BREAKS.sub(lambda match: repr(match[0])[1:-1], text)
+    return _LINE_BREAKS.sub(lambda match: repr(match[0])[1:-1], text)
 
 
 def spelled(text: str) -> str:
     """Escape control characters and undecodable bytes in the form `\\x1b`."""
-    return _SIGNS.sub(lambda match: f"\\x{ord(match[0]) & 0xFF:02x}", text)
+    return _UNPRINTABLE.sub(lambda match: f"\\x{ord(match[0]) & 0xFF:02x}", text)
 
 
 def json_text(value: object, indent: int | None = None) -> str:
@@ -66,4 +66,4 @@ def json_text(value: object, indent: int | None = None) -> str:
 
 def spelled_json(encoded: str) -> str:
     """Escape the control characters that remain in encoded JSON."""
-    return _NOT_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", encoded)
+    return _ESCAPED_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", encoded)

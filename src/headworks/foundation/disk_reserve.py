@@ -26,8 +26,8 @@ def missing(home: Path) -> dict[Path, int]:
     """The spares that the reserve lacks, with their sizes, smallest first."""
     directory = home / Layout.DISK_RESERVE
     present = os.listdir(directory) if directory.is_dir() else []
-    large = max(LARGE_BYTES_MIN, (disk_space(directory.parent).reserve_bytes - sum(SMALL_SPARES)) // LARGE_SPARES)
-    sizes = (*SMALL_SPARES, *[large] * LARGE_SPARES)
+    large_bytes = max(LARGE_BYTES_MIN, (disk_space(directory.parent).reserve_bytes - sum(SMALL_SPARES)) // LARGE_SPARES)
+    sizes = (*SMALL_SPARES, *[large_bytes] * LARGE_SPARES)
     return {directory / str(number): size for number, size in enumerate(sizes) if str(number) not in present}
 
 
@@ -61,15 +61,15 @@ def replace(path: Path, data: bytes, *, durable: bool, shared: bool = False) -> 
     try:
         files.replace(path, data, durable=durable, shared=shared)
     except OSError as error:
-        new = files.own_name(path)
-        if error.errno not in DISK_FULL or not take(new, len(data)):
+        temporary = files.own_name(path)
+        if error.errno not in DISK_FULL or not take(temporary, len(data)):
             raise
         try:
-            with new.open("r+b") as file:
+            with temporary.open("r+b") as file:
                 file.write(data)
                 file.truncate()
-            files.sync(new)
-            os.replace(new, path)
+            files.sync(temporary)
+            os.replace(temporary, path)
         finally:
-            files.remove(new)
+            files.remove(temporary)
         files.sync(path.parent)

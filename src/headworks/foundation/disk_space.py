@@ -11,8 +11,8 @@ import os
 from typing import NamedTuple
 
 MIB = 1 << 20
-RESERVE_SHARE, RESERVE_BYTES_MAX = 1 / 12, 16 * MIB  # the store needs no more on a larger disk
-LOW_SHARE, LOW_BYTES_MIN, LOW_BYTES_MAX = 0.05, 4 * MIB, 1024 * MIB
+RESERVE_FRACTION, RESERVE_BYTES_MAX = 1 / 12, 16 * MIB  # the store needs no more on a larger disk
+LOW_FRACTION, LOW_BYTES_MIN, LOW_BYTES_MAX = 0.05, 4 * MIB, 1024 * MIB
 CACHE_ABOVE_LOW = 2  # the multiple of the low mark that caches leave free
 FULL_BYTES = MIB  # with less free space, a disk counts as full
 DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
@@ -27,12 +27,12 @@ class DiskSpace(NamedTuple):
     @property
     def reserve_bytes(self) -> int:
         """The size of the reserve: 2 MiB of a 24 MiB disk, and 16 MiB from 192 MiB on."""
-        return min(int(self.total_bytes * RESERVE_SHARE), RESERVE_BYTES_MAX)
+        return min(int(self.total_bytes * RESERVE_FRACTION), RESERVE_BYTES_MAX)
 
     @property
     def low_bytes(self) -> int:
         """The free space below which the disk is about to fill: 5%, but between 4 MiB and 1 GiB."""
-        return min(max(int(self.total_bytes * LOW_SHARE), LOW_BYTES_MIN), LOW_BYTES_MAX, self.total_bytes // 4)
+        return min(max(int(self.total_bytes * LOW_FRACTION), LOW_BYTES_MIN), LOW_BYTES_MAX, self.total_bytes // 4)
 
     @property
     def is_low(self) -> bool:

@@ -7,10 +7,10 @@ import re
 DURATION_S_MAX = 100 * 365 * 86400.0
 CLOCK_UNSET_BEFORE = 1e9  # September 2001: a clock without a battery starts in 1970 or 2000
 _SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
-_IN_WORDS = re.compile(
+_LONG_UNIT = re.compile(
     r"(?<=\d) ?(?:(s)(?:ec(?:ond)?s?)?|(m)(?:in(?:ute)?s?)?|(h)(?:(?:ou)?rs?)?|(d)(?:ays?)?|(w)(?:eeks?)?)(?![a-z])"
 )
-_GAPS = re.compile(r"(?<![\d. ]) +| +(?![\d. ])")  # not within a number: `1 5m` is not 15 minutes
+_SPACES = re.compile(r"(?<![\d. ]) +| +(?![\d. ])")  # not within a number: `1 5m` is not 15 minutes
 _PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d|w)", re.ASCII)
 
 
@@ -18,15 +18,15 @@ def duration(text: str) -> float:
     """`100ms`, `5m`, `1h30m`, `7d` → seconds; also `1 hour 30 minutes`."""
     if text == "0":
         return 0.0
-    short = text
+    normalized = text
     if not _PART.fullmatch(text):  # most durations are a single number and unit
-        short = _IN_WORDS.sub(lambda unit: unit[unit.lastindex or 0], text)
-        short = _GAPS.sub("", short)
-    if _PART.sub("", short) or not short:
+        normalized = _LONG_UNIT.sub(lambda unit: unit[unit.lastindex or 0], text)
+        normalized = _SPACES.sub("", normalized)
+    if _PART.sub("", normalized) or not normalized:
         raise ValueError(
             f"`{text}` is not a duration: write a number with a unit (ms s m h d w), such as 100ms, 5m or 7d"
         )
-    seconds = sum(float(number) * _SECONDS[unit] for number, unit in _PART.findall(short))
+    seconds = sum(float(number) * _SECONDS[unit] for number, unit in _PART.findall(normalized))
     if seconds > DURATION_S_MAX:
         raise ValueError(f"`{text}` is longer than 100 years")
     return round(seconds, 6)
@@ -46,14 +46,14 @@ def span(seconds: float | None) -> str:
         return "-"
     if seconds < 1:
         return f"{max(0, round(seconds * 1000))} ms"
-    whole = int(seconds)
+    whole_seconds = int(seconds)
     for size, unit, minor_size, minor_unit in ((86400, "d", 3600, "h"), (3600, "h", 60, "min"), (60, "min", 1, "s")):
-        if whole >= size:
-            rest = whole % size // minor_size
-            return f"{whole // size} {unit}" + (f" {rest} {minor_unit}" if rest else "")
-    return f"{whole} s"
+        if whole_seconds >= size:
+            rest = whole_seconds % size // minor_size
+            return f"{whole_seconds // size} {unit}" + (f" {rest} {minor_unit}" if rest else "")
+    return f"{whole_seconds} s"
 
 
-def backoff_s(failures: int, first_s: float, most_s: float) -> float:
-    """The delay after consecutive failures: `first_s` after the first, then doubling up to `most_s`."""
-    return min(most_s, first_s * 2.0 ** min(max(0, failures - 1), 64))
+def backoff_s(failures: int, initial_s: float, max_s: float) -> float:
+    """The delay after consecutive failures: `initial_s` after the first, then doubling up to `max_s`."""
+    return min(max_s, initial_s * 2.0 ** min(max(0, failures - 1), 64))

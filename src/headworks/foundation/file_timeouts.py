@@ -36,21 +36,21 @@ def each_in_time(work: Callable[[A], T], items: Sequence[A], timeout_s: float) -
     while index < len(items):
         results: SimpleQueue[T | BaseException] = SimpleQueue()
         abandoned = threading.Event()
-        threading.Thread(target=_do_each, args=(work, items[index:], results, abandoned), daemon=True).start()
+        threading.Thread(target=_run_worker, args=(work, items[index:], results, abandoned), daemon=True).start()
         while index < len(items) and not abandoned.is_set():
             index += 1
             try:
                 result = results.get(timeout=timeout_s)
             except Empty:
                 abandoned.set()
-                result = _no_response(timeout_s)
+                result = _timeout_error(timeout_s)
             if isinstance(result, BaseException) and not isinstance(result, Error):
                 abandoned.set()
                 raise result
             yield result
 
 
-def _do_each(
+def _run_worker(
     work: Callable[[A], T], items: Sequence[A], results: SimpleQueue[T | BaseException], abandoned: threading.Event
 ) -> None:
     for item in items:
@@ -62,5 +62,5 @@ def _do_each(
             results.put(error)
 
 
-def _no_response(timeout_s: float) -> Unavailable:
+def _timeout_error(timeout_s: float) -> Unavailable:
     return Unavailable(f"cannot read a file or directory: timed out after {timeout_s:g} s")

@@ -27,13 +27,13 @@ def replace(path: Path, data: bytes, *, durable: bool, mode: int = 0o600, shared
 
     The new content survives a power cut only if `durable`. Pass `shared` if others may replace the file concurrently.
     """
-    with _writing(path, _fresh(path, shared), mode, durable) as file:
+    with _atomic_write(path, _temporary_path(path, shared), mode, durable) as file:
         file.write(data)
 
 
 def replacing(path: Path, *, durable: bool, mode: int = 0o600) -> AbstractContextManager[BinaryIO]:
     """A streaming `replace`, which takes effect when the block exits without an error."""
-    return _writing(path, f"{path}.new", mode, durable)
+    return _atomic_write(path, f"{path}.new", mode, durable)
 
 
 def creating(
@@ -45,37 +45,41 @@ def creating(
     """
     new = new or own_name(path)
     remove(new)
-    return _writing(path, new, mode, True, os.replace if overwrite else _rename_without_replacing)
+    return _atomic_write(path, new, mode, True, os.replace if overwrite else _rename_without_replacing)
 
 
 @contextmanager
-def _writing(
-    path: Path, new: str | Path, mode: int, durable: bool, put: Callable[[str | Path, Path], None] | None = None
+def _atomic_write(
+    path: Path,
+    temporary: str | Path,
+    mode: int,
+    durable: bool,
+    rename: Callable[[str | Path, Path], None] | None = None,
 ) -> Iterator[BinaryIO]:
-    """`put` renames the file in a shared directory, where an existing `new` is not ours and must not be opened."""
-    flags = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | (os.O_TRUNC if put is None else os.O_EXCL)
+    """`rename` is for a shared directory, where an existing `temporary` is not ours and must not be opened."""
+    flags = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | (os.O_TRUNC if rename is None else os.O_EXCL)
     try:
-        with open(os.open(new, flags, mode), "wb", BUFFER_BYTES) as file:
+        with open(os.open(temporary, flags, mode), "wb", BUFFER_BYTES) as file:
             yield file
             if durable:
                 file.flush()
                 os.fdatasync(file.fileno())
-        (put or os.replace)(new, path)
+        (rename or os.replace)(temporary, path)
     except BaseException:
-        remove(new)
+        remove(temporary)
         raise
     if durable:
         sync(path.parent)
 
 
-def _rename_without_replacing(new: str | Path, path: Path) -> None:
+def _rename_without_replacing(temporary: str | Path, path: Path) -> None:
     try:
-        os.link(new, path)
+        os.link(temporary, path)
     except OSError as error:  # also on a file system without hard links
         if isinstance(error, FileExistsError) or path.exists():
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path)) from None
-        os.replace(new, path)
-    remove(new)
+        os.replace(temporary, path)
+    remove(temporary)
 
 
 def link(path: str | Path, target: str, *, shared: bool = False) -> None:
@@ -83,13 +87,13 @@ def link(path: str | Path, target: str, *, shared: bool = False) -> None:
     try:
         os.symlink(target, path)
     except FileExistsError:
-        new = _fresh(path, shared)
-        remove(new)
-        os.symlink(target, new)
-        os.replace(new, path)
+        temporary = _temporary_path(path, shared)
+        remove(temporary)
+        os.symlink(target, temporary)
+        os.replace(temporary, path)
 
 
-def _fresh(path: str | Path, shared: bool) -> str | Path:
+def _temporary_path(path: str | Path, shared: bool) -> str | Path:
     if shared:
         return own_name(Path(path))
     fits = len(os.fsencode(os.path.basename(path))) + len(".new") <= NAME_BYTES_MAX  # false for the longest topic names

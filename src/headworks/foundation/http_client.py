@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 ANSWER_BYTES_MAX = 1 << 30
 HEAD_BYTES_MAX = LINE_BYTES_MAX = 1 << 16
 PART_BYTES = 1 << 18
-LOOK_S = 0.25  # idle time before the client checks on the platform; doubles after each check
+POLL_INTERVAL_S = 0.25  # idle time before the client checks on the platform; doubles after each check
 Done = TypeVar("Done")
 Fields = dict[bytes, bytes]  # header fields by lowercase name
 
@@ -73,9 +73,9 @@ def exchange(
     with suppress(ConnectionError):  # the platform may reject a large body before reading all of it
         unsent = memoryview(message)
         while unsent:
-            unsent = unsent[_patiently(partial(connection.send, unsent), connection, timeout_s, is_away) :]
+            unsent = unsent[_call_with_timeout(partial(connection.send, unsent), connection, timeout_s, is_away) :]
     try:
-        received += _patiently(partial(connection.recv, PART_BYTES), connection, timeout_s, is_away)
+        received += _call_with_timeout(partial(connection.recv, PART_BYTES), connection, timeout_s, is_away)
         connection.settimeout(timeout_s)
         while chunk := connection.recv(PART_BYTES):
             received += chunk
@@ -87,18 +87,18 @@ def exchange(
     return answer_of(bytes(received))
 
 
-def _patiently(
-    operation: Callable[[], Done], connection: socket.socket, timeout_s: float, is_away: Callable[[], bool]
+def _call_with_timeout(
+    operation: Callable[[], Done], connection: socket.socket, timeout_s: float, is_unavailable: Callable[[], bool]
 ) -> Done:
     """Retry a socket operation until the peer is ready or the timeout expires."""
-    interval_s, deadline, away = LOOK_S, time.monotonic() + timeout_s, False
+    interval_s, deadline, unavailable = POLL_INTERVAL_S, time.monotonic() + timeout_s, False
     while True:
         connection.settimeout(max(0.001, min(interval_s, deadline - time.monotonic())))
         try:
             return operation()
         except TimeoutError:
-            was_away, away = away, is_away()
-            if away or was_away:  # it may have only just recovered
+            was_unavailable, unavailable = unavailable, is_unavailable()
+            if unavailable or was_unavailable:  # it may have only just recovered
                 deadline = time.monotonic() + timeout_s
             elif time.monotonic() >= deadline:
                 raise
@@ -114,7 +114,7 @@ def answer_of(received: bytes) -> tuple[int, bytes]:
     body = file.read()
     length = fields.get(b"content-length", b"%d" % len(body))
     if not length.isdigit() or len(length) > 18 or len(body) < int(length):
-        raise _truncated()
+        raise _truncation_error()
     return status, body[: int(length)]
 
 
@@ -138,18 +138,18 @@ def read_head(file: IOBase) -> tuple[int, Fields]:
 
 
 def _next_head(file: IOBase) -> tuple[int, Fields]:
-    lines, left_bytes = [], HEAD_BYTES_MAX
-    while (line := file.readline(left_bytes)) not in (b"\r\n", b""):
+    lines, remaining_bytes = [], HEAD_BYTES_MAX
+    while (line := file.readline(remaining_bytes)) not in (b"\r\n", b""):
         lines.append(line)
-        left_bytes -= len(line)
+        remaining_bytes -= len(line)
     if not line or not lines or (status := status_of(lines[0])) is None:
-        raise _truncated()
+        raise _truncation_error()
     if len({line.partition(b":")[2].strip() for line in lines if line.lower().startswith(b"content-length:")}) > 1:
         raise Unavailable("cannot read the response: conflicting content lengths", hint="try again")
-    return status, _fields_of(lines[1:])
+    return status, _parse_fields(lines[1:])
 
 
-def _fields_of(lines: list[bytes]) -> Fields:
+def _parse_fields(lines: list[bytes]) -> Fields:
     fields = (line.partition(b":") for line in lines)
     return {name.lower(): value.strip() for name, _, value in fields}
 
@@ -164,12 +164,12 @@ async def receive_head(reader: StreamReader) -> tuple[int, Fields]:
 
 async def receive_fields(reader: StreamReader) -> Fields:
     """Read header fields up to an empty line or EOF. Raises ValueError if they are too long."""
-    lines, left_bytes = [], HEAD_BYTES_MAX
+    lines, remaining_bytes = [], HEAD_BYTES_MAX
     while (line := await reader.readline()).strip():
         lines.append(line)
-        if (left_bytes := left_bytes - len(line)) < 0:
+        if (remaining_bytes := remaining_bytes - len(line)) < 0:
             raise ValueError("the header fields are too long")
-    return _fields_of(lines)
+    return _parse_fields(lines)
 
 
 def is_chunked(fields: Fields) -> bool:
@@ -187,17 +187,17 @@ def read_chunks(file: BufferedIOBase, part_bytes_max: int = sys.maxsize) -> Iter
     while True:
         line = file.readline(LINE_BYTES_MAX)
         if not line.endswith(b"\n"):
-            raise _truncated()
+            raise _truncation_error()
         try:
             size_bytes = _chunk_size(line)
         except ValueError:
-            raise _truncated() from None
+            raise _truncation_error() from None
         if not size_bytes:
             return
         while size_bytes:
             part = file.read(part_bytes := min(size_bytes, part_bytes_max))
             if len(part) < part_bytes:
-                raise _truncated()
+                raise _truncation_error()
             size_bytes -= part_bytes
             if not size_bytes:
                 file.readline(LINE_BYTES_MAX)
@@ -222,5 +222,5 @@ def _chunk_size(line: bytes) -> int:
     return size_bytes
 
 
-def _truncated() -> Unavailable:
+def _truncation_error() -> Unavailable:
     return Unavailable("cannot read the response: the connection closed prematurely", hint="try again")

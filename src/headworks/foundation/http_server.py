@@ -23,7 +23,7 @@ from headworks.errors import Error, Unavailable
 KEEP_ALIVE_S = 30
 FIRST_REQUEST_S = 10.0  # a client that connects and sends nothing is disconnected
 HEAD_BYTES_MAX = 64 * 1024
-UNDER_WAY_S = 2.0  # grace period for in-flight requests at shutdown
+DRAIN_TIMEOUT_S = 2.0  # grace period for in-flight requests at shutdown
 
 
 def json_response(body: Any, status: int = 200) -> Response:
@@ -47,15 +47,15 @@ class HttpProtocol(H11Protocol):
         sock = transport.get_extra_info("socket")
         if sock is not None and sock.family != socket.AF_UNIX:  # asyncio does this only for sockets that it has bound
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._patience = self.loop.call_later(FIRST_REQUEST_S, self._abort_if_idle)
+        self._idle_timer = self.loop.call_later(FIRST_REQUEST_S, self._abort_if_idle)
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
-        self._patience.cancel()
+        self._idle_timer.cancel()
 
     def handle_websocket_upgrade(self, event: Any) -> None:
         super().handle_websocket_upgrade(event)
-        self._patience.cancel()
+        self._idle_timer.cancel()
 
     def _abort_if_idle(self) -> None:
         if self.cycle is None and self.transport.get_protocol() is self:
@@ -117,4 +117,4 @@ class HttpServer:
         for connection in list(self._state.connections):
             connection.shutdown()
         if self._state.tasks:
-            await asyncio.wait(set(self._state.tasks), timeout=UNDER_WAY_S)
+            await asyncio.wait(set(self._state.tasks), timeout=DRAIN_TIMEOUT_S)

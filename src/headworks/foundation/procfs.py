@@ -48,19 +48,19 @@ def mounts() -> list[Mount]:
 
 def mounts_in(table: bytes) -> list[Mount]:
     """Parse `mountinfo`. Paths are arbitrary bytes; the kernel escapes only space, tab, newline and backslash."""
-    return [_mount(os.fsdecode(line)) for line in table.split(b"\n") if line]
+    return [_parse_mount(os.fsdecode(line)) for line in table.split(b"\n") if line]
 
 
-def _mount(line: str) -> Mount:
+def _parse_mount(line: str) -> Mount:
     before, _, after = line.partition(" - ")
     id, parent, device, root, path, options, *_ = before.split(" ")
     kind, source, super_options = after.split(" ", 2)
     return Mount(
-        _plain(path),
+        _unescape(path),
         kind,
-        _plain(source),
+        _unescape(source),
         device,
-        _plain(root),
+        _unescape(root),
         frozenset(options.split(",")),
         frozenset(super_options.split(",")),
         id,
@@ -68,13 +68,13 @@ def _mount(line: str) -> Mount:
     )
 
 
-def _plain(text: str) -> str:
+def _unescape(text: str) -> str:
     return _ESCAPED.sub(lambda match: chr(int(match[1], 8)), text)
 
 
-def mount_of(path: str, known: list[Mount]) -> Mount | None:
+def mount_of(path: str, table: list[Mount]) -> Mount | None:
     """The mount that contains an absolute path: the latest of the longest matches that no other mount hides."""
-    matches = [mount for mount in known if f"{path.rstrip('/')}/".startswith(f"{mount.path.rstrip('/')}/")]
+    matches = [mount for mount in table if f"{path.rstrip('/')}/".startswith(f"{mount.path.rstrip('/')}/")]
     covered: set[str] = set()
     for mount in sorted(matches, key=lambda mount: len(mount.path)):
         siblings = (other.path for other in matches if other.parent == mount.parent and other.path != "/")

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-FIRST_SIGN_S_MAX = 10.0  # the longest delay before READY is first repeated
-SIGN_S_MAX = 20.0  # each heartbeat wakes this process and boot
-EARLY_S = 3.0  # the margin before the watchdog timeout, at most half of that timeout
+FIRST_HEARTBEAT_S_MAX = 10.0  # the longest delay before READY is first repeated
+HEARTBEAT_S_MAX = 20.0  # each heartbeat wakes this process and boot
+WATCHDOG_MARGIN_S = 3.0  # the margin before the watchdog timeout, at most half of that timeout
 
 
 class Notify:
@@ -24,8 +24,8 @@ class Notify:
         address = os.environ.pop("NOTIFY_SOCKET", "")
         self._address = "\0" + address[1:] if address.startswith("@") else address
         usec = os.environ.pop("WATCHDOG_USEC", "")
-        limit_s = int(usec) / 1e6 if usec.isdigit() else 0.0
-        self._every_s = min(SIGN_S_MAX, max(limit_s / 2, limit_s - EARLY_S))
+        timeout_s = int(usec) / 1e6 if usec.isdigit() else 0.0
+        self._interval_s = min(HEARTBEAT_S_MAX, max(timeout_s / 2, timeout_s - WATCHDOG_MARGIN_S))
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
 
     def send(self, text: str) -> None:
@@ -34,15 +34,17 @@ class Notify:
             with suppress(OSError):
                 self._socket.sendto(text.encode(), self._address)
 
-    def pulse(self, after: Callable[[float, Callable[[], None]], object], wait_s_max: float = FIRST_SIGN_S_MAX) -> None:
-        """Send a heartbeat now and periodically. `after(seconds, function)` schedules a call on the event loop.
+    def pulse(
+        self, call_later: Callable[[float, Callable[[], None]], object], wait_s_max: float = FIRST_HEARTBEAT_S_MAX
+    ) -> None:
+        """Send a heartbeat now and periodically. `call_later(seconds, function)` schedules a call on the event loop.
 
         Each heartbeat repeats READY, in case the receiver missed it.
         """
-        if self._every_s:
+        if self._interval_s:
             self.send("READY=1\nWATCHDOG=1")
-            after(min(wait_s_max, self._every_s), partial(self.pulse, after, SIGN_S_MAX))
+            call_later(min(wait_s_max, self._interval_s), partial(self.pulse, call_later, HEARTBEAT_S_MAX))
 
     def end(self) -> None:
         """Stop sending heartbeats."""
-        self._every_s = 0.0
+        self._interval_s = 0.0

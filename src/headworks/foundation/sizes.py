@@ -19,11 +19,11 @@ def size(count: float | None) -> str:
     return f"{count:.1f} TB"
 
 
-def percent(share: float) -> str:
+def percent(fraction: float) -> str:
     """0.963 → `96 %`. Never rounds up to 100 % or down to 0 %."""
-    if 0 < share < 0.01:
+    if 0 < fraction < 0.01:
         return "less than 1 %"
-    return f"{min(99, round(share * 100)) if share < 1 else round(share * 100)} %"
+    return f"{min(99, round(fraction * 100)) if fraction < 1 else round(fraction * 100)} %"
 
 
 def batches(items: Iterable[T], size_of: Callable[[T], int], bytes_max: int, count_max: int = 0) -> Iterator[list[T]]:
@@ -40,6 +40,6 @@ def batches(items: Iterable[T], size_of: Callable[[T], int], bytes_max: int, cou
         yield batch
 
 
-def many(count: int, word: str) -> str:
+def many(count: int, noun: str) -> str:
     """`1 unit`, `2 units`."""
-    return f"{count} {word}" + ("" if count == 1 else "s")
+    return f"{count} {noun}" + ("" if count == 1 else "s")

@@ -198,34 +198,36 @@ def _after_boot(last: Moment, sample: Sample) -> Moment:
     gap_s = sample.wall - elapsed - last.periods[-1].offset_s
     # The difference between a wrong clock and a correct one is not downtime.
     was_wrong = last.stale_until is not None or (sample.synchronised and not last.synchronised)
-    known = last.wall - (max(0.0, last.jump.by_s) if last.jump and last.settles_in_s else 0.0)
-    is_stale = sample.wall < known - JUMP_S_MIN
+    trusted_wall = last.wall - (max(0.0, last.jump.by_s) if last.jump and last.settles_in_s else 0.0)
+    is_stale = sample.wall < trusted_wall - JUMP_S_MIN
     return replace(
         last,
         periods=(*last.periods, Period(elapsed, elapsed, sample.wall - elapsed)),
         stable_since=elapsed,
         unconfirmed=int(gap_s > 0 and not was_wrong),
         jump=Jump(elapsed, gap_s, at_boot=True) if is_stale or gap_s > RECORD_EVERY_S + JUMP_S_MIN else None,
-        stale_until=max(known, last.stale_until or 0.0) if is_stale else last.stale_until,
+        stale_until=max(trusted_wall, last.stale_until or 0.0) if is_stale else last.stale_until,
     )
 
 
 def _with_downtime(now: Moment) -> Moment:
     """Count the downtime on which the clock at boot and the current clock agree."""
     before, since = now.periods[: -now.unconfirmed], now.periods[-now.unconfirmed :]
-    down_s = min(since[0].offset_s, since[-1].offset_s) - before[-1].offset_s if before else 0.0
-    if down_s <= 0:
+    downtime_s = min(since[0].offset_s, since[-1].offset_s) - before[-1].offset_s if before else 0.0
+    if downtime_s <= 0:
         return replace(now, unconfirmed=0)
-    moved = [Period(period.start + down_s, period.end + down_s, period.offset_s - down_s) for period in since]
-    previous = replace(before[-1], end=moved[0].start)
-    if abs(moved[0].offset_s - previous.offset_s) < STEP_S_MIN:  # an ordinary reboot leaves no trace
-        previous = replace(previous, end=moved.pop(0).end)
+    shifted = [
+        Period(period.start + downtime_s, period.end + downtime_s, period.offset_s - downtime_s) for period in since
+    ]
+    previous = replace(before[-1], end=shifted[0].start)
+    if abs(shifted[0].offset_s - previous.offset_s) < STEP_S_MIN:  # an ordinary reboot leaves no trace
+        previous = replace(previous, end=shifted.pop(0).end)
     return replace(
         now,
-        periods=(*before[:-1], previous, *moved),
-        stable_since=now.stable_since + down_s,
+        periods=(*before[:-1], previous, *shifted),
+        stable_since=now.stable_since + downtime_s,
         unconfirmed=0,
-        jump=now.jump and replace(now.jump, noticed=now.jump.noticed + down_s),
+        jump=now.jump and replace(now.jump, noticed=now.jump.noticed + downtime_s),
     )
 
 
@@ -310,7 +312,7 @@ def _history(content: bytes) -> object:
 
 def timeline_of(home: str | os.PathLike[str]) -> Timeline:
     """The timeline that all components of this process share."""
-    return _shared(os.fspath(home))
+    return _cached_timeline(os.fspath(home))
 
 
 def timeline_above(path: Path) -> Timeline:
@@ -319,4 +321,4 @@ def timeline_above(path: Path) -> Timeline:
 
 
 _boot_id = lru_cache(maxsize=1)(boot_id)  # a process without free file descriptors still needs the time
-_shared = lru_cache(maxsize=16)(Timeline)
+_cached_timeline = lru_cache(maxsize=16)(Timeline)

@@ -59,12 +59,14 @@ class _Pair:
                     problems for branch, problems in zip(reader, tried, strict=True) if _name(branch) == _name(writer)
                 ]
                 yield from (
-                    same[0] if same else [f"{_place(path)} may be {_name(writer)}, which is not in the reader's union"]
+                    same[0]
+                    if same
+                    else [f"{_describe_path(path)} may be {_name(writer)}, which is not in the reader's union"]
                 )
             return
         old, new = _kind(writer), _kind(reader)
         if old != new and new not in _WIDER.get(old, ()):
-            yield f"{_place(path)} is written as {_name(writer)} but read as {_name(reader)}"
+            yield f"{_describe_path(path)} is written as {_name(writer)} but read as {_name(reader)}"
         elif new in _RECORDS:
             yield from self._record(reader, writer, path)
         elif new == "array":
@@ -75,13 +77,13 @@ class _Pair:
             yield from _enum(reader, writer, path)
         elif new == old == "fixed" and (not _names_match(reader, writer) or reader["size"] != writer["size"]):
             old, new = (f"{_name(schema)} of {schema['size']} bytes" for schema in (writer, reader))
-            yield f"{_place(path)} is written as {old} but read as {new}"
+            yield f"{_describe_path(path)} is written as {old} but read as {new}"
         if _decimal(reader) and _decimal(writer) and _decimal(reader) != _decimal(writer):
-            yield f"{_place(path)} has a different precision or scale"
+            yield f"{_describe_path(path)} has a different precision or scale"
 
     def _record(self, reader: Mapping[str, Any], writer: Mapping[str, Any], path: str) -> Iterator[str]:
         if not _names_match(reader, writer):
-            yield f"{_place(path)} is written as {_name(writer)} but read as {_name(reader)}"
+            yield f"{_describe_path(path)} is written as {_name(writer)} but read as {_name(reader)}"
             return
         written = {field["name"]: field for field in writer["fields"]}
         for field in reader["fields"]:
@@ -95,11 +97,11 @@ class _Pair:
 
 def _enum(reader: Mapping[str, Any], writer: Mapping[str, Any], path: str) -> Iterator[str]:
     if not _names_match(reader, writer):
-        yield f"{_place(path)} is written as {_name(writer)} but read as {_name(reader)}"
+        yield f"{_describe_path(path)} is written as {_name(writer)} but read as {_name(reader)}"
     elif "default" not in reader and (
         missing := [symbol for symbol in writer["symbols"] if symbol not in reader["symbols"]]
     ):
-        yield f"{_place(path)} may be {', '.join(missing)}, which is not in the reader's enum"
+        yield f"{_describe_path(path)} may be {', '.join(missing)}, which is not in the reader's enum"
 
 
 def _names_match(reader: Mapping[str, Any], writer: Mapping[str, Any]) -> bool:
@@ -130,5 +132,5 @@ def _decimal(schema: Any) -> tuple[int, int] | None:
     return schema.get("precision", 0), schema.get("scale", 0)
 
 
-def _place(path: str) -> str:
+def _describe_path(path: str) -> str:
     return f"`{path}`" if path else "the record"

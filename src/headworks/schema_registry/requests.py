@@ -75,25 +75,27 @@ class Request:
                 id = stored.read(lambda registry: registry.by_guid(guid))
                 return [{"context": ".", "id": id}] if rest else self._read_id(stored, id, [])
             case ("schemas",):
-                return stored.read(self._everything)
+                return stored.read(self._list_schemas)
             case ("subjects",):
                 prefix = self._query.get("subjectPrefix", "")
-                return self._chosen(stored, lambda registry, removed: registry.names(prefix, removed=removed))
+                return self._list_filtered(stored, lambda registry, removed: registry.names(prefix, removed=removed))
             case "subjects", subject, "versions":
-                return self._chosen(stored, lambda registry, removed: registry.versions(subject, removed=removed))
+                return self._list_filtered(
+                    stored, lambda registry, removed: registry.versions(subject, removed=removed)
+                )
             case "subjects", subject, "versions", version, *rest if rest in ([], ["schema"], ["referencedby"]):
                 return stored.read(lambda registry: self._read_version(registry, subject, version, rest))
             case ("config",):
                 return {"compatibilityLevel": stored.read(lambda registry: registry.level())}
             case "config", subject:
-                own = not self._is("defaultToGlobal")
+                own = not self._flag("defaultToGlobal")
                 return {"compatibilityLevel": stored.read(lambda registry: registry.level(subject, own=own))}
         raise _unknown()
 
-    def _chosen(self, stored: StoredRegistry, query: Callable[[Registry, bool], list[T]]) -> list[T]:
+    def _list_filtered(self, stored: StoredRegistry, query: Callable[[Registry, bool], list[T]]) -> list[T]:
         """List subjects or versions. The second argument of `query` selects whether soft-deleted ones are included."""
-        if not self._is("deletedOnly"):
-            return self._page(stored.read(lambda registry: query(registry, self._is("deleted"))))
+        if not self._flag("deletedOnly"):
+            return self._page(stored.read(lambda registry: query(registry, self._flag("deleted"))))
 
         def removed(registry: Registry) -> list[T]:
             everything = query(registry, True)
@@ -116,12 +118,12 @@ class Request:
         except ValueError:
             raise Problem(404, f"HTTP 404 Not Found: `{name}` is not a number") from None
 
-    def _everything(self, registry: Registry) -> list[dict[str, Any]]:
+    def _list_schemas(self, registry: Registry) -> list[dict[str, Any]]:
         """All versions of all subjects, or the newest of each."""
-        removed, versions = self._is("deleted"), []
+        removed, versions = self._flag("deleted"), []
         for subject in registry.names(self._query.get("subjectPrefix", ""), removed=removed):
             numbers = registry.versions(subject, removed=removed)
-            chosen = numbers[-1:] if self._is("latestOnly") else numbers
+            chosen = numbers[-1:] if self._flag("latestOnly") else numbers
             versions += [registry.described(subject, number) for number in chosen]
         return self._page(versions)
 
@@ -137,7 +139,7 @@ class Request:
             return {**schema_fields(schema), "guid": guid}
         if rest == ["schema"]:
             return schema.content
-        uses = stored.read(lambda registry: registry.uses_of(id, removed=self._is("deleted")))
+        uses = stored.read(lambda registry: registry.uses_of(id, removed=self._flag("deleted")))
         if rest == ["subjects"]:
             return self._page(list(dict.fromkeys(subject for subject, _ in uses)))
         if rest == ["versions"]:
@@ -145,7 +147,7 @@ class Request:
         raise _unknown()
 
     def _read_version(self, registry: Registry, subject: str, version: str, rest: Sequence[str]) -> Any:
-        removed = self._is("deleted")
+        removed = self._flag("deleted")
         if rest == ["referencedby"]:
             return self._page(registry.users_of(subject, registry.number(subject, version), removed=removed))
         number = registry.number(subject, version, removed=removed)
@@ -153,7 +155,7 @@ class Request:
         return registry.by_id(description["id"]).content if rest else description
 
     def _find(self, registry: Registry, subject: str) -> Any:
-        removed = self._is("deleted")
+        removed = self._flag("deleted")
         registry.versions(subject, removed=removed)
         number = registry.find(subject, self._schema(registry), removed=removed)
         if number is None:
@@ -168,15 +170,15 @@ class Request:
             numbers = [registry.number(subject, version)] if version and (existing or version != "latest") else existing
             problems = registry.conflicts(subject, schema, numbers)
         except Problem as problem:
-            if problem.code != 42201 or not self._is("verbose"):
+            if problem.code != 42201 or not self._flag("verbose"):
                 raise
             problems = [problem.message]
-        return {"is_compatible": not problems, **({"messages": problems} if self._is("verbose") else {})}
+        return {"is_compatible": not problems, **({"messages": problems} if self._flag("verbose") else {})}
 
     # --- changes
 
     def _change(self) -> Callable[[Registry], Outcome]:
-        for_good = self._is("permanent")
+        for_good = self._flag("permanent")
         missing = MISSING.get(self._path[0], ()) if self._path else ()
         if unknown := next((name for name in missing if self._body.get(name)), None):
             raise Problem(42201, f"`{unknown}` is not supported by this registry; nothing was stored")
@@ -232,7 +234,7 @@ class Request:
         except (KeyError, TypeError, ValueError, AttributeError) as error:
             raise Problem(42201, "Invalid schema: a reference needs `name`, `subject` and `version`") from error
 
-    def _is(self, name: str) -> bool:
+    def _flag(self, name: str) -> bool:
         return self._query.get(name, "").lower() == "true"
 
 

@@ -31,11 +31,11 @@ class RegistryServer(ThreadingHTTPServer):
     daemon_threads = True
     request_queue_size = 128
 
-    def __init__(self, place: tuple[str, int], stored: StoredRegistry) -> None:
+    def __init__(self, address: tuple[str, int], stored: StoredRegistry) -> None:
         self.stored = stored
-        if ":" in place[0]:
+        if ":" in address[0]:
             self.address_family = socket.AF_INET6
-        super().__init__(place, Handler)
+        super().__init__(address, Handler)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Stay silent, since a client disconnecting is not an error."""
@@ -49,21 +49,21 @@ class Handler(BaseHTTPRequestHandler):
     timeout = IDLE_S
     disable_nagle_algorithm = True
 
-    def _do(self) -> None:
+    def _handle_request(self) -> None:
         try:
             address = urlsplit(self.path)
             path = [unquote(part) for part in address.path.split("/") if part]
             accepts = self.headers.get("Confluent-Accept-Unknown-Properties", "").lower() == "true"
             query = dict(parse_qsl(address.query))
             request = Request(self.command, path, query, self._body(), has_new_fields=accepts)
-            self._answer(200, request.answer(self.server.stored))
+            self._respond(200, request.answer(self.server.stored))
         except Problem as problem:
-            self._answer(int(str(problem.code)[:3]), {"error_code": problem.code, "message": problem.message})
+            self._respond(int(str(problem.code)[:3]), {"error_code": problem.code, "message": problem.message})
         except Error as error:
             log.warning("%s", error)
-            self._answer(500, {"error_code": 50001, "message": f"Error in the backend data store: {error}"})
+            self._respond(500, {"error_code": 50001, "message": f"Error in the backend data store: {error}"})
 
-    do_GET = do_POST = do_PUT = do_DELETE = _do
+    do_GET = do_POST = do_PUT = do_DELETE = _handle_request
 
     def _read_body(self) -> bytes:
         too_large = Problem(413, f"The request body exceeds {BODY_BYTES_MAX} bytes")
@@ -104,7 +104,7 @@ class Handler(BaseHTTPRequestHandler):
             raise Problem(400, "The request is not a JSON object")
         return parsed
 
-    def _answer(self, status: int, body: Any) -> None:
+    def _respond(self, status: int, body: Any) -> None:
         data = json.dumps(body, ensure_ascii=False).encode("utf-8", "surrogatepass")
         self.send_response(status)
         self.send_header("Content-Type", TYPE)

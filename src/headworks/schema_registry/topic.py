@@ -19,9 +19,9 @@ from headworks.streams.client.interface import END, KafkaClient, Transactions
 
 TOPIC = "_schemas"
 WRITER = "headworks.schema-registry"
-AGAIN_S = 0.2
+RETRY_DELAY_S = 0.2
 WAIT_MS = 1000
-LOOK_S = 0.01
+POLL_INTERVAL_S = 0.01
 UNKNOWN_ERROR = "kafka_-1"  # Apache Kafka may return this for a commit that races with being fenced
 
 
@@ -30,7 +30,7 @@ class StoredRegistry:
 
     def __init__(self, client: KafkaClient, topic: str = TOPIC) -> None:
         self._client, self._topic = client, topic
-        self._place = (topic, 0)
+        self._partition = (topic, 0)
         self._registry, self._next = Registry(), 0
         self._writing: KafkaClient | None = None
         self._writer: Transactions | None = None
@@ -56,18 +56,18 @@ class StoredRegistry:
         with self._lock:
             self._client.persist(self._catch_up)
 
-    def read(self, question: Callable[[Registry], Any]) -> Any:
+    def read(self, query: Callable[[Registry], Any]) -> Any:
         """Catch up and run a query. While the broker is unavailable, the last known state is used."""
         with self._lock:
             try:
                 self._catch_up()
             except Unavailable:
                 pass
-            return question(self._registry)
+            return query(self._registry)
 
-    def read_known(self, question: Callable[[Registry], Any]) -> Any:
+    def read_known(self, query: Callable[[Registry], Any]) -> Any:
         """Run a query without catching up. Only for immutable data."""
-        return question(self._registry)
+        return query(self._registry)
 
     def write(self, change: Callable[[Registry], Outcome]) -> Any:
         """Apply `change` and return its result. It may be called again if another registry writes first."""
@@ -77,11 +77,11 @@ class StoredRegistry:
                 try:
                     return self._try_to_write(change)
                 except Error as error:  # fenced, or the broker has expired the ID or is unavailable
-                    self._give_up()
+                    self._close_writer()
                     is_unavailable = isinstance(error, Unavailable) and error.code != UNKNOWN_ERROR
                     if is_unavailable or time.monotonic() > deadline:  # the client's retry reveals the outcome
                         raise
-                time.sleep(random.uniform(0, AGAIN_S))  # jitter, so that one competing registry wins
+                time.sleep(random.uniform(0, RETRY_DELAY_S))  # jitter, so that one competing registry wins
 
     def _try_to_write(self, change: Callable[[Registry], Outcome]) -> Any:
         writer = self._writer or self._take_over()
@@ -96,15 +96,15 @@ class StoredRegistry:
     def close(self) -> None:
         """Close the writer's connection."""
         with self._lock:
-            self._give_up()
+            self._close_writer()
 
     def _take_over(self) -> Transactions:
-        self._give_up()
+        self._close_writer()
         self._writing = self._client.another(self._client.patience_s)
         self._writer = self._writing.transactions(WRITER)
         return self._writer
 
-    def _give_up(self) -> None:
+    def _close_writer(self) -> None:
         if self._writing is not None:
             self._writing.close()
         self._writing = self._writer = None
@@ -112,17 +112,17 @@ class StoredRegistry:
     def _catch_up(self, at_least: int = 0) -> None:
         """Read the new records, waiting until offset `at_least`, which a cluster may expose after a short delay."""
         deadline = time.monotonic() + self._client.patience_s
-        self._read_on()
+        self._read_to_end()
         while self._next < at_least:
             if time.monotonic() > deadline:
                 raise Unavailable(f"cannot read back the records written to {self._topic}")
-            time.sleep(LOOK_S)
-            self._read_on()
+            time.sleep(POLL_INTERVAL_S)
+            self._read_to_end()
 
-    def _read_on(self) -> None:
-        end = self._client.offsets([self._place], END)[self._place]
+    def _read_to_end(self) -> None:
+        end = self._client.offsets([self._partition], END)[self._partition]
         while self._next < end:
-            batches = list(self._client.fetch({self._place: self._next}, WAIT_MS))
+            batches = list(self._client.fetch({self._partition: self._next}, WAIT_MS))
             for batch in batches:
                 for record in batch.records:
                     if record.offset >= self._next:  # batches are fetched whole

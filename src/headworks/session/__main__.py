@@ -30,8 +30,8 @@ from headworks.session.scheduler import Scheduler
 from headworks.session.state import SessionRequest, SessionState
 from headworks.session.system_api import SystemClient
 
-REFRESH_S = 60.0
-LAST_S = 0.5  # time allowed for withdrawing published values on exit
+REFRESH_INTERVAL_S = 60.0
+UNPUBLISH_TIMEOUT_S = 0.5  # time allowed for withdrawing published values on exit
 
 
 class Session:
@@ -49,12 +49,12 @@ class Session:
         self.builtins.found, self.builtins.seen = self.scheduler.resolve, self.scheduler.start_position
         self.builtins.planned = self.scheduler.planned
         self.builtins.publish = self.publish
-        self.executor.on_output, self.executor.over = self.frontend.send_output, self.frontend.send_result
-        self.frontend.ask, self.frontend.cancel, self.frontend.names = self.ask, self.executor.cancel, self.names
+        self.executor.on_output, self.executor.on_finished = self.frontend.send_output, self.frontend.send_result
+        self.frontend.submit, self.frontend.cancel, self.frontend.names = self.submit, self.executor.cancel, self.names
 
-    def ask(self, id: str, text: str) -> SessionRequest:
+    def submit(self, id: str, text: str) -> SessionRequest:
         """Queue a line typed by the user."""
-        return self.executor.ask(SessionRequest(id, text, "front", self.state.now_s()))
+        return self.executor.submit(SessionRequest(id, text, "front", self.state.now_s()))
 
     async def names(self) -> Message:
         """The candidates for tab completion."""
@@ -79,7 +79,7 @@ class Session:
         if value is None:
             await self.api.call("DELETE", "/v1/values", name=full_name)
         else:
-            await self.api.call("PUT", "/v1/values", {full_name: _scalar(value)})
+            await self.api.call("PUT", "/v1/values", {full_name: _parse_scalar(value)})
 
     async def refresh(self) -> None:
         """Periodically rewrite the state and republish the values, which the platform may have lost."""
@@ -89,7 +89,7 @@ class Session:
                 if variable["published"]:
                     with suppress(Error):
                         await self.publish(name, str(variable["value"]))
-            await asyncio.sleep(REFRESH_S)
+            await asyncio.sleep(REFRESH_INTERVAL_S)
 
     async def end(self, reason: str) -> None:
         """End the session, removing its timers, triggers and published values."""
@@ -99,13 +99,13 @@ class Session:
         files.remove(self.folder / "sock")
         files.replace(self.folder / "ended", f"{reason}\n".encode(), durable=False)
         with suppress(Error, TimeoutError):
-            async with asyncio.timeout(LAST_S):
+            async with asyncio.timeout(UNPUBLISH_TIMEOUT_S):
                 for name in published:
                     await self.publish(name, None)
         self.state.close()
 
 
-def _scalar(text: str) -> float | int | str:
+def _parse_scalar(text: str) -> float | int | str:
     for kind in (int, float):
         with suppress(ValueError):
             return kind(text)
@@ -120,13 +120,13 @@ async def main(home: Path, id: str, pid: int, start_ticks: int) -> None:
     )
     session.frontend.watch(pid, start_ticks)
     server = await session.frontend.listen(session.folder / "sock")
-    work = (
+    coroutines = (
         session.executor.run(), session.scheduler.run_timers(), session.scheduler.follow_events(),
         session.scheduler.run_triggers(), session.refresh(),
     )  # fmt: skip
-    tasks: list[asyncio.Future[Any]] = [asyncio.ensure_future(coroutine) for coroutine in work]
+    tasks: list[asyncio.Future[Any]] = [asyncio.ensure_future(coroutine) for coroutine in coroutines]
     import_commands()
-    await asyncio.wait({session.frontend.gone, *tasks}, return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.wait({session.frontend.ended, *tasks}, return_when=asyncio.FIRST_COMPLETED)
     server.close()
     for task in tasks:
         task.cancel()
@@ -135,7 +135,7 @@ async def main(home: Path, id: str, pid: int, start_ticks: int) -> None:
         if isinstance(error, Exception):  # a component crashed; the front end restarts the session
             log_error(error)
             sys.exit(1)
-    await session.end(session.frontend.gone.result())
+    await session.end(session.frontend.ended.result())
 
 
 if __name__ == "__main__":

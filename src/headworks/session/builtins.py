@@ -48,34 +48,35 @@ class Builtins:
 
     def __init__(self, state: SessionState, clock: Clock) -> None:
         self._state, self._clock = state, clock
-        self._own: dict[str, Callable[[list[str]], str]] = {
-            "help": lambda words: HELP, "plans": self._plans, "timers": self._plans, "triggers": self._plans,
-            "drop": self._drop, "vars": self._vars, "archive": self._archive,
+        self._handlers: dict[str, Callable[[list[str]], str]] = {
+            "help": lambda args: HELP, "plans": self._list_plans, "timers": self._list_plans,
+            "triggers": self._list_plans,
+            "drop": self._drop, "vars": self._list_variables, "archive": self._archive,
             "restore": self._restore,
         }  # fmt: skip
 
     @property
     def names(self) -> list[str]:
         """The names of all built-in commands."""
-        return [*self._own, "unset", "every", "in", "at", "on", "publish", "exit"]
+        return [*self._handlers, "unset", "every", "in", "at", "on", "publish", "exit"]
 
-    def knows(self, text: str) -> bool:
+    def is_builtin(self, text: str) -> bool:
         """Whether the line invokes a built-in command."""
-        return text.partition(" ")[0] in {*self._own, "unset"}
+        return text.partition(" ")[0] in {*self._handlers, "unset"}
 
     async def do(self, line: Line) -> str:
         """Execute a line and return its output."""
         if isinstance(line, Do):
-            word, *rest = line.text.split()
-            if word == "unset":
+            command, *rest = line.text.split()
+            if command == "unset":
                 await self._unset(rest)
-            output = "" if word == "unset" else self._own[word](rest)
+            output = "" if command == "unset" else self._handlers[command](rest)
         else:
-            output = await (self._assign(line) if isinstance(line, Assign) else self._plan(line))
+            output = await (self._assign(line) if isinstance(line, Assign) else self._schedule(line))
         self.planned()
         return output
 
-    async def _plan(self, line: Plan | Watch) -> str:
+    async def _schedule(self, line: Plan | Watch) -> str:
         if len(self._state.timers) + len(self._state.triggers) >= PLANS_MAX:
             raise Refused(
                 f"cannot create more than {PLANS_MAX} timers and triggers",
@@ -104,15 +105,15 @@ class Builtins:
         await self.publish(line.name, value)
         return f"published; all users can read it with: values get sessions/{self._state.folder.name}/{line.name}\n"
 
-    def _plans(self, words: list[str]) -> str:
+    def _list_plans(self, args: list[str]) -> str:
         plans = [*self._state.timers.values(), *self._state.triggers.values()]
         lines = [f"{plan.id:4} {plan.when}: {plan.do}  ({plan.fired} times)\n" for plan in plans]
         return "".join(lines) or "no timers or triggers\n"
 
-    def _drop(self, words: list[str]) -> str:
-        if not words:
+    def _drop(self, args: list[str]) -> str:
+        if not args:
             raise Refused("cannot drop: no ID given", hint="enter `plans` to list timers and triggers")
-        for id in words:
+        for id in args:
             if id in self._state.timers:
                 self._state.put_timer(id, None)
             elif id in self._state.triggers:
@@ -123,31 +124,31 @@ class Builtins:
                 )
         return ""
 
-    def _vars(self, words: list[str]) -> str:
+    def _list_variables(self, args: list[str]) -> str:
         lines = [
             f"{name} = {variable['value']}{'  (published)' if variable['published'] else ''}\n"
             for name, variable in sorted(self._state.variables.items())
         ]
         return "".join(lines) or "no variables\n"
 
-    async def _unset(self, words: list[str]) -> None:
-        for name in words:
+    async def _unset(self, args: list[str]) -> None:
+        for name in args:
             if name not in self._state.variables:
                 raise NotFound(f"cannot unset {name}: it is not set", hint="enter `vars` to list variables")
             if self._state.variables[name]["published"]:
                 await self.publish(name, None)
             self._state.drop_variable(name)
 
-    def _archive(self, words: list[str]) -> str:
+    def _archive(self, args: list[str]) -> str:
         name = f"{int(self._state.now_s() * 1000)}"
         count = self._state.archive(self._state.archives / name)
         return f"archived {count} records; restore them with `restore {name}`\n"
 
-    def _restore(self, words: list[str]) -> str:
-        if len(words) != 1 or "/" in words[0] or words[0].startswith("."):
+    def _restore(self, args: list[str]) -> str:
+        if len(args) != 1 or "/" in args[0] or args[0].startswith("."):
             archives = sorted(path.name for path in self._state.archives.glob("*"))
             raise Refused(
                 "cannot restore: an archive name is required",
                 hint=f"available archives: {', '.join(archives) or 'none'}",
             )
-        return f"restored {self._state.restore(self._state.archives / words[0])} records\n"
+        return f"restored {self._state.restore(self._state.archives / args[0])} records\n"

@@ -29,9 +29,9 @@ from headworks.host.process_exit import wait_for_exit
 READ_BYTES = 1 << 16
 LOCK_FD = 63  # boot's run lock, held while any process of the run is alive
 FILES_MAX = 65_536
-TERM_S = 0.3  # grace period for a command that has timed out
-EARLY_S = 0.3  # a cancellation this early is repeated, because a forking shell can miss the signal
-NOT_HERE = {  # commands that need a terminal, or would wait for this session to end
+KILL_GRACE_S = 0.3  # grace period for a command that has timed out
+CANCEL_REPEAT_S = 0.3  # a cancellation this early is repeated, because a forking shell can miss the signal
+UNSUPPORTED_COMMANDS = {  # commands that need a terminal, or would wait for this session to end
     "session": "sessions cannot be nested",
     "top": "it needs its own terminal; use `every 2s: ps`",
     "up": "run it from your shell",
@@ -61,23 +61,23 @@ class Command:
     """A running command."""
 
     def __init__(self, text: str, context: CommandContext, extra: Mapping[str, str], on_output: OnOutput) -> None:
-        words = None if text.startswith("!") else _builtins(text)
+        argv = None if text.startswith("!") else _parse_argv(text)
         self._on_output = on_output
         self._pipes: dict[int, tuple[str, codecs.IncrementalDecoder]] = {}
-        self._began_at, self._once_more = time.monotonic(), list[asyncio.TimerHandle]()
+        self._started_at, self._cancel_timers = time.monotonic(), list[asyncio.TimerHandle]()
         pipes = {name: os.pipe() for name in ("out", "err")}
         old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})  # the child unblocks it when ready
         self.pid = os.fork()
         if self.pid == 0:
-            _run_child(text, words, context, {**context.environment(), **extra}, (pipes["out"][1], pipes["err"][1]))
+            _run_child(text, argv, context, {**context.environment(), **extra}, (pipes["out"][1], pipes["err"][1]))
         signal.pthread_sigmask(signal.SIG_SETMASK, old_mask)
         with suppress(OSError):
             os.setpgid(self.pid, self.pid)  # set in both processes to avoid a race
-        for name, (read, write) in pipes.items():
-            os.close(write)
-            os.set_blocking(read, False)
-            self._pipes[read] = (name, codecs.getincrementaldecoder("utf-8")("replace"))
-            asyncio.get_running_loop().add_reader(read, self._read, read)
+        for name, (read_fd, write_fd) in pipes.items():
+            os.close(write_fd)
+            os.set_blocking(read_fd, False)
+            self._pipes[read_fd] = (name, codecs.getincrementaldecoder("utf-8")("replace"))
+            asyncio.get_running_loop().add_reader(read_fd, self._read, read_fd)
 
     def _read(self, descriptor: int) -> bool:
         """Read the available output. Returns False if there is none."""
@@ -101,15 +101,15 @@ class Command:
 
     async def wait(self, timeout_s: float | None) -> int | None:
         """Wait for the command and return its exit status, or None if it timed out."""
-        ended = asyncio.create_task(wait_for_exit(self.pid))
+        exited = asyncio.create_task(wait_for_exit(self.pid))
         try:
-            timed_out = not (await asyncio.wait([ended], timeout=timeout_s))[0]
+            timed_out = not (await asyncio.wait([exited], timeout=timeout_s))[0]
             if timed_out:
                 self.cancel()
-                await asyncio.wait([ended], timeout=TERM_S)
+                await asyncio.wait([exited], timeout=KILL_GRACE_S)
         finally:
-            ended.cancel()
-            for timer in self._once_more:
+            exited.cancel()
+            for timer in self._cancel_timers:
                 timer.cancel()
             self._kill(signal.SIGKILL)  # also kills leftover children
             _, status = os.waitpid(self.pid, 0)
@@ -123,30 +123,30 @@ class Command:
     def cancel(self) -> None:
         """Send SIGINT, like Ctrl-C."""
         self._kill(signal.SIGINT)
-        if time.monotonic() - self._began_at < EARLY_S:
-            timer = asyncio.get_running_loop().call_later(EARLY_S, self._kill, signal.SIGINT)
-            self._once_more.append(timer)
+        if time.monotonic() - self._started_at < CANCEL_REPEAT_S:
+            timer = asyncio.get_running_loop().call_later(CANCEL_REPEAT_S, self._kill, signal.SIGINT)
+            self._cancel_timers.append(timer)
 
-    def _kill(self, number: signal.Signals) -> None:
+    def _kill(self, signum: signal.Signals) -> None:
         with suppress(ProcessLookupError, PermissionError):
-            os.killpg(self.pid, number)
+            os.killpg(self.pid, signum)
 
 
-def _builtins(text: str) -> list[str]:
+def _parse_argv(text: str) -> list[str]:
     try:
-        words = shlex.split(text)
+        argv = shlex.split(text)
     except ValueError as error:
         raise Refused(f"cannot parse the command: {error}", hint="check for a missing quotation mark") from None
-    words = words[1:] if words[:1] in (["hw"], ["headworks"]) else words
-    if not words:
+    argv = argv[1:] if argv[:1] in (["hw"], ["headworks"]) else argv
+    if not argv:
         raise Refused("cannot run: no command given", hint="enter `help` to list commands")
-    if words[0] in NOT_HERE:
-        raise Refused(f"cannot run `{words[0]}` in a session: {NOT_HERE[words[0]]}")
-    return words
+    if argv[0] in UNSUPPORTED_COMMANDS:
+        raise Refused(f"cannot run `{argv[0]}` in a session: {UNSUPPORTED_COMMANDS[argv[0]]}")
+    return argv
 
 
 def _run_child(
-    text: str, words: list[str] | None, context: CommandContext, env: dict[str, str], outputs: tuple[int, int]
+    text: str, argv: list[str] | None, context: CommandContext, env: dict[str, str], outputs: tuple[int, int]
 ) -> NoReturn:
     """Run the command in the forked child, and exit."""
     code = 1
@@ -154,9 +154,9 @@ def _run_child(
         gc.disable()
         os.setpgid(0, 0)
         signal.set_wakeup_fd(-1)
-        for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGPIPE, signal.SIGCHLD):
-            signal.signal(number, signal.SIG_DFL)
-        signal.signal(signal.SIGINT, signal.default_int_handler if words else signal.SIG_DFL)
+        for signum in (signal.SIGTERM, signal.SIGHUP, signal.SIGPIPE, signal.SIGCHLD):
+            signal.signal(signum, signal.SIG_DFL)
+        signal.signal(signal.SIGINT, signal.default_int_handler if argv else signal.SIG_DFL)
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         os.dup2(outputs[0], 1)
         os.dup2(outputs[1], 2)
@@ -166,11 +166,11 @@ def _run_child(
         with suppress(OSError):
             os.chdir(context.folder)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
-        if words is None:
+        if argv is None:
             os.execve("/bin/sh", ["sh", "-c", text[1:].strip()], os.environ)
         from headworks.cli.main import main
 
-        code = main(words)
+        code = main(argv)
         sys.stdout.flush()
         sys.stderr.flush()
     except KeyboardInterrupt:

@@ -35,9 +35,9 @@ from headworks.session.command import CommandContext
 from headworks.session.state import SessionRequest
 
 LINE_BYTES_MAX = 1 << 20
-RETURN_S = 1.0  # time allowed for reconnecting
-FIRST_S = 60.0  # time allowed for the first connection
-BYE_S = 0.2
+RECONNECT_TIMEOUT_S = 1.0  # time allowed for reconnecting
+CONNECT_TIMEOUT_S = 60.0  # time allowed for the first connection
+CLOSE_TIMEOUT_S = 0.2
 UNREAD_BYTES_MAX = 8 << 20  # further output is dropped while this much is unread
 
 Message = dict[str, Any]
@@ -47,25 +47,27 @@ class Frontend:
     """The session's end of the socket."""
 
     def __init__(self, context: CommandContext, token: str) -> None:
-        self.gone: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self.ask: Callable[[str, str], SessionRequest]
+        self.ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self.submit: Callable[[str, str], SessionRequest]
         self.cancel: Callable[[], None]
         self.names: Callable[[], Awaitable[Message]]
-        self._place, self._token = context, token
+        self._context, self._token = context, token
         self._writer: asyncio.StreamWriter | None = None
-        self._served: set[asyncio.Task[Any]] = set()
-        self._leaving = asyncio.get_running_loop().call_later(FIRST_S, self.announce_end, "no client connected")
-        self._watching: asyncio.Task[None] | None = None
+        self._client_tasks: set[asyncio.Task[Any]] = set()
+        self._end_timer = asyncio.get_running_loop().call_later(
+            CONNECT_TIMEOUT_S, self.announce_end, "no client connected"
+        )
+        self._watch_task: asyncio.Task[None] | None = None
 
     def watch(self, pid: int, start_ticks: int) -> None:
         """End the session when this process exits."""
-        self._watching = asyncio.create_task(wait_for_exit(pid, start_ticks))
-        self._watching.add_done_callback(lambda _: self.announce_end("the terminal was closed"))
+        self._watch_task = asyncio.create_task(wait_for_exit(pid, start_ticks))
+        self._watch_task.add_done_callback(lambda _: self.announce_end("the terminal was closed"))
 
     def announce_end(self, reason: str) -> None:
         """Request the end of the session. The first reason wins."""
-        if not self.gone.done():
-            self.gone.set_result(reason)
+        if not self.ended.done():
+            self.ended.set_result(reason)
 
     async def listen(self, path: Path) -> asyncio.Server:
         """Accept connections from the front end."""
@@ -73,40 +75,40 @@ class Frontend:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if task := asyncio.current_task():
-            self._served.add(task)
-            task.add_done_callback(self._served.discard)
+            self._client_tasks.add(task)
+            task.add_done_callback(self._client_tasks.discard)
         try:
             hello = json.loads(await reader.readline() or b"{}")
             if not hmac.compare_digest(str(hello.get("token")), self._token):
                 writer.write(b'{"bye": "cannot let you in: this is the session of another terminal"}\n')
                 return
-            self._greet(hello, writer)
+            self._accept_client(hello, writer)
             while line := await reader.readline():
-                await self._receive(json.loads(line))
+                await self._handle_message(json.loads(line))
         except (ValueError, OSError, AttributeError):
             pass  # malformed message or lost connection
         finally:
             if self._writer is writer:
                 self._writer = None
-                self._leaving = asyncio.get_running_loop().call_later(
-                    RETURN_S, self.announce_end, "the terminal disconnected"
+                self._end_timer = asyncio.get_running_loop().call_later(
+                    RECONNECT_TIMEOUT_S, self.announce_end, "the terminal disconnected"
                 )
             writer.close()
 
-    def _greet(self, hello: Message, writer: asyncio.StreamWriter) -> None:
-        self._leaving.cancel()
+    def _accept_client(self, hello: Message, writer: asyncio.StreamWriter) -> None:
+        self._end_timer.cancel()
         if self._writer is not None:
             self._writer.close()
         self._writer = writer
-        self._place.folder = str(hello.get("folder") or "/")
-        self._place.columns, self._place.colour = int(hello.get("columns") or 0), bool(hello.get("colour"))
+        self._context.folder = str(hello.get("folder") or "/")
+        self._context.columns, self._context.colour = int(hello.get("columns") or 0), bool(hello.get("colour"))
         self.send({"hello": True})
 
-    async def _receive(self, message: Message) -> None:
+    async def _handle_message(self, message: Message) -> None:
         if "do" in message:
             id = str(message["id"])
             try:
-                request = self.ask(id, str(message["do"]))
+                request = self.submit(id, str(message["do"]))
             except Error as error:
                 self.send({"of": id, "by": "front", "over": error.exit_code, "result": str(error)})
             else:
@@ -138,8 +140,8 @@ class Frontend:
         self.send({"bye": reason})
         if (writer := self._writer) is not None:
             with suppress(TimeoutError, OSError):
-                async with asyncio.timeout(BYE_S):
+                async with asyncio.timeout(CLOSE_TIMEOUT_S):
                     await writer.drain()
             writer.close()
-        if self._served:
-            await asyncio.wait(self._served, timeout=BYE_S)
+        if self._client_tasks:
+            await asyncio.wait(self._client_tasks, timeout=CLOSE_TIMEOUT_S)

@@ -30,12 +30,12 @@ from headworks.schedules.calendar import time_of_day
 from headworks.schedules.zones import DAY_S
 
 STATES = ("started", "ready", "degraded", "recovered", "stopping", "stopped", "done", "failed", "ended")
-EVERY_S_MIN = 0.1
+INTERVAL_S_MIN = 0.1
 LINE_CHARS_MAX = 4000
 _COLON = re.compile(r":(?:\s+|$)")
-_COLON_OF_LOG = re.compile(r"(?<=/):(?:\s+|$)")  # a pattern may contain colons
-_ASSIGNED = re.compile(r"(?:set\s+)?([A-Za-z_]\w{0,62})\s*=(?!=)\s*(.*)", re.ASCII | re.DOTALL)
-_PUBLISHED = re.compile(r"publish\s+([A-Za-z_]\w{0,62})(?:\s*=\s*(.*))?", re.ASCII | re.DOTALL)
+_COLON_AFTER_PATTERN = re.compile(r"(?<=/):(?:\s+|$)")  # a pattern may contain colons
+_ASSIGNMENT = re.compile(r"(?:set\s+)?([A-Za-z_]\w{0,62})\s*=(?!=)\s*(.*)", re.ASCII | re.DOTALL)
+_PUBLISH = re.compile(r"publish\s+([A-Za-z_]\w{0,62})(?:\s*=\s*(.*))?", re.ASCII | re.DOTALL)
 _VARIABLE = re.compile(r"\$(?:(\$)|\{(\w+)\}|([A-Za-z_]\w*))", re.ASCII)
 
 
@@ -81,9 +81,9 @@ def parse(text: str) -> Line:
     text = text.strip()
     if len(text) > LINE_CHARS_MAX:
         raise Refused(f"cannot accept a line longer than {LINE_CHARS_MAX} characters")
-    first = text.partition(" ")[0]
-    if first in _PLANS:
-        match = (_COLON_OF_LOG if text.startswith("on log ") else _COLON).search(text)
+    keyword = text.partition(" ")[0]
+    if keyword in _PLAN_PARSERS:
+        match = (_COLON_AFTER_PATTERN if text.startswith("on log ") else _COLON).search(text)
         when, rest = (text[: match.start()], text[match.end() :].strip()) if match else (text, "")
         if not rest:
             raise Refused(
@@ -91,46 +91,46 @@ def parse(text: str) -> Line:
             )
         if parse(rest).__class__ in (Plan, Watch):
             raise Refused("cannot nest timers or triggers: the colon must be followed by a command")
-        return _PLANS[first](" ".join(when.split()), rest)
-    if first == "publish" and (match := _PUBLISHED.fullmatch(text)):
+        return _PLAN_PARSERS[keyword](" ".join(when.split()), rest)
+    if keyword == "publish" and (match := _PUBLISH.fullmatch(text)):
         return Assign(match[1], match[2], publish=True)
-    if match := _ASSIGNED.fullmatch(text):
+    if match := _ASSIGNMENT.fullmatch(text):
         return Assign(match[1], match[2])
     return Do(text)
 
 
-def _every(when: str, text: str) -> Line:
+def _parse_every(when: str, text: str) -> Line:
     if when.startswith("every day at "):
-        return Plan(when, text, at=_time(when.removeprefix("every day at ")))
-    every_s = _duration(when.removeprefix("every").strip(), "every 5s: ps")
-    if every_s < EVERY_S_MIN:
-        raise Refused(f"cannot repeat a command more often than every {EVERY_S_MIN:g} s")
+        return Plan(when, text, at=_parse_time(when.removeprefix("every day at ")))
+    every_s = _parse_duration(when.removeprefix("every").strip(), "every 5s: ps")
+    if every_s < INTERVAL_S_MIN:
+        raise Refused(f"cannot repeat a command more often than every {INTERVAL_S_MIN:g} s")
     return Plan(when, text, every_s=every_s)
 
 
-def _in(when: str, text: str) -> Line:
-    return Plan(when, text, every_s=_duration(when.removeprefix("in").strip(), "in 10m: ps"), once=True)
+def _parse_in(when: str, text: str) -> Line:
+    return Plan(when, text, every_s=_parse_duration(when.removeprefix("in").strip(), "in 10m: ps"), once=True)
 
 
-def _at(when: str, text: str) -> Line:
-    return Plan(when, text, at=_time(when.removeprefix("at").strip()), once=True)
+def _parse_at(when: str, text: str) -> Line:
+    return Plan(when, text, at=_parse_time(when.removeprefix("at").strip()), once=True)
 
 
-def _duration(text: str, example: str) -> float:
+def _parse_duration(text: str, example: str) -> float:
     try:
         return duration(text)
     except ValueError as error:
         raise Refused(f"cannot create the timer: {error}", hint=f"for example `{example}`") from None
 
 
-def _time(text: str) -> int:
+def _parse_time(text: str) -> int:
     with suppress(ValueError):
         if (second := time_of_day(text)) < DAY_S:
             return second
     raise Refused(f"cannot parse {text!r} as a time of day", hint="for example `at 12:00: ps`")
 
 
-def _on(when: str, text: str) -> Line:
+def _parse_on(when: str, text: str) -> Line:
     words = when.split(" ", 3)[1:]
     if len(words) in (2, 3) and words[0] == "event":
         if words[1] not in HISTORY_KINDS:
@@ -154,7 +154,12 @@ def _on(when: str, text: str) -> Line:
     raise Refused(f"cannot parse the trigger {when.removeprefix('on').strip()!r}", hint=hint)
 
 
-_PLANS: dict[str, Callable[[str, str], Line]] = {"every": _every, "in": _in, "at": _at, "on": _on}
+_PLAN_PARSERS: dict[str, Callable[[str, str], Line]] = {
+    "every": _parse_every,
+    "in": _parse_in,
+    "at": _parse_at,
+    "on": _parse_on,
+}
 
 
 def filled(text: str, variables: Mapping[str, object]) -> str:
@@ -163,7 +168,7 @@ def filled(text: str, variables: Mapping[str, object]) -> str:
     Shell commands are not expanded. They get the variables in their environment, so that no value is parsed as code.
     """
 
-    def value(match: re.Match[str]) -> str:
+    def substitute(match: re.Match[str]) -> str:
         name = match[2] or match[3]
         if match[1]:
             return "$"
@@ -173,7 +178,7 @@ def filled(text: str, variables: Mapping[str, object]) -> str:
             )
         return str(variables[name])
 
-    return text if text.startswith("!") else _VARIABLE.sub(value, text)
+    return text if text.startswith("!") else _VARIABLE.sub(substitute, text)
 
 
 def command_of(text: str, variables: Mapping[str, object]) -> tuple[str, str]:
@@ -183,21 +188,21 @@ def command_of(text: str, variables: Mapping[str, object]) -> tuple[str, str]:
     """
     hints: list[str] = []
 
-    def value(match: re.Match[str]) -> str:
-        plain, quote = filled(match[0], variables), _open_quote(text[: match.start()])
+    def substitute(match: re.Match[str]) -> str:
+        expanded, quote = filled(match[0], variables), _open_quote(text[: match.start()])
         if match[1]:
-            return plain
+            return expanded
         if quote:
-            return plain.replace("'", "'\"'\"'") if quote == "'" else re.sub(r'(["\\])', r"\\\1", plain)
-        words = _typed(plain)
+            return expanded.replace("'", "'\"'\"'") if quote == "'" else re.sub(r'(["\\])', r"\\\1", expanded)
+        words = _split_words(expanded)
         if len(words) > 1:
             hints.append(f'`{match[0]}` expands to {len(words)} arguments; use `"{match[0]}"` to pass one')
         return " ".join(map(shlex.quote, words))
 
-    return (text, "") if text.startswith("!") else (_VARIABLE.sub(value, text), "; ".join(hints))
+    return (text, "") if text.startswith("!") else (_VARIABLE.sub(substitute, text), "; ".join(hints))
 
 
-def _typed(value: str) -> list[str]:
+def _split_words(value: str) -> list[str]:
     """Split an unquoted value into words."""
     if not re.search(r"""[\s"']""", value):
         return [value] if value else []

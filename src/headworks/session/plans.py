@@ -72,8 +72,8 @@ def timer(id: str, plan: Plan, now: Now) -> Timer:
 
 def resumed(old: Timer, now: Now) -> Timer:
     """Adjust a timer after a crash so that it is at most one period away, in case the clock went backwards."""
-    far = old.at is None and old.next_at > now.steady + old.every_s
-    return msgspec.structs.replace(old, next_at=now.steady + old.every_s) if far else old
+    is_too_far = old.at is None and old.next_at > now.steady + old.every_s
+    return msgspec.structs.replace(old, next_at=now.steady + old.every_s) if is_too_far else old
 
 
 def advanced(old: Timer, now: Now) -> Timer | None:

@@ -31,10 +31,10 @@ from headworks.session.system_api import SystemClient
 from headworks.streams.log.journal_reader import JournalReader
 
 EVENTS_WAIT_S = 20.0
-LOOK_S = 0.3  # polling interval for log and store triggers
-AGAIN_S = 0.5
-FOLLOWS_S = 60.0
-WALL_S = 10.0  # longest sleep, since the wall clock may be stepped
+POLL_INTERVAL_S = 0.3  # polling interval for log and store triggers
+RETRY_DELAY_S = 0.5
+CAUSE_WINDOW_S = 60.0
+SLEEP_S_MAX = 10.0  # longest sleep, since the wall clock may be stepped
 
 
 class Scheduler:
@@ -72,12 +72,12 @@ class Scheduler:
     async def start_position(self, watch: Watch) -> dict[str, int]:
         """The current position, from which a new trigger starts."""
         if watch.kind == "log":
-            names = self._logs(watch.about)
+            names = self._matching_instances(watch.about)
             if not names:
                 raise NotFound(
                     f"cannot follow the log of {watch.about}: no log exists", hint="enter `ps` to list units"
                 )
-            return {name: self._log(name).next_offset() for name in names}
+            return {name: self._open_log(name).next_offset() for name in names}
         if watch.kind == "store":
             return {"store": (await self._api.call("GET", "/v1/changes", prefix=watch.about))["revision"]}
         return {"events": (await self._api.call("GET", "/v1/events", limit=1))["next"]}
@@ -90,9 +90,9 @@ class Scheduler:
             self._state.timers[id] = resumed(timer, self._clock.now())
         while True:
             changed = self._changed
-            waits = [self.fire(id) for id in list(self._state.timers)]
+            delays = [self.fire(id) for id in list(self._state.timers)]
             try:
-                async with asyncio.timeout(min([WALL_S, *waits]) if waits else None):
+                async with asyncio.timeout(min([SLEEP_S_MAX, *delays]) if delays else None):
                     await changed.wait()
             except TimeoutError:
                 pass
@@ -101,18 +101,18 @@ class Scheduler:
         """Fire the timer if it is due. Returns the seconds until it is next due."""
         timer: Timer = self._state.timers[id]
         now = self._clock.now()
-        if (left_s := timer.due_at(now)) > 0:
-            return left_s
+        if (remaining_s := timer.due_at(now)) > 0:
+            return remaining_s
         if not self._executor.waits(id):
             name = f"{self._session}-{id}-{int(timer.next_at * 1000)}"
-            self._ask(SessionRequest(name, timer.do, id, now.wall, deadline_s=PLANNED_S_MAX))
-        after = advanced(timer, now)
-        self._state.put_timer(id, after)
-        return WALL_S if after is None else max(0.0, after.due_at(now))
+            self._submit(SessionRequest(name, timer.do, id, now.wall, deadline_s=PLANNED_S_MAX))
+        next_timer = advanced(timer, now)
+        self._state.put_timer(id, next_timer)
+        return SLEEP_S_MAX if next_timer is None else max(0.0, next_timer.due_at(now))
 
-    def _ask(self, request: SessionRequest) -> None:
+    def _submit(self, request: SessionRequest) -> None:
         try:
-            self._executor.ask(request)
+            self._executor.submit(request)
         except Error as error:
             self._executor.on_output(request, "err", f"{error}\n")
 
@@ -122,16 +122,16 @@ class Scheduler:
         """Fire the unit and event triggers. Polls only while there are any."""
         after = 0
         while True:
-            changed, waiting = self._changed, self._triggers("unit", "event")
-            if not waiting:
+            changed, triggers = self._changed, self._triggers("unit", "event")
+            if not triggers:
                 after = 0
                 await changed.wait()
                 continue
-            after = max(after, min(candidate.seen["events"] for candidate in waiting))
+            after = max(after, min(candidate.seen["events"] for candidate in triggers))
             try:
                 response = await self._api.call("GET", "/v1/events", after=after, limit=1000, wait_s=EVENTS_WAIT_S)
             except Error:
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(RETRY_DELAY_S)
                 continue
             for event in response["events"]:
                 for trigger in self._triggers("unit", "event"):
@@ -143,15 +143,15 @@ class Scheduler:
     async def run_triggers(self) -> None:
         """Fire the log and store triggers. Polls only while there are any."""
         while True:
-            changed, waiting = self._changed, self._triggers("log", "store")
-            if not waiting:
+            changed, triggers = self._changed, self._triggers("log", "store")
+            if not triggers:
                 await changed.wait()
-            for trigger in waiting:
+            for trigger in triggers:
                 if trigger.kind == "log":
                     self._poll_logs(trigger)
                 else:
                     await self._poll_store(trigger)
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     def _triggers(self, *kinds: str) -> list[Trigger]:
         return [trigger for trigger in self._state.triggers.values() if trigger.kind in kinds]
@@ -162,7 +162,7 @@ class Scheduler:
             return
         now = self._clock.now().wall
         name = f"{self._session}-{trigger.id}-{source}"
-        self._ask(SessionRequest(name, trigger.do, trigger.id, now, deadline_s=PLANNED_S_MAX, **(cause or {})))
+        self._submit(SessionRequest(name, trigger.do, trigger.id, now, deadline_s=PLANNED_S_MAX, **(cause or {})))
         current = self._state.triggers[trigger.id]
         updated = msgspec.structs.replace(current, seen={**current.seen, **seen}, fired=current.fired + 1)
         self._state.put_trigger(trigger.id, updated)
@@ -183,7 +183,7 @@ class Scheduler:
             request = (await self._api.call("GET", f"/v1/requests/{id}"))["requests"][0]
         except Error:
             return {}
-        if request["ended_at"] is not None and event["at"] - request["ended_at"] > FOLLOWS_S:
+        if request["ended_at"] is not None and event["at"] - request["ended_at"] > CAUSE_WINDOW_S:
             return {}
         ancestors = (id, *request["ancestors"])[:REQUEST_TTL]
         return {"parent": id, "ancestors": ancestors, "ttl": request["ttl"] - 1}
@@ -197,21 +197,21 @@ class Scheduler:
             self.hit(trigger, str(change["revision"]), {"store": change["revision"]})
 
     def _poll_logs(self, trigger: Trigger) -> None:
-        for name in self._logs(trigger.about):
-            for offset, line in self._lines(name, trigger.seen.get(name, 0)):
+        for name in self._matching_instances(trigger.about):
+            for offset, line in self._read_lines(name, trigger.seen.get(name, 0)):
                 trigger.seen[name] = offset + 1  # not saved; rereading gives the same result
                 if matches(trigger, line):
                     position = f"{zlib.crc32(name.encode()):08x}.{offset}"
                     self.hit(trigger, position, {name: offset + 1})
 
-    def _lines(self, name: str, offset: int) -> Iterator[tuple[int, bytes]]:
-        with self._log(name) as reader:
+    def _read_lines(self, name: str, offset: int) -> Iterator[tuple[int, bytes]]:
+        with self._open_log(name) as reader:
             offset = max(offset, reader.first_offset())
             for line in map(to_line, reader.read(offset)):
                 yield line.offset, line.data
 
-    def _log(self, name: str) -> JournalReader:
+    def _open_log(self, name: str) -> JournalReader:
         return JournalReader(folder_of(self._home, name) / "log")
 
-    def _logs(self, about: str) -> list[str]:
+    def _matching_instances(self, about: str) -> list[str]:
         return [name for name in instances(self._home) if about in names.spellings(name)]

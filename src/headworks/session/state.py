@@ -111,10 +111,10 @@ class SessionState:
         elif cache is not None:
             cache[key] = value
 
-    def new_id(self, letter: str) -> str:
+    def new_id(self, prefix: str) -> str:
         """The first unused ID of the form `t1`, `t2`, …."""
         used = self.timers.keys() | self.triggers.keys()
-        return next(name for number in range(1, len(used) + 2) if (name := f"{letter}{number}") not in used)
+        return next(name for number in range(1, len(used) + 2) if (name := f"{prefix}{number}") not in used)
 
     # --- maintenance
 

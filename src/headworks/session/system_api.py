@@ -12,8 +12,8 @@ from headworks.errors import Unavailable, from_dict
 from headworks.foundation.http_client import ANSWER_BYTES_MAX, answer_of, request, with_query
 from headworks.home import Layout
 
-CONNECT_S = 5.0
-ANSWER_S = 10.0
+CONNECT_TIMEOUT_S = 5.0
+RESPONSE_TIMEOUT_S = 10.0
 
 
 class SystemClient:
@@ -23,13 +23,13 @@ class SystemClient:
         self._socket = str(home / Layout.SYSTEM_SOCKET)
 
     async def call(self, method: str, path: str, body: Any = None, *, wait_s: float = 0.0, **query: Any) -> Any:
-        """Send a request. Raises the API's error, or `Unavailable` after `wait_s` + `ANSWER_S` without a response."""
+        """Send a request. Raises the API's error, or `Unavailable` after `wait_s` + `RESPONSE_TIMEOUT_S`."""
         payload = b"" if body is None else json.dumps(body).encode()
         message = request(method, with_query(path, {**query, "wait": wait_s or None}), payload)
-        connection = connect(self._socket, CONNECT_S)
+        connection = connect(self._socket, CONNECT_TIMEOUT_S)
         reader, writer = await asyncio.open_unix_connection(sock=connection, limit=ANSWER_BYTES_MAX)
         try:
-            async with asyncio.timeout(wait_s + ANSWER_S):
+            async with asyncio.timeout(wait_s + RESPONSE_TIMEOUT_S):
                 writer.write(message)
                 status, received = answer_of(await reader.read())
         except OSError as error:

@@ -49,10 +49,10 @@ from headworks.unit.topics import Topics
 PATIENCE_S = 5.0  # request timeout; the delivery then reports why it is waiting, and retries
 
 
-def deliveries_of(spec: StageSpec, number: int, over: threading.Event) -> list[Delivery]:
-    """Create a delivery for each target. `number` is this instance's number; `over` is set when the stage stops."""
+def deliveries_of(spec: StageSpec, number: int, stopping: threading.Event) -> list[Delivery]:
+    """Create a delivery for each target. `number` is this instance's number; `stopping` is set when the stage stops."""
     deliveries = list[Delivery]()
-    for route in routes_of(spec, number, over):
+    for route in routes_of(spec, number, stopping):
         target = ClaimedTarget(route, target_of)
         source = source_of(route)
         decoder = source if isinstance(source, LiveSource) else RecordDecoder(route)
@@ -88,7 +88,7 @@ def _delivery_of(title: str, ends: Ends, route: Route) -> Delivery:
     return Delivery(title, ends, transform if TARGETS[route.target.kind].transactional else WithOffsets(transform))
 
 
-def routes_of(spec: StageSpec, number: int, over: threading.Event) -> list[Route]:
+def routes_of(spec: StageSpec, number: int, stopping: threading.Event) -> list[Route]:
     """The route to each target of the calling stage."""
     source, name = parse_address(spec.source), spec.position_name(*split_app(Topics().name))
     return [
@@ -101,7 +101,7 @@ def routes_of(spec: StageSpec, number: int, over: threading.Event) -> list[Route
             chain=Chain(spec.start, (number, spec.instances), partial(wiring_of, spec)),
             same_cluster=target.in_kafka and cluster_of(source) == cluster_of(target),
             client=client_of,
-            stopping=over,
+            stopping=stopping,
             report=incidents.report,
             stage_name=variable("HEADWORKS_UNIT"),
         )
@@ -118,7 +118,7 @@ def group_at(address: Address, group: str) -> str:
 def transform_of(
     stage: StageSpec,
     home: str,
-    over: threading.Event | None = None,
+    stopping: threading.Event | None = None,
     types: FieldTypes = NO_TYPES,
     env: Mapping[str, str] | None = None,
     *,
@@ -128,7 +128,7 @@ def transform_of(
     """Create a stage's transform. `types` are the field types that its target requires, `env` is for a program, and
     `clients` for lookups in topics.
     """
-    transform: Transform = Program(stage.program, env, over) if stage.program else Unchanged()
+    transform: Transform = Program(stage.program, env, stopping) if stage.program else Unchanged()
     if stage.plugin:
         from headworks.stage.plugin import PluginTransform
 

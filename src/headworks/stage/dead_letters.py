@@ -30,7 +30,9 @@ class DeadLetters:
     def add(self, source: str, partition: int, failures: Sequence[tuple[Record, str]]) -> None:
         headers = ((self._marker, source.encode()),) if self._marker else ()
         topic, now_ms = dead_letters.topic_for(source), time.time() * 1000
-        letters = [dead_letters.dead(record, (source, partition), self._group, 1, why) for record, why in failures]
+        letters = [
+            dead_letters.dead(record, (source, partition), self._group, 1, reason) for record, reason in failures
+        ]
         letters = [letter._replace(headers=(*letter.headers, *headers)) for letter in letters]
         # A refused write is repeated as a whole, without timestamps if those were the reason. So each write is one
         # batch, and future timestamps stay apart from the others.

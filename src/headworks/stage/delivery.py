@@ -78,7 +78,7 @@ class Delivery:
         self._acknowledge = ends.source.acknowledge if isinstance(ends.source, Acknowledging) else lambda _: None
         self._responder = ends.responder
         self._places: dict[int, Position] = {}
-        self._looked_at = 0.0
+        self._measured_at = 0.0
         self._busy_since: float | None = None  # None between two attempts
         self._is_resumed = False  # source and target agree on the position
         self._dead_lettered: set[tuple[int, int]] = (
@@ -110,28 +110,28 @@ class Delivery:
         """The alarms of an alert rule, once they are known."""
         return None
 
-    def run(self, over: threading.Event) -> None:
-        """Run until `over` is set. An unexpected exception also sets it, so that the stage restarts."""
+    def run(self, stopping: threading.Event) -> None:
+        """Run until `stopping` is set. An unexpected exception also sets it, so that the stage restarts."""
         try:
-            self._run(over)
+            self._run(stopping)
         except BaseException:
             self.has_crashed = True
-            over.set()
+            stopping.set()
             raise
         finally:
             self._close()
 
-    def _run(self, over: threading.Event) -> None:
+    def _run(self, stopping: threading.Event) -> None:
         failures = 0
-        while not over.is_set():
+        while not stopping.is_set():
             before = self.progress.delivered
             try:
                 self._open()
-                while not over.is_set():
+                while not stopping.is_set():
                     if self._every_s:
-                        self._run_interval(over)
+                        self._run_interval(stopping)
                     else:
-                        self._throttle(self._step(), over)
+                        self._throttle(self._step(), stopping)
                 if isinstance(self._source, Holding) and self._source.is_holding:
                     self._step()
             except Error as error:
@@ -140,7 +140,7 @@ class Delivery:
                 self._report(error, failures)
                 self._close(will_retry=True)
                 throttled_s = self._target.throttled_until - time.monotonic()
-                over.wait(max(backoff_s(failures, BACKOFF_S, BACKOFF_S_MAX), throttled_s))
+                stopping.wait(max(backoff_s(failures, BACKOFF_S, BACKOFF_S_MAX), throttled_s))
         if self._is_resumed:
             with suppress(Error):  # a replacement stage starts from this position
                 self._target.flush()
@@ -222,7 +222,7 @@ class Delivery:
 
     def _can_idle(self) -> bool:
         """Whether the target has every record that was read, and the reported backlog shows that."""
-        if not (self._may_idle and self._is_resumed and self._places) or self._looked_at <= self._active_at:
+        if not (self._may_idle and self._is_resumed and self._places) or self._measured_at <= self._active_at:
             return False
         written = self._target.written
         is_written = all(
@@ -260,28 +260,28 @@ class Delivery:
         if self._responder is not None and self._is_resumed:
             self._responder.step(self._places, batches)
 
-    def _run_interval(self, over: threading.Event) -> None:
+    def _run_interval(self, stopping: threading.Event) -> None:
         """Deliver the current backlog, or else the next records, and pause for `every`."""
         remaining = self._source.backlog(self._places).records
-        while not over.is_set():
+        while not stopping.is_set():
             if batches := self._step():
                 remaining -= sum([len(batch.records) for batch in batches])
                 if remaining <= 0 or not any(self._source.behind(self._places).values()):
                     break
-        if over.is_set() or self._source.backlog(self._places).records >= FULL_RECORDS:
+        if stopping.is_set() or self._source.backlog(self._places).records >= FULL_RECORDS:
             return
         resume_at, self._busy_since = time.monotonic() + self._every_s, None
-        while (left_s := resume_at - time.monotonic()) > 0 and not over.wait(min(left_s, LOOK_S)):
+        while (left_s := resume_at - time.monotonic()) > 0 and not stopping.wait(min(left_s, LOOK_S)):
             self._target.tick()
             self._respond()
-            self._looked_at = 0.0  # also notices a source that was replaced during the pause
+            self._measured_at = 0.0  # also notices a source that was replaced during the pause
             self._measure_backlog()
 
-    def _throttle(self, moved: Sequence[Batch], over: threading.Event) -> None:
+    def _throttle(self, moved: Sequence[Batch], stopping: threading.Event) -> None:
         """Let records accumulate while the target is throttled, unless there is probably a backlog."""
         wait_s = self._target.throttled_until - time.monotonic()
         if wait_s > 0 and is_small(moved):
-            over.wait(wait_s)
+            stopping.wait(wait_s)
 
     def _write_due(self) -> None:
         """Write the buffered records that are due."""
@@ -399,8 +399,8 @@ class Delivery:
     def _measure_backlog(self, *, at_once: bool = False) -> None:
         """Periodically measure the backlog and check for changed partitions."""
         now = time.monotonic()
-        if at_once or now - self._looked_at > LOOK_S:
-            self._looked_at = now
+        if at_once or now - self._measured_at > LOOK_S:
+            self._measured_at = now
             self._source.keep(self._target.written)
             self._update_progress(waiting=self._source.backlog(self._target.written))
             self._report_loss()

@@ -172,9 +172,11 @@ class DrainedQueue:
         with suppress(Error, KeyError), self._route.client(self._route.target) as client:
             partitions = [(name, partition.number) for partition in client.topics([name])[name].partitions]
             starts, ends = client.offsets(partitions, START), client.offsets(partitions, END)
-            places = {at: max(starts[at], ends[at] - 2) for at in partitions if ends[at] > starts[at]}
+            positions = {at: max(starts[at], ends[at] - 2) for at in partitions if ends[at] > starts[at]}
             times_ms = (
-                [record.timestamp_ms for batch in client.fetch(places) for record in batch.records] if places else []
+                [record.timestamp_ms for batch in client.fetch(positions) for record in batch.records]
+                if positions
+                else []
             )
             return time.time() - max(times_ms) / 1000 if times_ms else 0.0
         return 0.0

@@ -121,9 +121,9 @@ def load(plugin: plugins.InstalledPlugin) -> Callable[..., Any]:
     return function
 
 
-def _import_from(folder: Path, name: str) -> None:
+def _import_from(directory: Path, name: str) -> None:
     """Import the module that was installed, not a copy in the working directory or the environment of Headworks."""
-    spec = PathFinder.find_spec(name, [str(folder)])
+    spec = PathFinder.find_spec(name, [str(directory)])
     if spec is None or spec.loader is None or name in sys.modules or name in sys.stdlib_module_names:
         return
     module = sys.modules[name] = module_from_spec(spec)

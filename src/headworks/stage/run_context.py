@@ -43,9 +43,9 @@ class RunContext:
 
 
 run_context = ContextVar[RunContext]("run_context")
-_OF_PROCESS = RunContext(this_run)
+_PROCESS_CONTEXT = RunContext(this_run)
 
 
 def current_run() -> RunContext:
     """The context of the calling thread."""
-    return run_context.get(_OF_PROCESS)
+    return run_context.get(_PROCESS_CONTEXT)

@@ -37,14 +37,14 @@ def run_in_own_process(fallback: str) -> int:
     """Run until SIGTERM, and return the exit status. `fallback`: why the stage could not join a worker."""
     logging.basicConfig(format="%(message)s", level=logging.INFO)
     tune_garbage_collector()
-    over = PollableEvent()
+    stopping = PollableEvent()
 
     def handle_signals() -> None:
         for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, lambda *_: over.set())
-        signal.set_wakeup_fd(over.write_fd)  # any thread may get the signal, but only this one runs the handler
+            signal.signal(number, lambda *_: stopping.set())
+        signal.set_wakeup_fd(stopping.write_fd)  # any thread may get the signal, but only this one runs the handler
 
-    return run_stage(over, handle_signals, fallback)
+    return run_stage(stopping, handle_signals, fallback)
 
 
 def tune_garbage_collector() -> None:
@@ -54,11 +54,11 @@ def tune_garbage_collector() -> None:
     gc.enable()
 
 
-def run_stage(over: PollableEvent, before_start: Callable[[], None] = lambda: None, fallback: str = "") -> int:
-    """Run until `over` is set, and return the exit status. Threads that are stuck may still be alive then."""
+def run_stage(stopping: PollableEvent, before_start: Callable[[], None] = lambda: None, fallback: str = "") -> int:
+    """Run until `stopping` is set, and return the exit status. Threads that are stuck may still be alive then."""
     try:
         spec = settings()
-        deliveries = deliveries_of(spec, instance(), over)
+        deliveries = deliveries_of(spec, instance(), stopping)
     except Error as error:
         logging.error("%s%s", error.message, f"\n  {error.hint}" if error.hint else "")
         return 1
@@ -66,19 +66,19 @@ def run_stage(over: PollableEvent, before_start: Callable[[], None] = lambda: No
     active = PollableEvent()
     for delivery in deliveries:
         delivery.on_active = active.set
-    threads = [threading.Thread(target=item.run, args=(over,), name=item.name, daemon=True) for item in deliveries]
+    threads = [threading.Thread(target=item.run, args=(stopping,), name=item.name, daemon=True) for item in deliveries]
     for thread in threads:
         thread.start()
     current_run().unit.ready()
     reporter = Reporter(deliveries, spec, fallback)
-    while not is_readable(over, REPORT_S):
+    while not is_readable(stopping, REPORT_S):
         active.clear()
         is_idle = all(delivery.is_idle for delivery in deliveries)
         reporter.send()
         incidents.send_pending()
         memory.send_pending()
         if is_idle:
-            ready([over, active], timeout_s=IDLE_S_MAX)
+            ready([stopping, active], timeout_s=IDLE_S_MAX)
     deadline = time.monotonic() + END_S
     for thread in threads:
         thread.join(max(0.0, deadline - time.monotonic()))

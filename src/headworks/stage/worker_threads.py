@@ -55,10 +55,10 @@ class ThreadGroup:
         deadline = time.monotonic() + timeout_s
         while True:
             with self._lock:
-                living = next((thread for thread in self._threads if thread.is_alive()), None)
-            if living is None or (left_s := deadline - time.monotonic()) <= 0:
-                return living is None
-            living.join(left_s)
+                alive = next((thread for thread in self._threads if thread.is_alive()), None)
+            if alive is None or (left_s := deadline - time.monotonic()) <= 0:
+                return alive is None
+            alive.join(left_s)
 
 
 _group = ContextVar[ThreadGroup | None]("thread_group", default=None)

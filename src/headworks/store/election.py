@@ -59,12 +59,12 @@ class Leadership:
     `token` is a string that sorts numerically. Later leaders have greater tokens, even after a restore from backup.
     """
 
-    def __init__(self, store: _Store, name: str, lease: Lease, place: Token) -> None:
+    def __init__(self, store: _Store, name: str, lease: Lease, token: Token) -> None:
         self.name = name
         self.lease = lease
-        self.token = f"{place.epoch:08x}.{place.rev:016x}"
+        self.token = f"{token.epoch:08x}.{token.rev:016x}"
         self._store = store
-        self._guard = CreateRev(election_key(name), place.rev)
+        self._guard = CreateRev(election_key(name), token.rev)
         self._resigned = False
 
     @property

@@ -24,7 +24,7 @@ from headworks.store.move_state import STATE, Step, StoreEndpoint, next_step, st
 from headworks.store.replaceable import Replaceable
 
 AGAIN_S = 1.0
-OPEN_AGAIN_S = 3.0
+REOPEN_DELAY_S = 3.0
 
 
 class StoreFollower:
@@ -37,37 +37,37 @@ class StoreFollower:
         self.error: Error | None = None  # why the store is unusable
         self.on_arrival: Callable[[StoreEndpoint], None] = lambda endpoint: None
         self._open_at = open_at
-        self._move = ""  # ID of the move that redirected to this endpoint
+        self._move_id = ""  # ID of the move that redirected to this endpoint
         self._arrived = StoreEndpoint(-1)
-        self._look = asyncio.Event()
+        self._check_requested = asyncio.Event()
         self._changed = asyncio.Event()  # set and replaced after each check or failure
 
     async def run(self) -> None:
         """Follow the store until cancelled."""
         while True:
             opened: Engine | None = None
-            self._look.clear()
+            self._check_requested.clear()
             try:
                 opened = await self._open_at(self.place)
                 self.engine.use(opened)
-                await self._stay(opened)
+                await self._use_until_moved(opened)
                 self.engine.use(None)
             except Error as error:
                 self._fail(error)
                 self.engine.lose(error)
-                await self._wait(OPEN_AGAIN_S)
+                await self._wait(REOPEN_DELAY_S)
             finally:
                 if opened is not None:
                     with suppress(Error):
                         await opened.close()
 
-    async def _stay(self, engine: Engine) -> None:
+    async def _use_until_moved(self, engine: Engine) -> None:
         """Use this engine until the store moves."""
         watching = asyncio.create_task(self._watch(engine))
         endpoint = self.place
         try:
             while endpoint == self.place:
-                self._look.clear()
+                self._check_requested.clear()
                 self.engine.has_moved.clear()
                 try:
                     await self._check(engine, endpoint)
@@ -86,18 +86,18 @@ class StoreFollower:
         state = await state_of(engine)
         if endpoint != self.place:  # another node has reported a newer endpoint meanwhile
             return
-        step = next_step(self.place, self._move, state)
+        step = next_step(self.place, self._move_id, state)
         if state.origin is not None and self.store_id not in ("", state.origin.store_id):
             step = Step(self.place, problem="it now belongs to another platform with the same name")
         if step.problem:
             hint = "restore a newer backup of the store, or choose another location with `hw store move`"
             raise Moved(f"cannot use the cluster store at {step.place}: {step.problem}", hint=hint)
         if not step.use:
-            self.place, self._move = step.place, step.move
-            self._look.set()
+            self.place, self._move_id = step.place, step.move
+            self._check_requested.set()
             return
         if step.unseal:
-            await unseal(engine, self._move)
+            await unseal(engine, self._move_id)
         if self._arrived != self.place:
             self.store_id = (await engine.status()).token.store_id
             self._arrived = self.place
@@ -113,12 +113,12 @@ class StoreFollower:
                 async with aclosing(engine.watch(STATE, None)) as changes:
                     async for batch in changes:
                         if batch.events or is_first:
-                            self._look.set()
+                            self._check_requested.set()
                         is_first = False
             await asyncio.sleep(AGAIN_S)
 
     async def _wait(self, wait_s: float | None) -> None:
-        tasks = [asyncio.create_task(event.wait()) for event in (self._look, self.engine.has_moved)]
+        tasks = [asyncio.create_task(event.wait()) for event in (self._check_requested, self.engine.has_moved)]
         try:
             await asyncio.wait(tasks, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -133,17 +133,17 @@ class StoreFollower:
         self._changed.set()
         self._changed = asyncio.Event()
 
-    def go(self, place: StoreEndpoint, move: str = "") -> None:
+    def go(self, endpoint: StoreEndpoint, move: str = "") -> None:
         """Switch to an endpoint reported by another node, if it is newer."""
-        if place.number > self.place.number:
-            self.place, self._move = place, move
-            self._look.set()
+        if endpoint.number > self.place.number:
+            self.place, self._move_id = endpoint, move
+            self._check_requested.set()
 
-    async def arrived(self, place: StoreEndpoint, wait_s: float) -> None:
+    async def arrived(self, endpoint: StoreEndpoint, wait_s: float) -> None:
         """Wait until this endpoint or a later one is in use. On timeout, raise the error that prevents it."""
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
-                while self._arrived.number < place.number:
+                while self._arrived.number < endpoint.number:
                     await self._changed.wait()
-        if self._arrived.number < place.number:
-            raise self.error or Unavailable(f"cannot use the cluster store at {place}: no response yet")
+        if self._arrived.number < endpoint.number:
+            raise self.error or Unavailable(f"cannot use the cluster store at {endpoint}: no response yet")

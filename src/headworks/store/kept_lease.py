@@ -19,9 +19,9 @@ from headworks.store.engine import Engine
 from headworks.store.errors import LeaseNotFound
 from headworks.store.types import Grant, GrantedLease, KeepAlive, Revoke
 
-BEATS = 3  # keepalives per TTL, so that two full attempts fit before expiry
-HASTE = 4  # factor by which the keepalive rate rises after a failure
-SOON = 0.25  # fraction of the TTL; with less remaining and renewals failing, no new work starts
+KEEPALIVES_PER_TTL = 3  # keepalives per TTL, so that two full attempts fit before expiry
+RETRY_SPEEDUP = 4  # factor by which the keepalive rate rises after a failure
+EXPIRING_FRACTION = 0.25  # fraction of the TTL; with less remaining and renewals failing, no new work starts
 Check = Callable[[], Awaitable[None]]
 
 
@@ -59,14 +59,14 @@ class KeptLease:
     def is_sure(self) -> bool:
         """Whether enough time remains to start work that needs the lease."""
         left_s = self.until - boottime()
-        return not self.is_gone and left_s > (SOON * self.ttl_s if self.failure else 0.0)
+        return not self.is_gone and left_s > (EXPIRING_FRACTION * self.ttl_s if self.failure else 0.0)
 
     async def beats(self, check: Check | None = None) -> AsyncIterator[None]:
         """Renew the lease periodically until it is gone, yielding after each attempt."""
         while not self.is_gone:
-            await asyncio.sleep(self.ttl_s / BEATS / (HASTE if self.failure else 1))
+            await asyncio.sleep(self.ttl_s / KEEPALIVES_PER_TTL / (RETRY_SPEEDUP if self.failure else 1))
             try:
-                async with asyncio.timeout(self.ttl_s / BEATS / 2):
+                async with asyncio.timeout(self.ttl_s / KEEPALIVES_PER_TTL / 2):
                     await self.renew(check)
             except TimeoutError:
                 self.failure = Unavailable("the cluster store is not responding")

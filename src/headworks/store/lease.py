@@ -38,7 +38,7 @@ class Lease:
         """Request a lease of at least `ttl_s`. With `keep=False`, the caller must send the keepalives."""
         lease = cls(await KeptLease.grant(engine, ttl_s, MARGIN_S_MIN, MARGIN_SHARE))
         if keep:
-            lease._keeper = asyncio.create_task(lease._keep(), name=f"lease {lease.id}")
+            lease._keeper = asyncio.create_task(lease._keep_alive(), name=f"lease {lease.id}")
         return lease
 
     def deadline(self) -> float:
@@ -85,7 +85,7 @@ class Lease:
         if self._keeper is not None and self._keeper is not asyncio.current_task():
             self._keeper.cancel()
 
-    async def _keep(self) -> None:
+    async def _keep_alive(self) -> None:
         """Keep trying while the store is unavailable. If no keepalive succeeds, the timer ends the lease."""
         async for _ in self._kept.beats():
             self._follow_beat()

@@ -97,7 +97,7 @@ class Link:
         self._waiting: deque[Frame] = deque()  # ready to send
         self._held: deque[_Held] = deque()  # blocked until the peer acknowledges more
         self._wake = asyncio.Event()  # there is something to send
-        self._over = False
+        self._closed = False
         self._sent_bytes = self._confirmed_bytes = 0
         self._arrived_bytes = self._reported_bytes = 0
         self._pulse_due = self._asks = False
@@ -111,7 +111,7 @@ class Link:
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            self._over = True
+            self._closed = True
             for held in self._held:
                 if not held.turn.done():
                     held.turn.set_exception(Ended("the connection is closed"))
@@ -130,7 +130,7 @@ class Link:
         """
         try:
             for frame in _parts(stream, body):
-                if self._over:
+                if self._closed:
                     raise Ended("the connection is closed")
                 if len(self._waiting) < FRAMES_WAITING_MAX and (not in_turn or (not self._held and self._is_open())):
                     self._post(frame, on_last)
@@ -176,7 +176,7 @@ class Link:
             try:
                 await self._connection.send(_encode(packet))
             except Exception as error:
-                raise Ended(_why(error)) from error
+                raise Ended(_error_text(error)) from error
 
     def _packet(self) -> list[Frame]:
         """Build the next packet. Batching short frames is much cheaper than sending them individually."""
@@ -195,21 +195,21 @@ class Link:
         """Request a pulse when either direction is idle, and give up if nothing is received."""
         while True:
             now = time.monotonic()
-            ask_at = max(min(self._sent_at, self._received_at), self._pinged_at) + self.pace.pulse_s
+            ping_at = max(min(self._sent_at, self._received_at), self._pinged_at) + self.pace.pulse_s
             if now >= self._received_at + self.pace.silence_s:
                 raise Ended(f"no data received for {self.pace.silence_s:g} s")
-            if now >= ask_at:
+            if now >= ping_at:
                 self._pinged_at, self._asks = now, True
                 self._send_pulse()
             else:
-                await asyncio.sleep(min(ask_at, self._received_at + self.pace.silence_s) - now)
+                await asyncio.sleep(min(ping_at, self._received_at + self.pace.silence_s) - now)
 
     async def _receive(self, on_message: Callable[[int, bytes], None]) -> None:
         while True:
             try:
                 data = await self._connection.recv()
             except Exception as error:
-                raise Ended(_why(error)) from error
+                raise Ended(_error_text(error)) from error
             self._received_at = time.monotonic()
             for frame in _frames(data):
                 if frame.stream == PULSE_STREAM:
@@ -269,7 +269,7 @@ def _frames(data: bytes | str) -> tuple[Frame, ...]:
         raise Malformed(f"malformed message: {error}") from None
 
 
-def _why(error: Exception) -> str:
+def _error_text(error: Exception) -> str:
     return str(error) or type(error).__name__
 
 

@@ -46,7 +46,7 @@ from headworks.store.types import (
 
 SEAL_S = 6.0  # how long the source stays sealed if the migrating process dies
 LATE_S = SEAL_S + 2.0  # how long that process's commit may still arrive and take effect
-REVS_BETWEEN = 1_000_000_000  # more than the source can gain during the copy
+REVISION_GAP = 1_000_000_000  # more than the source can gain during the copy
 PAGE = 50
 OPS_MAX, BYTES_MAX = 60, 300_000  # per transaction
 LEASED_MAX = 500  # entries per lease
@@ -145,27 +145,27 @@ async def unseal(engine: Engine, move: str) -> None:
         await _write(engine, (CreateRev(COPY, state.copy_rev),), [Delete(SEAL), Delete(COPY)])
 
 
-async def rename(engine: Engine, place: StoreEndpoint) -> None:
+async def rename(engine: Engine, endpoint: StoreEndpoint) -> None:
     """Record a new address for the same store. Nodes that use the store switch to it."""
     state = await state_of(engine)
     if state.origin is None:
-        raise Refused(f"cannot use the store at {place}: it is incomplete", hint="nothing was changed")
-    origin = encode(structs.replace(state.origin, place=place))
+        raise Refused(f"cannot use the store at {endpoint}: it is incomplete", hint="nothing was changed")
+    origin = encode(structs.replace(state.origin, place=endpoint))
     unchanged = CreateRev(ORIGIN, state.began_rev), CreateRev(COPY, state.copy_rev)
     if not (await _write(engine, unchanged, [Put(ORIGIN, origin), Delete(SEAL), Delete(COPY)])).ok:
-        raise Conflict(f"cannot use the store at {place}: it is being moved", hint="try again")
+        raise Conflict(f"cannot use the store at {endpoint}: it is being moved", hint="try again")
 
 
-async def start_over(engine: Engine, place: StoreEndpoint) -> None:
+async def start_over(engine: Engine, endpoint: StoreEndpoint) -> None:
     """Turn a sealed location into an empty store. Its new id keeps a later move from overwriting the original."""
     for part in _parts([Delete(entry.key) async for entry in _entries(engine)]):
         await _write(engine, (), part)
     epoch = (await engine.status()).token.epoch
-    origin = Origin(place, secrets.token_hex(16), epoch, 0, epoch)
+    origin = Origin(endpoint, secrets.token_hex(16), epoch, 0, epoch)
     await _write(engine, (), [Put(ORIGIN, encode(origin)), Delete(SEAL), Delete(COPY)])
 
 
-async def restore(engine: Engine, entries: dict[str, bytes], origin: Origin, place: StoreEndpoint) -> None:
+async def restore(engine: Engine, entries: dict[str, bytes], origin: Origin, endpoint: StoreEndpoint) -> None:
     """Replace the contents of an unused location with a snapshot taken at `origin`. It stays sealed until complete.
 
     The new epoch signals to the nodes that writes may have been lost. It grows even if a snapshot is restored twice.
@@ -174,8 +174,8 @@ async def restore(engine: Engine, entries: dict[str, bytes], origin: Origin, pla
     stale = [Delete(entry.key) async for entry in _entries(engine)]
     for part in (*_parts(stale), *_parts(Put(key, value) for key, value in entries.items())):
         await _write(engine, (), part)
-    epoch, rev = origin.epoch + place.number, origin.rev + place.number * REVS_BETWEEN
-    restored = Origin(place, origin.store_id, epoch, rev, (await engine.status()).token.epoch)
+    epoch, rev = origin.epoch + endpoint.number, origin.rev + endpoint.number * REVISION_GAP
+    restored = Origin(endpoint, origin.store_id, epoch, rev, (await engine.status()).token.epoch)
     await _write(engine, (), [Put(ORIGIN, encode(restored)), Delete(SEAL)])
 
 
@@ -184,7 +184,7 @@ class _Copy:
 
     def __init__(self, old: Engine, new: Engine, journey: Journey) -> None:
         self._old, self._new, self._journey = old, new, journey
-        self._mine: tuple[Compare, ...] = ()  # guard: no other move has claimed the target
+        self._claim_guard: tuple[Compare, ...] = ()  # guard: no other move has claimed the target
         self._leased: list[tuple[float, list[Entry]]] = []  # the TTL and entries of each lease
         self._leases: list[Lease] = []
 
@@ -208,7 +208,7 @@ class _Copy:
         await self._lease(LATE_S)
         await self._put([Put(key, value) for key, value in plain.items()])
         token, target_token = status.token, (await self._new.status()).token
-        origin = Origin(self._journey.new, token.store_id, token.epoch, token.rev + REVS_BETWEEN, target_token.epoch)
+        origin = Origin(self._journey.new, token.store_id, token.epoch, token.rev + REVISION_GAP, target_token.epoch)
         await self._put([Put(ORIGIN, encode(origin))])
         if {entry.key: entry.value async for entry in _entries(self._new) if entry.lease == NO_LEASE} != plain:
             raise self._concurrent_write_error()
@@ -231,7 +231,7 @@ class _Copy:
         result = await _write(self._new, (NotExists(COPY),), [seal, Put(COPY, journey.id.encode())])
         if not result.ok:
             raise self._concurrent_write_error()
-        self._mine = (CreateRev(COPY, result.rev),)
+        self._claim_guard = (CreateRev(COPY, result.rev),)
         if state.origin is not None:
             await self._put([Delete(ORIGIN)])
 
@@ -261,7 +261,7 @@ class _Copy:
 
     async def _put(self, ops: Iterable[Put | Delete]) -> None:
         for part in _parts(ops):
-            if not (await _write(self._new, self._mine, part)).ok:
+            if not (await _write(self._new, self._claim_guard, part)).ok:
                 raise self._concurrent_write_error()
 
     def _concurrent_write_error(self) -> Error:

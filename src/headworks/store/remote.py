@@ -69,7 +69,7 @@ from headworks.store.types import (
 
 CONNECT_S_MAX = 5.0
 AGAIN_S_MIN = 0.1  # initial reconnection delay, which doubles with each attempt
-AGAIN_S_MAX = 3.0
+RECONNECT_S_MAX = 3.0
 STEADY_S = 10.0  # a connection that lasts this long resets the backoff
 READ_S_MAX = 60.0  # allows for a long list over a slow link
 ANSWER_S = 0.5  # lets the server report a write timeout before the caller gives up
@@ -77,7 +77,7 @@ WAITING_MAX = 10_000
 PLACE_S = 5.0  # interval for checking watches or, if there are none, polling the revision
 CLOSE_S_MAX = 2.0
 SLOW_TIMEOUT_S = 30.0  # for connecting and for each request on a slow link
-SLOW_AGAIN_S_MAX = 10.0
+SLOW_RECONNECT_S_MAX = 10.0
 TRY_LATER = "try again later"
 
 T = TypeVar("T")
@@ -105,13 +105,13 @@ class Remote:
         self._keeper: asyncio.Task[None] | None = None
         self._closing: set[asyncio.Task[None]] = set()  # connections
         self._problem, self._hint = "no response yet", TRY_LATER
-        self._rooms = {about_leases: asyncio.Semaphore(REQUESTS_MAX) for about_leases in (False, True)}
+        self._request_slots = {is_lease_request: asyncio.Semaphore(REQUESTS_MAX) for is_lease_request in (False, True)}
         self._waiting = 0
         self._watching = 0
-        self._place: Token | None = None  # the latest revision known to be committed
-        self._placed_at = 0.0
-        self._first_place: Token | None = None  # the revision at the first connection
-        self._returned = 0, 0  # how often the store has reverted, and the last revision it reverted to
+        self._token: Token | None = None  # the latest revision known to be committed
+        self._token_at = 0.0
+        self._first_token: Token | None = None  # the revision at the first connection
+        self._reverts = 0, 0  # how often the store has reverted, and the last revision it reverted to
 
     async def get(self, key: str) -> GetResult:
         return await self._read(Get(key), GOT)
@@ -120,20 +120,20 @@ class Remote:
         return await self._read(want, LISTED)
 
     async def txn(self, txn: Txn, timeout_s: float) -> TxnResult:
-        return await self._ask(Transact(txn, timeout_s), DONE, timeout_s, timeout_s)
+        return await self._request(Transact(txn, timeout_s), DONE, timeout_s, timeout_s)
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
         """Without `since`, the watch may include recent changes that the server had not yet reported. A watch opened
         before the first connection starts at that connection. On a slow link, where the last known revision may be days
         old, it starts at the store's current revision.
         """
-        return self._follow(prefix, since if self._slow_link else since or self._place)
+        return self._follow(prefix, since if self._slow_link else since or self._token)
 
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease:
-        return await self._ask(ask, LEASED, self.limits.timeout_s, self.limits.timeout_s)
+        return await self._request(ask, LEASED, self.limits.timeout_s, self.limits.timeout_s)
 
     async def compact(self, rev: int) -> None:
-        await self._ask(Compact(rev), NOTHING, self.limits.timeout_s, self.limits.timeout_s)
+        await self._request(Compact(rev), NOTHING, self.limits.timeout_s, self.limits.timeout_s)
 
     async def status(self) -> Status:
         return await self._read(AskStatus(), STATUS)
@@ -151,9 +151,9 @@ class Remote:
     # Requests.
 
     async def _read(self, request: Request, decoder: msgspec.msgpack.Decoder[Response[T]]) -> T:
-        return await self._ask(request, decoder, READ_S_MAX, self.limits.timeout_s)
+        return await self._request(request, decoder, READ_S_MAX, self.limits.timeout_s)
 
-    async def _ask(
+    async def _request(
         self, request: Request, decoder: msgspec.msgpack.Decoder[Response[T]], timeout_s: float, connect_s: float
     ) -> T:
         """Send a request and return its result within `timeout_s`. Each wait for a connection is limited to
@@ -164,11 +164,11 @@ class Remote:
                 f"cannot use {self._name}: {WAITING_MAX} requests are already queued", hint="nothing was changed"
             )
         call = Call(request)
-        ends_at = time.monotonic() + timeout_s
+        deadline = time.monotonic() + timeout_s
         self._waiting += 1
         try:
-            async with asyncio.timeout(timeout_s), self._rooms[isinstance(request, ABOUT_LEASES)]:
-                response = await self._answer(call, decoder, ends_at, connect_s)
+            async with asyncio.timeout(timeout_s), self._request_slots[isinstance(request, ABOUT_LEASES)]:
+                response = await self._await_response(call, decoder, deadline, connect_s)
         except TimeoutError:
             if call.sent and call.writes:
                 raise self._unknown(f"no response within {timeout_s:g} s") from None
@@ -183,15 +183,15 @@ class Remote:
         self._observe_revision(getattr(response.value, "rev", 0))
         return response.value  # type: ignore[return-value]  # None only for `Compact`
 
-    async def _answer(
-        self, call: Call, decoder: msgspec.msgpack.Decoder[Response[T]], ends_at: float, connect_s: float
+    async def _await_response(
+        self, call: Call, decoder: msgspec.msgpack.Decoder[Response[T]], deadline: float, connect_s: float
     ) -> Response[T]:
         """Retry the request across reconnections, but never resend a write."""
         while True:
             async with asyncio.timeout(connect_s):
                 connection = await self._connected()
             if isinstance(call.request, Transact):
-                left_s = ends_at - time.monotonic()
+                left_s = deadline - time.monotonic()
                 call.request = Transact(call.request.txn, left_s - min(ANSWER_S, left_s / 10))
             try:
                 return await connection.ask(call, decoder)
@@ -213,9 +213,9 @@ class Remote:
     def _observe_revision(self, rev: int) -> None:
         """Record a revision reported by the store."""
         if rev:
-            self._placed_at = time.monotonic()
-        if self._place is not None and rev > self._place.rev:
-            self._place = Token(self._place.store_id, self._place.epoch, rev)
+            self._token_at = time.monotonic()
+        if self._token is not None and rev > self._token.rev:
+            self._token = Token(self._token.store_id, self._token.epoch, rev)
 
     # Watches.
 
@@ -225,14 +225,14 @@ class Remote:
                 f"cannot open another watch on {self._name}", hint=f"the limit is {WATCHES_MAX} watches at a time"
             )
         self._watching += 1
-        reverts, _ = self._returned
+        reverts, _ = self._reverts
         try:
             while not self._closed:
                 try:
                     connection = await self._connected()
-                    since = since or ((await self.status()).token if self._slow_link else self._first_place)
+                    since = since or ((await self.status()).token if self._slow_link else self._first_token)
                     assert since is not None, "known since the first connection"
-                    if reverts < self._returned[0] and since.rev > self._returned[1]:
+                    if reverts < self._reverts[0] and since.rev > self._reverts[1]:
                         raise HistoryLost(
                             f"cannot watch {self._name}: it has reverted to an earlier revision",
                             hint="reload the state",
@@ -274,7 +274,7 @@ class Remote:
             except Exception as error:
                 self._problem, self._hint = str(error) or type(error).__name__, TRY_LATER
             failures = 1 if time.monotonic() - began_at >= STEADY_S else failures + 1
-            delay_s = backoff_s(failures, AGAIN_S_MIN, SLOW_AGAIN_S_MAX if self._slow_link else AGAIN_S_MAX)
+            delay_s = backoff_s(failures, AGAIN_S_MIN, SLOW_RECONNECT_S_MAX if self._slow_link else RECONNECT_S_MAX)
             await asyncio.sleep(random.uniform(0.5, 1.0) * delay_s)  # jitter
 
     async def _use_one_connection(self) -> None:
@@ -289,10 +289,10 @@ class Remote:
         running = asyncio.create_task(connection.run(self._disconnected))
         try:
             async with asyncio.timeout(connect_s):
-                before = self._place
+                before = self._token
                 await self._locate(connection, Hello(self._id, self._slow_link))
-                if before is not None and self._place is not None and self._place.rev < before.rev:
-                    self._returned = self._returned[0] + 1, self._place.rev
+                if before is not None and self._token is not None and self._token.rev < before.rev:
+                    self._reverts = self._reverts[0] + 1, self._token.rev
             if not running.done():  # it may have ended right after the response
                 self._connection = connection
                 self._changed.set()
@@ -302,8 +302,8 @@ class Remote:
                     raise Ended(self._relay_problem)
                 if self._slow_link:
                     continue
-                watches = connection.renew_stalled_watches(self._place.rev if self._place else 0)
-                if not watches and time.monotonic() - self._placed_at >= PLACE_S:
+                watches = connection.renew_stalled_watches(self._token.rev if self._token else 0)
+                if not watches and time.monotonic() - self._token_at >= PLACE_S:
                     await self._locate(connection, AskStatus())
             await running
         except TimeoutError:
@@ -320,8 +320,8 @@ class Remote:
         response = await connection.ask(Call(request), STATUS)
         if response.value is None:
             raise error_of(response.error or {})
-        self._place, self._placed_at = response.value.token, time.monotonic()
-        self._first_place = self._first_place or self._place
+        self._token, self._token_at = response.value.token, time.monotonic()
+        self._first_token = self._first_token or self._token
 
     def _disconnected(self) -> None:
         self._connection = None

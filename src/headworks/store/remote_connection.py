@@ -78,26 +78,26 @@ class RemoteConnection:
     def __init__(self, connection: Connection, *, slow_link: bool = False) -> None:
         self._link = Link(connection, SLOW_PACE if slow_link else PACE)
         self._streams = itertools.count(1)
-        self._answers: dict[int, asyncio.Future[bytes | None]] = {}  # by stream; None: the connection ended
-        self._doubts: set[asyncio.Future[bytes | None]] = set()
+        self._responses: dict[int, asyncio.Future[bytes | None]] = {}  # by stream; None: the connection ended
+        self._in_doubt: set[asyncio.Future[bytes | None]] = set()
         self._watches: dict[int, _Watch] = {}
-        self._over = asyncio.Event()
-        self._why = "the connection was closed"
+        self._disconnected = asyncio.Event()
+        self._close_reason = "the connection was closed"
 
     async def run(self, on_end: Callable[[], None]) -> None:
         """Run until the connection ends, then call `on_end`, wake all waiters and raise the reason."""
         try:
             await self._link.run(self._take)
         except Exception as error:
-            self._why = str(error)
+            self._close_reason = str(error)
             raise
         finally:
             on_end()
             self._end()
 
     def _end(self) -> None:
-        self._over.set()
-        for future in self._answers.values():
+        self._disconnected.set()
+        for future in self._responses.values():
             if not future.done():
                 future.set_result(None)
         for watch in self._watches.values():
@@ -106,21 +106,21 @@ class RemoteConnection:
 
     async def ask(self, call: Call, decoder: msgspec.msgpack.Decoder[Response[T]]) -> Response[T]:
         """Send a request and return the response. Raises `Ended` if the connection ends first."""
-        while self._doubts and not isinstance(call.request, ABOUT_LEASES):
-            await asyncio.wait(self._doubts)
+        while self._in_doubt and not isinstance(call.request, ABOUT_LEASES):
+            await asyncio.wait(self._in_doubt)
         stream = next(self._streams)
-        future = self._answers[stream] = asyncio.get_running_loop().create_future()
+        future = self._responses[stream] = asyncio.get_running_loop().create_future()
         try:
             await self._link.send(stream, encode(call.request), on_last=call.on_sent)
             body = await asyncio.shield(future)
         except Ended:
-            await self._over.wait()
-            raise Ended(self._why) from None
+            await self._disconnected.wait()
+            raise Ended(self._close_reason) from None
         except asyncio.CancelledError:
-            self._give_up(stream, call)
+            self._abandon(stream, call)
             raise
         if body is None:
-            raise Ended(self._why)
+            raise Ended(self._close_reason)
         return _decoded(body, decoder)
 
     async def follow(self, prefix: str, since: Token) -> AsyncGenerator[Batch, None]:
@@ -138,7 +138,7 @@ class RemoteConnection:
             if watch.error is not None:
                 raise watch.error
         except Ended:
-            await self._over.wait()
+            await self._disconnected.wait()
         finally:
             if stream in self._watches:
                 self._stop(stream)
@@ -151,16 +151,16 @@ class RemoteConnection:
                 self._stop(stream)
         return len(self._watches)
 
-    def _give_up(self, stream: int, call: Call) -> None:
+    def _abandon(self, stream: int, call: Call) -> None:
         """Abandon a request whose caller was cancelled."""
-        future = self._answers.get(stream)
+        future = self._responses.get(stream)
         if future is None or future.done():
             return
         if call.sent and call.writes:
-            self._doubts.add(future)
-            future.add_done_callback(self._doubts.discard)
+            self._in_doubt.add(future)
+            future.add_done_callback(self._in_doubt.discard)
         else:
-            del self._answers[stream]
+            del self._responses[stream]
             self._link.post(next(self._streams), encode(Stop(stream)))
 
     def _stop(self, stream: int) -> None:
@@ -169,7 +169,7 @@ class RemoteConnection:
 
     def _take(self, stream: int, body: bytes) -> None:
         """Dispatch a response or a watch batch. Messages for abandoned streams are dropped."""
-        if (future := self._answers.pop(stream, None)) is not None:
+        if (future := self._responses.pop(stream, None)) is not None:
             if not future.done():
                 future.set_result(body)
         elif (watch := self._watches.get(stream)) is not None:

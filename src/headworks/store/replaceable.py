@@ -38,7 +38,7 @@ from headworks.store.types import (
     TxnResult,
 )
 
-AGAIN_S = 0.1
+RETRY_DELAY_S = 0.1
 NONE = Limits("none")
 T = TypeVar("T")
 
@@ -72,40 +72,40 @@ class Replaceable:
         self._changed = asyncio.Event()
 
     async def get(self, key: str) -> GetResult:
-        return await self._do(lambda engine, _: engine.get(key))
+        return await self._execute(lambda engine, _: engine.get(key))
 
     async def list(self, want: List) -> ListResult:
-        return await self._do(lambda engine, _: engine.list(want))
+        return await self._execute(lambda engine, _: engine.list(want))
 
     async def txn(self, txn: Txn, timeout_s: float) -> TxnResult:
-        return await self._do(lambda engine, left_s: engine.txn(txn, left_s), timeout_s)
+        return await self._execute(lambda engine, left_s: engine.txn(txn, left_s), timeout_s)
 
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease:
         try:
-            return await self._do(lambda engine, _: engine.lease(ask))
+            return await self._execute(lambda engine, _: engine.lease(ask))
         except LeaseNotFound:  # a move ends all leases, and `Movable` reports a round trip only once
             self.has_moved.set()
             raise
 
     async def compact(self, rev: int) -> None:
-        await self._do(lambda engine, _: engine.compact(rev))
+        await self._execute(lambda engine, _: engine.compact(rev))
 
     async def status(self) -> Status:
-        return await self._do(lambda engine, _: engine.status())
+        return await self._execute(lambda engine, _: engine.status())
 
     async def close(self) -> None:
         """End the watches. The underlying engines are not closed."""
         self._closed = True
         self._set(None, NotSent("cannot use the cluster store: it is closed"))
 
-    async def _do(self, request: Callable[[Engine, float], Awaitable[T]], timeout_s: float | None = None) -> T:
+    async def _execute(self, request: Callable[[Engine, float], Awaitable[T]], timeout_s: float | None = None) -> T:
         """Run a request on the current engine. Retries during a move, when the request cannot have taken effect."""
         ends_at = time.monotonic() + (self.limits.timeout_s if timeout_s is None else timeout_s)
         while True:
             changed = self._changed
             engine = await self._wait_for_engine(ends_at)
             try:
-                return await request(engine, max(AGAIN_S, ends_at - time.monotonic()))
+                return await request(engine, max(RETRY_DELAY_S, ends_at - time.monotonic()))
             except Unknown:
                 raise
             except Unavailable as error:
@@ -115,10 +115,10 @@ class Replaceable:
                     raise
                 if isinstance(error, Moved):
                     self.has_moved.set()
-                if time.monotonic() + AGAIN_S > ends_at:
+                if time.monotonic() + RETRY_DELAY_S > ends_at:
                     raise
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(AGAIN_S):
+                    async with asyncio.timeout(RETRY_DELAY_S):
                         await changed.wait()
 
     async def _wait_for_engine(self, ends_at: float) -> Engine:

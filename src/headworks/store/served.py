@@ -63,7 +63,7 @@ TASKS_MAX = WATCHES_MAX + 2 * REQUESTS_MAX + 8
 TIMEOUT_S_MAX = 3600.0
 CLIENT_CHARACTERS_MAX = 64
 NORMAL, GOING_AWAY, PROTOCOL_ERROR, FAILED, REPLACED = 1000, 1001, 1002, 1011, 4000  # WebSocket close codes
-TO_THE_END = (Hello, Transact, Grant, Revoke, Compact)  # completed even if the client disconnects
+UNCANCELLABLE = (Hello, Transact, Grant, Revoke, Compact)  # completed even if the client disconnects
 
 log = logging.getLogger("headworks")
 
@@ -82,10 +82,10 @@ class _Session:
         self._link = Link(connection, PACE)
         self._client = ""
         self._tasks: dict[int, asyncio.Task[None]] = {}  # by stream
-        self._to_the_end: set[int] = set()  # streams whose tasks are not cancelled
+        self._uncancellable: set[int] = set()  # streams whose tasks are not cancelled
         self._running: asyncio.Task[None] | None = None
         self._outcome: tuple[int, str] | None = None
-        self._over = asyncio.Event()  # set once no request from this connection can change the store
+        self._finished = asyncio.Event()  # set once no request from this connection can change the store
 
     async def run(self) -> str:
         self._running = asyncio.create_task(self._link.run(self._take))
@@ -99,7 +99,7 @@ class _Session:
             try:
                 await self._finish()
             finally:
-                self._over.set()
+                self._finished.set()
                 if _clients.get(self._client) is self:
                     del _clients[self._client]
                 await close(self._connection, code, reason)
@@ -115,7 +115,7 @@ class _Session:
         assert self._running is not None
         self._running.cancel()
         for stream, task in self._tasks.items():
-            if stream not in self._to_the_end:
+            if stream not in self._uncancellable:
                 task.cancel()
         await asyncio.gather(self._running, *self._tasks.values(), return_exceptions=True)
 
@@ -126,7 +126,7 @@ class _Session:
         except Refused as error:
             request = error
         if isinstance(request, Stop):
-            if request.stream in self._tasks and request.stream not in self._to_the_end:
+            if request.stream in self._tasks and request.stream not in self._uncancellable:
                 self._tasks[request.stream].cancel()
             return
         if isinstance(request, Hello) == bool(self._client):
@@ -136,22 +136,22 @@ class _Session:
         if isinstance(request, Hello):
             self._client = request.client[:CLIENT_CHARACTERS_MAX] or "-"
             self._link.pace = SLOW_PACE if request.slow_link else PACE
-        if isinstance(request, TO_THE_END):
-            self._to_the_end.add(stream)
-        task = self._tasks[stream] = asyncio.create_task(self._answer(stream, request))
+        if isinstance(request, UNCANCELLABLE):
+            self._uncancellable.add(stream)
+        task = self._tasks[stream] = asyncio.create_task(self._respond(stream, request))
         task.add_done_callback(lambda _: self._forget(stream))  # runs even if the task never starts
 
     def _forget(self, stream: int) -> None:
         del self._tasks[stream]
-        self._to_the_end.discard(stream)
+        self._uncancellable.discard(stream)
 
-    async def _answer(self, stream: int, request: Request | Refused) -> None:
+    async def _respond(self, stream: int, request: Request | Refused) -> None:
         with suppress(Ended):
             try:
                 if isinstance(request, Watch):
                     await self._follow(stream, request)
                 else:
-                    await self._link.send(stream, _response_body(request, await self._do(request)))
+                    await self._link.send(stream, _response_body(request, await self._execute(request)))
             except Error as error:
                 await self._link.send(stream, encode(Response[None](error=error.to_dict())))
             except Ended:
@@ -160,7 +160,7 @@ class _Session:
                 log.exception("a store request from another node failed: %s", type(request).__name__)
                 await self._link.send(stream, encode(Response[None](error=_internal_error(request).to_dict())))
 
-    async def _do(self, request: Request | Refused) -> Any:
+    async def _execute(self, request: Request | Refused) -> Any:
         engine = self._engine
         match request:
             case Refused():
@@ -192,7 +192,7 @@ class _Session:
         earlier, _clients[self._client] = _clients.get(self._client), self
         if earlier is not None:
             earlier._end(REPLACED, "the client reconnected")
-            await earlier._over.wait()
+            await earlier._finished.wait()
 
     async def _follow(self, stream: int, request: Watch) -> None:
         """Send the batches of a watch until the client stops it, or the store closes and ends it."""
@@ -262,7 +262,7 @@ def _without_previous(batch: Batch) -> Batch:
 
 
 def _internal_error(request: Request | Refused) -> Error:
-    if isinstance(request, TO_THE_END):
+    if isinstance(request, UNCANCELLABLE):
         return Unknown(
             "cannot determine the outcome of the request: internal error on the node that holds the store",
             hint="see the log of that node",

@@ -37,11 +37,11 @@ from headworks.store.types import (
 from headworks.store.validation import RESERVED, check_key, check_prefix, check_txn, is_reserved
 
 
-async def open_store(folder: Path, **options: Any) -> Store:
-    """Open the embedded store in `folder` and take exclusive ownership. See `sqlite/engine.py` for the options."""
+async def open_store(directory: Path, **options: Any) -> Store:
+    """Open the embedded store in `directory` and take exclusive ownership. See `sqlite/engine.py` for the options."""
     from headworks.store.sqlite.engine import Options, Sqlite
 
-    return Store(await Sqlite.open(folder, Options(**options)))
+    return Store(await Sqlite.open(directory, Options(**options)))
 
 
 class Store:

@@ -57,8 +57,8 @@ class Watcher:
 class Feed:
     """Fans commits out to watchers. Not thread-safe: use it only from the event loop."""
 
-    def __init__(self, place: Token, history: History) -> None:
-        self.place = place  # the last revision that was published
+    def __init__(self, token: Token, history: History) -> None:
+        self.place = token  # the last revision that was published
         self._history = history
         self._watchers: dict[str, set[Watcher]] = {}
         self._ticker: asyncio.TimerHandle | None = None

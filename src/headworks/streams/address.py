@@ -131,23 +131,23 @@ def listen(home: Path, host: str | None = None, port: int = 0) -> tuple[socket.s
     listener = bind(host, desired_port) if desired_port else _bind_any(host, home)
     bound_port = listener.getsockname()[1]
     address = Address(host, bound_port, _cluster(stored), stored.own_port if stored and not port else bound_port)
-    _keep(home, stored, address)
+    _save_if_changed(home, stored, address)
     return listener, address
 
 
 def choose(home: Path, host: str = "", port: int = 0) -> Address:
     """Choose and store the broker's address: the given one, or else the home's own."""
     stored = read(home)
-    if stored is not None and stored == _chosen(home, stored, host, port):
+    if stored is not None and stored == _choose_address(home, stored, host, port):
         return stored
     with folder_lock(home):  # several threads race here at a home's first start
         stored = read(home)
-        address = _chosen(home, stored, host, port)
-        _keep(home, stored, address)
+        address = _choose_address(home, stored, host, port)
+        _save_if_changed(home, stored, address)
         return address
 
 
-def _chosen(home: Path, stored: Address | None, host: str, port: int) -> Address:
+def _choose_address(home: Path, stored: Address | None, host: str, port: int) -> Address:
     own_port = stored.own_port if stored else 0
     if not port and not own_port:
         listener = _bind_any(OWN_HOST, home)
@@ -173,7 +173,7 @@ def _cluster(stored: Address | None) -> str:
     return stored.cluster if stored else uuid.uuid4().hex[:22]
 
 
-def _keep(home: Path, stored: Address | None, address: Address) -> None:
+def _save_if_changed(home: Path, stored: Address | None, address: Address) -> None:
     if address != stored:
         _write(path_of(home), address)
 

@@ -59,11 +59,11 @@ def valid_until(certificate: str, key: str) -> float:
         peer_certificate = client_side.getpeercert() or {}
     except ssl.SSLCertVerificationError as error:
         reason = error.verify_message.removeprefix("certificate ")
-        raise Refused(f"clients will reject the certificate {certificate}: it {_plain(reason)}") from error
+        raise Refused(f"clients will reject the certificate {certificate}: it {_describe_failure(reason)}") from error
     except ssl.SSLError as error:
         raise Refused(f"cannot use the certificate {certificate}: {error.reason}") from error
     return float(ssl.cert_time_to_seconds(str(peer_certificate["notAfter"])))
 
 
-def _plain(reason: str) -> str:
+def _describe_failure(reason: str) -> str:
     return reason if reason.startswith(("has ", "is ")) else f"fails verification ({reason})"

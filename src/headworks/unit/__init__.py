@@ -81,12 +81,12 @@ class Unit:
 
     def value(self, name: str, value: Scalar, at: float | None = None, quality: str = "good") -> None:
         """Publish a live value. `at` is in seconds since the epoch; `quality` is good, uncertain or bad."""
-        sample = reading(str(name), value, _time(at), _checked(quality))
+        sample = reading(str(name), value, _timestamp(at), _validated_quality(quality))
         self.talker.put(lambda outbox: outbox.value(sample))
 
     def values(self, values: Mapping[str, Scalar], at: float | None = None, quality: str = "good") -> None:
         """Publish several values with one timestamp. Valid values are sent even if others are rejected."""
-        at, quality = _time(at), _checked(quality)
+        at, quality = _timestamp(at), _validated_quality(quality)
         readings, rejected = [], []
         for name, value in values.items():
             try:
@@ -157,13 +157,13 @@ class Unit:
         self.talker.close()
 
 
-def _checked(quality: str) -> str:
+def _validated_quality(quality: str) -> str:
     if quality not in ("good", "uncertain", "bad"):
         raise Refused(f"cannot use the quality {quality!r}", hint="use good, uncertain or bad")
     return quality
 
 
-def _time(at: float | None) -> float:
+def _timestamp(at: float | None) -> float:
     if at is None:
         return time.time()
     try:

@@ -31,13 +31,13 @@ async def pushes(of: Unit | None = None) -> AsyncGenerator[Push, None]:
     source = of or unit.this_run
     loop, arrived = asyncio.get_running_loop(), asyncio.Event()
 
-    def listen() -> None:
+    def on_push() -> None:
         try:
             loop.call_soon_threadsafe(arrived.set)
         except RuntimeError:
             pass  # the loop is closed, so no task is waiting
 
-    source.talker.listeners.append(listen)
+    source.talker.listeners.append(on_push)
     try:
         while True:
             arrived.clear()
@@ -45,7 +45,7 @@ async def pushes(of: Unit | None = None) -> AsyncGenerator[Push, None]:
                 yield push
             await arrived.wait()
     finally:
-        source.talker.listeners.remove(listen)
+        source.talker.listeners.remove(on_push)
 
 
 async def next_push(timeout_s: float | None = None) -> Push | None:

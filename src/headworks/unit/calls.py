@@ -55,7 +55,7 @@ def call(place: Endpoint, method: str, target: str, body: bytes = b"", **query: 
     if not place.path:
         raise Unavailable("cannot reach a platform: HEADWORKS_SOCKET is not set", hint="run the program as a unit")
     target, timeout_s = with_query(target, query), ANSWER_S + float(query.get("wait") or 0)
-    deadline, tries = time.monotonic() + place.patience_s, 0
+    deadline, attempts = time.monotonic() + place.patience_s, 0
     while True:
         try:
             return call_once(place, method, target, body, timeout_s)
@@ -64,5 +64,5 @@ def call(place: Endpoint, method: str, target: str, body: bytes = b"", **query: 
                 if isinstance(error, Unavailable):
                     raise
                 raise Unavailable(f"cannot reach the platform after {place.patience_s:g} s: {error}") from error
-        tries += 1
-        time.sleep(backoff_s(tries, AGAIN_S, AGAIN_S_MAX))
+        attempts += 1
+        time.sleep(backoff_s(attempts, AGAIN_S, AGAIN_S_MAX))

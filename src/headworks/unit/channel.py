@@ -60,23 +60,23 @@ class Channel:
         self.place = place
         self.trouble = ""  # the latest connection error or rejection
         self.listeners: list[Callable[[], None]] = []  # called on the channel's thread for each push
-        self._begin()
-        renew = weakref.WeakMethod(self._begin)
-        os.register_at_fork(after_in_child=lambda: (method := renew()) and method())
+        self._reset()
+        reset = weakref.WeakMethod(self._reset)
+        os.register_at_fork(after_in_child=lambda: (method := reset()) and method())
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         """Reset the state. Also runs in a forked child, which has no thread and must not resend the parent's data."""
         self.outbox = Outbox()
         self._changed = threading.Condition()
         self._pushes: deque[Push] = deque(maxlen=PUSHES_MAX)
-        self._after = 0
+        self._last_push_seq = 0
         self._thread: threading.Thread | None = None
         self._wake_fd = -1
-        self._called = False  # a wakeup of the thread is pending
+        self._wakeup_pending = False  # a wakeup of the thread is pending
         self._flushes_requested = self._flushes_acknowledged = 0  # flush requests, and how many are acknowledged
-        self._over = threading.Event()
-        self._complaints: set[str] = set()  # rejection reasons that have been logged
-        self._warned, self._warned_at = 0, -OVERFLOW_S  # the overflow count and time of the last warning
+        self._closed = threading.Event()
+        self._logged_reasons: set[str] = set()  # rejection reasons that have been logged
+        self._warned_count, self._warned_at = 0, -OVERFLOW_S  # the overflow count and time of the last warning
 
     # --- for the unit's threads
 
@@ -85,24 +85,24 @@ class Channel:
         if self.place.path:
             with self._changed:
                 put(self.outbox)
-                self._call()
+                self._wake_thread()
 
-    def _call(self) -> None:
+    def _wake_thread(self) -> None:
         if self._thread is None:
             self._wake_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
             weakref.finalize(self._changed, os.close, self._wake_fd).atexit = False
             self._thread = threading.Thread(target=self._run, name="headworks", daemon=True)
             self._thread.start()
-            atexit.register(self._last_words, os.getpid())
-        if not self._called:
-            self._called = True
+            atexit.register(self._flush_at_exit, os.getpid())
+        if not self._wakeup_pending:
+            self._wakeup_pending = True
             os.eventfd_write(self._wake_fd, 1)
 
     def next_push(self, timeout_s: float | None) -> Push | None:
         """The next push, or None on timeout."""
         with self._changed:
             if self.place.path:
-                self._call()
+                self._wake_thread()
             self._changed.wait_for(lambda: self._pushes, timeout_s)
             return self._pushes.popleft() if self._pushes else None
 
@@ -113,22 +113,22 @@ class Channel:
         with self._changed:
             self._flushes_requested += 1
             ticket = self._flushes_requested
-            self._call()
+            self._wake_thread()
             return self._changed.wait_for(lambda: self._flushes_acknowledged >= ticket, timeout_s)
 
     def close(self) -> None:
         """Stop the thread and disconnect."""
-        self._over.set()
+        self._closed.set()
         with self._changed:
             thread = self._thread
             if thread is not None:
-                self._call()
+                self._wake_thread()
         if thread is not None:
             thread.join(SEND_S_MAX)
-            atexit.unregister(self._last_words)
+            atexit.unregister(self._flush_at_exit)
 
-    def _last_words(self, pid: int) -> None:
-        if pid == os.getpid() and not self._over.is_set():
+    def _flush_at_exit(self, pid: int) -> None:
+        if pid == os.getpid() and not self._closed.is_set():
             is_sent = self.flush(LAST_WORDS_S)
             self._warn_of_overflow(0.0)
             with self._changed:
@@ -138,10 +138,10 @@ class Channel:
                     f"dropped {unsent:,} readings and reports: the program exited before the platform acknowledged them"
                 )
 
-    def _warn_of_overflow(self, pause_s: float = OVERFLOW_S) -> None:
-        count = self.outbox.overflowed - self._warned
-        if count and time.monotonic() - self._warned_at >= pause_s:
-            self._warned, self._warned_at = self._warned + count, time.monotonic()
+    def _warn_of_overflow(self, interval_s: float = OVERFLOW_S) -> None:
+        count = self.outbox.overflowed - self._warned_count
+        if count and time.monotonic() - self._warned_at >= interval_s:
+            self._warned_count, self._warned_at = self._warned_count + count, time.monotonic()
             _warn(
                 f"dropped {count:,} readings and reports: the platform did not acknowledge them in time; see "
                 "unit.flush()"
@@ -150,12 +150,12 @@ class Channel:
     # --- the thread
 
     def _run(self) -> None:
-        tries = 0
-        while not self._over.is_set():
-            started_at, wait_s = time.monotonic(), AGAIN_S[min(tries, len(AGAIN_S) - 1)]
+        attempts = 0
+        while not self._closed.is_set():
+            started_at, wait_s = time.monotonic(), AGAIN_S[min(attempts, len(AGAIN_S) - 1)]
             try:
                 with self._open() as connection:
-                    self._talk(connection)
+                    self._run_connection(connection)
             except Denied as error:
                 self.trouble, wait_s = error.message, STRANGER_S
             except (OSError, ConnectionClosed, Error, ValueError) as error:
@@ -163,8 +163,8 @@ class Channel:
             with self._changed:
                 self.outbox.end()
             self._warn_of_overflow()
-            tries = 0 if time.monotonic() - started_at > STEADY_S else tries + 1
-            self._over.wait(wait_s)
+            attempts = 0 if time.monotonic() - started_at > STEADY_S else attempts + 1
+            self._closed.wait(wait_s)
 
     def _open(self) -> socket.socket:
         connection = connect(self.place.path, SEND_S_MAX)
@@ -182,51 +182,51 @@ class Channel:
             raise
         return connection
 
-    def _talk(self, connection: socket.socket) -> None:
+    def _run_connection(self, connection: socket.socket) -> None:
         """Send and receive until the connection fails or the channel is closed."""
         frames = FrameParser()
         with self._changed:
             self.outbox.begin()
             flush_sent = self._flushes_acknowledged  # the latest flush request sent to the platform
         pending_flushes = deque([flush_sent])  # the flush that each `hello` reply acknowledges
-        self._greet(connection)
-        while not self._over.is_set():
+        self._send_hello(connection)
+        while not self._closed.is_set():
             with self._changed:
-                if self._called:
-                    self._called = False
+                if self._wakeup_pending:
+                    self._wakeup_pending = False
                     os.eventfd_read(self._wake_fd)
                 messages, reports = self.outbox.take(), list(self.outbox.reports)[:1]
-                is_last = self.outbox.is_empty and len(self.outbox.reports) == len(reports)
-                flush_due = self._flushes_requested if is_last else flush_sent
+                is_drained = self.outbox.is_empty and len(self.outbox.reports) == len(reports)
+                flush_due = self._flushes_requested if is_drained else flush_sent
             self._warn_of_overflow()
             if messages:
                 connection.sendall(b"".join(frame(TEXT, message) for message in messages))
             for report in reports:
-                self._report(report)
+                self._send_report(report)
             if flush_due > flush_sent:
                 flush_sent = flush_due
                 pending_flushes.append(flush_sent)
-                self._greet(connection)
-            for kind, data in self._receive(connection, frames, None if is_last else 0):
+                self._send_hello(connection)
+            for kind, data in self._receive(connection, frames, None if is_drained else 0):
                 if kind == CLOSE:
                     raise ConnectionClosed("the platform closed the channel")
                 if kind == PING:
                     connection.sendall(frame(PONG, data))
                 elif kind == TEXT:
-                    self._handle(json.loads(data), pending_flushes)
+                    self._handle_message(json.loads(data), pending_flushes)
 
-    def _greet(self, connection: socket.socket) -> None:
+    def _send_hello(self, connection: socket.socket) -> None:
         """Send `hello`, to which the platform replies once it has processed all earlier messages."""
-        connection.sendall(frame(TEXT, json.dumps({"type": "hello", "after": self._after}).encode()))
+        connection.sendall(frame(TEXT, json.dumps({"type": "hello", "after": self._last_push_seq}).encode()))
 
-    def _report(self, report: Report) -> None:
+    def _send_report(self, report: Report) -> None:
         """Reports may be large and must not be lost, so each is sent as a separate request."""
         try:
             call_once(self.place, "POST", f"/v1/self/reports?id={report.id}", report.data)
         except Refused as error:
             with self._changed:
                 self.outbox.refused(report.id)
-            self._complain(error.message, error.message)
+            self._log_rejection(error.message, error.message)
         else:
             with self._changed:
                 self.outbox.confirmed(report.id)
@@ -240,7 +240,7 @@ class Channel:
             raise ConnectionClosed("the connection to the platform was lost")
         return frames.feed(data)
 
-    def _handle(self, message: dict[str, Any], pending_flushes: deque[int]) -> None:
+    def _handle_message(self, message: dict[str, Any], pending_flushes: deque[int]) -> None:
         kind = message.get("type")
         if kind == "hello" and pending_flushes:
             self.trouble = ""
@@ -251,8 +251,8 @@ class Channel:
             fields = message["push"]
             push = Push(str(fields["kind"]), dict(fields["data"]), float(fields["at"]), int(fields["seq"]))
             with self._changed:
-                if push.seq > self._after:
-                    self._after = push.seq
+                if push.seq > self._last_push_seq:
+                    self._last_push_seq = push.seq
                     self._pushes.append(push)
                     self._changed.notify_all()
             for listener in list(self.listeners):
@@ -263,14 +263,14 @@ class Channel:
             if isinstance(error, Refused):
                 with self._changed:
                     self.outbox.lost += int(error.detail.get("count", 1))
-                self._complain(error.message, str(error.detail.get("why", error.message)))
+                self._log_rejection(error.message, str(error.detail.get("why", error.message)))
 
-    def _complain(self, text: str, reason: str) -> None:
+    def _log_rejection(self, text: str, reason: str) -> None:
         """Log a rejection, once per reason."""
         self.trouble = text
-        if reason in self._complaints or len(self._complaints) >= COMPLAINTS_MAX:
+        if reason in self._logged_reasons or len(self._logged_reasons) >= COMPLAINTS_MAX:
             return
-        self._complaints.add(reason)
+        self._logged_reasons.add(reason)
         _warn(f"the platform rejected a message from this program: {text}")
 
 

@@ -30,10 +30,10 @@ class HandoverReader:
     def __init__(
         self, group: str, join: Callable[[], GroupReader], is_for_other: Callable[[ConsumerRecord], bool]
     ) -> None:
-        self._group, self._join, self._is_for_other = group, join, is_for_other
+        self._group, self._join, self._is_for_other_release = group, join, is_for_other
         self._member: GroupReader | None = join()
-        self._held: dict[TopicPartition, int] = {}  # the offsets of records that are left to others
-        self._returns_at, self._owes_commit = 0.0, False
+        self._held_offsets: dict[TopicPartition, int] = {}  # the offsets of records that are left to others
+        self._rejoin_at, self._commit_pending = 0.0, False
         self.places: dict[TopicPartition, int] = {}
         self.kept_s = self._member.kept_s
 
@@ -45,49 +45,52 @@ class HandoverReader:
 
     def read(self, wait_ms: int = 1000, *, commit: bool = False) -> Iterator[ConsumerRecord]:
         """Yield records. If a handover is pending, first commit and leave the group."""
-        if self._held and self._member is not None:
-            if self._owes_commit:  # not after `commit_with`: its transaction may have been aborted
+        if self._held_offsets and self._member is not None:
+            if self._commit_pending:  # not after `commit_with`: its transaction may have been aborted
                 self.commit()
-            topic, partition = held_partition = min(self._held)
+            topic, partition = held_partition = min(self._held_offsets)
             log.warning(
-                "handing record %s of %s-%s over to the other release", self._held[held_partition], topic, partition
+                "handing record %s of %s-%s over to the other release",
+                self._held_offsets[held_partition],
+                topic,
+                partition,
             )
-            self._returns_at = time.monotonic() + self.kept_s + random.uniform(*AWAY_S)
+            self._rejoin_at = time.monotonic() + self.kept_s + random.uniform(*AWAY_S)
             self.close()
         if self._member is None:
-            if (left_s := self._returns_at - time.monotonic()) > 0:
-                time.sleep(min(left_s, wait_ms / 1000))
+            if (remaining_s := self._rejoin_at - time.monotonic()) > 0:
+                time.sleep(min(remaining_s, wait_ms / 1000))
                 return
             self._member = self._join()
-        self._owes_commit = True
+        self._commit_pending = True
         for consumed in self._member.read(wait_ms, commit=commit):
-            if self._held and (consumed.topic, consumed.partition) in self._held:
+            if self._held_offsets and (consumed.topic, consumed.partition) in self._held_offsets:
                 continue
-            if self._is_for_other(consumed):
-                self._held[consumed.topic, consumed.partition] = consumed.record.offset
+            if self._is_for_other_release(consumed):
+                self._held_offsets[consumed.topic, consumed.partition] = consumed.record.offset
             else:
                 yield consumed
 
-    def _before_held(self, member: GroupReader) -> GroupReader:
+    def _rewind_to_held(self, member: GroupReader) -> GroupReader:
         member.places.update(
-            {partition: offset for partition, offset in self._held.items() if partition in member.places}
+            {partition: offset for partition, offset in self._held_offsets.items() if partition in member.places}
         )
-        self.places, self._owes_commit = member.places, False
+        self.places, self._commit_pending = member.places, False
         return member
 
     def commit(self) -> bool:
         """Commit the offsets, stopping short of records left for the other release."""
-        return self._member is None or self._before_held(self._member).commit()
+        return self._member is None or self._rewind_to_held(self._member).commit()
 
     def commit_with(self, writer: Transactions) -> bool:
         """Commit the offsets in the writer's transaction. While out of the group, commit only its writes."""
         if self._member is None:
             writer.commit(self._group, {})
             return True
-        return self._before_held(self._member).commit_with(writer)
+        return self._rewind_to_held(self._member).commit_with(writer)
 
     def close(self) -> None:
         """Leave the group."""
-        member, self._member, self._held = self._member, None, {}
+        member, self._member, self._held_offsets = self._member, None, {}
         if member is not None:
             member.close()

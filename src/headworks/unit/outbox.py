@@ -32,7 +32,7 @@ MESSAGE_BYTES_MAX = 60_000
 AT_ONCE = 500  # readings in one message
 SHOWN_MAX = 60  # characters of a name in an error message
 
-_PLAIN = frozenset({float, int, bool, str, type(None)})
+_SCALAR_TYPES = frozenset({float, int, bool, str, type(None)})
 Scalar = float | int | bool | str | None
 Reading = tuple[str, Scalar, float, str]  # name, value, time, quality
 
@@ -51,12 +51,12 @@ class Outbox:
         self._states: dict[str, dict[str, Any]] = {}
         self._unsent: dict[str, None] = {}  # unsent states, in order of their last change
         self._values: deque[Reading] = deque()
-        self._newest: dict[str, Reading] = {}
+        self._latest_readings: dict[str, Reading] = {}
         self.reports: deque[Report] = deque()
         self._report_bytes = 0
         self._unreported_drops = 0
-        self._was_heard = self._is_heard = False
-        self._backlog: deque[tuple[list[bytes], int]] = deque()  # older than `_values`: see `_oldest`
+        self._was_connected = self._is_connected = False
+        self._backlog: deque[tuple[list[bytes], int]] = deque()  # older than `_values`: see `_pop_oldest_batch`
         self._backlog_bytes = 0
         self.overflowed = 0  # the part of `lost` that is due to overflow
         self.lost = 0  # total readings and reports dropped or rejected
@@ -70,18 +70,18 @@ class Outbox:
     def value(self, reading: Reading) -> None:
         """Queue a reading that the function `reading` has validated."""
         name = reading[0]
-        if name in self._newest or len(self._newest) < NAMES_MAX:
-            self._newest[name] = reading
+        if name in self._latest_readings or len(self._latest_readings) < NAMES_MAX:
+            self._latest_readings[name] = reading
         if len(self._values) >= VALUES_MAX:
             self._make_room()
         self._values.append(reading)
 
     def _make_room(self) -> None:
-        if not self._is_heard:
+        if not self._is_connected:
             self._values.popleft()
-            self._lose()
+            self._count_dropped()
             return
-        self._backlog.append(self._oldest())
+        self._backlog.append(self._pop_oldest_batch())
         self._backlog_bytes += sum(map(len, self._backlog[-1][0]))
         while self._backlog_bytes > BACKLOG_BYTES_MAX:
             self._drop_oldest_messages()
@@ -89,7 +89,7 @@ class Outbox:
     def _drop_oldest_messages(self) -> None:
         messages, count = self._backlog.popleft()
         self._backlog_bytes -= sum(map(len, messages))
-        self._lose(count)
+        self._count_dropped(count)
 
     def report(self, report: Report) -> None:
         """Queue a report, dropping the oldest ones on overflow."""
@@ -97,7 +97,7 @@ class Outbox:
         self._report_bytes += len(report.data)
         while len(self.reports) > REPORTS_MAX or (len(self.reports) > 1 and self._report_bytes > REPORTS_BYTES_MAX):
             self.confirmed(self.reports[0].id)
-            self._lose()
+            self._count_dropped()
 
     def refused(self, id: str) -> None:
         """Drop a report that the platform has rejected."""
@@ -109,7 +109,7 @@ class Outbox:
         if self.reports and self.reports[0].id == id:
             self._report_bytes -= len(self.reports.popleft().data)
 
-    def _lose(self, count: int = 1) -> None:
+    def _count_dropped(self, count: int = 1) -> None:
         self.lost += count
         self.overflowed += count
         self._unreported_drops += count
@@ -120,15 +120,15 @@ class Outbox:
         On a reconnect, older readings are stale and would delay the latest ones, so only their count is sent.
         """
         self._unsent = dict.fromkeys(self._states)
-        if self._was_heard:
+        if self._was_connected:
             newest = {reading[0]: reading for reading in self._values}
             self._unreported_drops += len(self._values) - len(newest)
-            self._values = deque({**self._newest, **newest}.values())
-        self._was_heard = self._is_heard = True
+            self._values = deque({**self._latest_readings, **newest}.values())
+        self._was_connected = self._is_connected = True
 
     def end(self) -> None:
         """Drop the backlog after a disconnect."""
-        self._is_heard = False
+        self._is_connected = False
         while self._backlog:
             self._drop_oldest_messages()
 
@@ -144,29 +144,29 @@ class Outbox:
 
     def take(self) -> list[bytes]:
         """Remove and return the next messages, each within the size limit."""
-        messages = [_json(self._states[kind]) for kind in self._unsent]
+        messages = [_encode_json(self._states[kind]) for kind in self._unsent]
         self._unsent = {}
         if self._unreported_drops:
-            messages.append(_json({"type": "dropped", "count": self._unreported_drops}))
+            messages.append(_encode_json({"type": "dropped", "count": self._unreported_drops}))
             self._unreported_drops = 0
         if self._backlog:
             encoded, _ = self._backlog.popleft()
             self._backlog_bytes -= sum(map(len, encoded))
             messages += encoded
         elif self._values:
-            messages += self._oldest()[0]
+            messages += self._pop_oldest_batch()[0]
         return messages
 
-    def _oldest(self) -> tuple[list[bytes], int]:
+    def _pop_oldest_batch(self) -> tuple[list[bytes], int]:
         """Dequeue the oldest readings, and return their messages and their count."""
         count = min(AT_ONCE, len(self._values))
-        return _messages([self._values.popleft() for _ in range(count)]), count
+        return _encode_readings([self._values.popleft() for _ in range(count)]), count
 
 
 def reading(name: str, value: Any, at: float, quality: str) -> Reading:
     """Validate and normalize a reading. Raises Refused for a name or value that the platform would reject."""
-    if type(value) not in _PLAIN:
-        value = _plain(name, value)
+    if type(value) not in _SCALAR_TYPES:
+        value = _to_scalar(name, value)
     if isinstance(value, float) and not isfinite(value):
         value, quality = None, "bad"  # JSON has no NaN or infinity
     if fault := value_fault(name, value):
@@ -174,7 +174,7 @@ def reading(name: str, value: Any, at: float, quality: str) -> Reading:
     return name, value, at, quality
 
 
-def _plain(name: str, value: Any) -> Scalar:
+def _to_scalar(name: str, value: Any) -> Scalar:
     """Convert a number-like or string-like value (enum member, numpy, Decimal) to a built-in type."""
     if isinstance(value, str):
         return str.__str__(value)
@@ -187,13 +187,13 @@ def _plain(name: str, value: Any) -> Scalar:
     raise Refused(f"cannot set `{name[:SHOWN_MAX]}` to a {type(value).__name__}", hint=hint)
 
 
-def _messages(readings: list[Reading]) -> list[bytes]:
-    message = _json({"type": "values", "values": readings})
+def _encode_readings(readings: list[Reading]) -> list[bytes]:
+    message = _encode_json({"type": "values", "values": readings})
     if len(message) <= MESSAGE_BYTES_MAX or len(readings) == 1:
         return [message]
     half = len(readings) // 2
-    return _messages(readings[:half]) + _messages(readings[half:])
+    return _encode_readings(readings[:half]) + _encode_readings(readings[half:])
 
 
-def _json(value: Any) -> bytes:
+def _encode_json(value: Any) -> bytes:
     return json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode("utf-8", "replace")

@@ -44,7 +44,7 @@ class Shared:
 
     def __init__(self, place: Endpoint, name: str, app: str | None = None) -> None:
         self.name = name
-        self._place, self._app = place, app
+        self._endpoint, self._app = place, app
         self._target = f"/v1/self/shared/{name}"
 
     def append(self, data: bytes | str | Any) -> int:
@@ -52,11 +52,11 @@ class Shared:
         body = (
             data if isinstance(data, bytes) else data.encode() if isinstance(data, str) else json.dumps(data).encode()
         )
-        return self._id(call(self._place, "POST", self._target, body, id=os.urandom(12).hex()))
+        return self._parse_id(call(self._endpoint, "POST", self._target, body, id=os.urandom(12).hex()))
 
     def replace(self, record: int, data: bytes) -> None:
         """Replace the data of a record."""
-        call(self._place, "PUT", f"{self._target}/{record}", data)
+        call(self._endpoint, "PUT", f"{self._target}/{record}", data)
 
     @overload
     def read(self, *, after: int = 0, limit: int = 1000, wait_s: float | None = None) -> Table: ...
@@ -70,47 +70,49 @@ class Shared:
         If the table has never been written, returns `default`, or raises `NotFound` if no default is given.
         """
         try:
-            page = self._read(after, limit, wait_s)
+            page = self._read_page(after, limit, wait_s)
         except NotFound as error:
             if default is RAISE or error.code != "no_such_table":
                 raise
             return default
-        records = fetched = [_record(row) for row in page["records"]]
+        records = fetched = [_parse_record(row) for row in page["records"]]
         while fetched and len(records) < limit and fetched[-1].id < page["last_id"]:  # a response holds at most 8 MiB
-            page = self._read(fetched[-1].id, limit - len(records))
-            fetched = [_record(row) for row in page["records"]]
+            page = self._read_page(fetched[-1].id, limit - len(records))
+            fetched = [_parse_record(row) for row in page["records"]]
             records += fetched
         return Table(
             tuple(page["headers"]), page["headers_version"], page["max_records"], page["last_update"],
             page["last_update_by"], records,
         )  # fmt: skip
 
-    def _read(self, after: int, limit: int, wait_s: float | None = None) -> Any:
-        return json.loads(call(self._place, "GET", self._target, app=self._app, after=after, limit=limit, wait=wait_s))
+    def _read_page(self, after: int, limit: int, wait_s: float | None = None) -> Any:
+        return json.loads(
+            call(self._endpoint, "GET", self._target, app=self._app, after=after, limit=limit, wait=wait_s)
+        )
 
     def record(self, record: int) -> bytes:
         """Return the data of a record."""
-        return call(self._place, "GET", f"{self._target}/{record}", app=self._app)
+        return call(self._endpoint, "GET", f"{self._target}/{record}", app=self._app)
 
     def define(
         self, headers: Sequence[str] | None = None, *, max_records: int | None = None, expect: int | None = None
     ) -> None:
         """Change the table's headers, its capacity, or both. `expect` requires this header version."""
         definition = {"headers": headers, "max_records": max_records, "expect": expect}
-        call(self._place, "PUT", self._target, json.dumps(definition).encode())
+        call(self._endpoint, "PUT", self._target, json.dumps(definition).encode())
 
     def lock(self, record: int, for_s: float = 10.0) -> None:
         """Temporarily prevent other runs from replacing a record. The lock never outlives this run."""
-        call(self._place, "POST", f"{self._target}/{record}/lock", b"", **{"for": for_s})
+        call(self._endpoint, "POST", f"{self._target}/{record}/lock", b"", **{"for": for_s})
 
     def unlock(self, record: int) -> None:
         """Release the lock on a record."""
-        call(self._place, "DELETE", f"{self._target}/{record}/lock")
+        call(self._endpoint, "DELETE", f"{self._target}/{record}/lock")
 
-    def _id(self, response: bytes) -> int:
+    def _parse_id(self, response: bytes) -> int:
         return int(json.loads(response)["id"])
 
 
-def _record(row: dict[str, Any]) -> Record:
+def _parse_record(row: dict[str, Any]) -> Record:
     data = base64.b64decode(row["data"]) if row.get("base64") else row["data"].encode()
     return Record(row["id"], row["sent_time"], row["sent_by"], data)

@@ -119,9 +119,9 @@ class Transaction(list[Message]):
     def __init__(self, topics: Topics, writer: Transactions, dead: DeadLetterTopics) -> None:
         super().__init__()
         self._topics, self._writer, self._dead = topics, writer, dead
-        self._letters: dict[str, list[Record]] = {}
-        self._waiting: dict[str, list[Record]] = {}
-        self._waiting_bytes, self._is_written = 0, False
+        self._dead_letters: dict[str, list[Record]] = {}
+        self._pending: dict[str, list[Record]] = {}
+        self._pending_bytes, self._has_writes = 0, False
 
     def write(self, topic: str, value: Value, key: str | None = None, headers: Mapping[str, str] | None = None) -> None:
         """Write a record when this transaction commits."""
@@ -135,28 +135,28 @@ class Transaction(list[Message]):
 
     def add(self, topic: str, records: Sequence[Record]) -> None:
         """Write encoded records when this transaction commits."""
-        self._is_written = True
-        self._waiting.setdefault(topic, []).extend(records)
-        self._waiting_bytes += sum(len(record.value or b"") for record in records)
-        if self._waiting_bytes > WAITING_BYTES_MAX:
+        self._has_writes = True
+        self._pending.setdefault(topic, []).extend(records)
+        self._pending_bytes += sum(len(record.value or b"") for record in records)
+        if self._pending_bytes > WAITING_BYTES_MAX:
             self._send()
 
     def bury(self, topic: str, letter: Record) -> None:
         """Write a dead letter when this transaction commits. Must precede all other writes."""
-        self._is_written = True
-        self._letters.setdefault(topic, []).append(letter)
+        self._has_writes = True
+        self._dead_letters.setdefault(topic, []).append(letter)
 
     def _send(self) -> None:
-        if self._letters:
-            self._dead.write_in(self._writer, self._letters)
-            self._letters = {}
-        waiting, self._waiting, self._waiting_bytes = self._waiting, {}, 0
+        if self._dead_letters:
+            self._dead.write_in(self._writer, self._dead_letters)
+            self._dead_letters = {}
+        waiting, self._pending, self._pending_bytes = self._pending, {}, 0
         for topic, records in waiting.items():
             self._writer.append(topic, records)
 
     def end(self, member: GroupReader) -> None:
         """Commit the transaction, or abort it if its partitions were reassigned to another consumer."""
-        if not self._is_written:
+        if not self._has_writes:
             member.commit()
             return
         try:
@@ -176,23 +176,23 @@ class Topics:
 
     def __init__(self, bootstrap: str = "", name: str = "", patience_s: float = PATIENCE_S) -> None:
         cluster = ClusterConnection.from_environment()
-        own = cluster.bootstrap if cluster else os.environ.get("HEADWORKS_BOOTSTRAP", "")
-        self._is_foreign = bootstrap not in ("", own)
-        self._place: ClusterAddress = bootstrap if self._is_foreign else cluster or own
+        default_bootstrap = cluster.bootstrap if cluster else os.environ.get("HEADWORKS_BOOTSTRAP", "")
+        self._is_external = bootstrap not in ("", default_bootstrap)
+        self._address: ClusterAddress = bootstrap if self._is_external else cluster or default_bootstrap
         if (shared := ClusterConnection.from_environment(prefix=SHARED_PREFIX)) and bootstrap == shared.bootstrap:
-            self._place = shared
+            self._address = shared
         app, unit = variable("HEADWORKS_APP"), variable("HEADWORKS_UNIT")
         self.name = name or (f"{app}/{unit}" if unit else "somebody")
-        self._patience_s = patience_s
-        self._there: set[str] = set()  # topics known to exist
-        self._newest: dict[str, TopicSpec] | None = None  # the current declarations, for consumers
-        self._other: dict[str, TopicSpec] = {}  # the other release's declarations during a rolling update
-        self._looked_at, self._is_away = -LOOK_S, False
+        self._timeout_s = patience_s
+        self._existing_topics: set[str] = set()  # topics known to exist
+        self._latest_specs: dict[str, TopicSpec] | None = None  # the current declarations, for consumers
+        self._other_release_specs: dict[str, TopicSpec] = {}  # the other release's declarations during a rolling update
+        self._refreshed_at, self._is_unavailable = -LOOK_S, False
         self._records = ReadRecords()
-        renew = weakref.WeakMethod(self._connect_again)
-        os.register_at_fork(after_in_child=lambda: (method := renew()) and method())
+        reset = weakref.WeakMethod(self._reset_after_fork)
+        os.register_at_fork(after_in_child=lambda: (method := reset()) and method())
 
-    def _connect_again(self) -> None:
+    def _reset_after_fork(self) -> None:
         """Reset after a fork: the child must not share its parent's connections and sequence numbers."""
         for name in ("_cluster", "_writer", "_dead"):
             self.__dict__.pop(name, None)
@@ -200,19 +200,19 @@ class Topics:
 
     @cached_property
     def _cluster(self) -> KafkaClient:
-        if not self._place:
+        if not self._address:
             raise Unavailable("cannot reach a broker: HEADWORKS_BOOTSTRAP is not set", hint="run the program as a unit")
         try:
-            return self._connected(self._place)
+            return self._connect(self._address)
         except Refused as error:
             if error.code != SEVERAL_NODES:
                 raise
-            return self._connected(f"{SCHEME}{self._place}")
+            return self._connect(f"{SCHEME}{self._address}")
 
-    def _connected(self, address: ClusterAddress) -> KafkaClient:
-        cluster, node = connect(address, self._patience_s), StoringNode()
+    def _connect(self, address: ClusterAddress) -> KafkaClient:
+        cluster, node = connect(address, self._timeout_s), StoringNode()
         cluster.on_wait = lambda error: log.warning("%s; retrying", node.named_in(error).message)
-        if self._is_foreign:  # verify that the user-supplied address is a broker
+        if self._is_external:  # verify that the user-supplied address is a broker
             cluster.persist(lambda: cluster.topics([]))
         return cluster
 
@@ -228,23 +228,27 @@ class Topics:
     def specs(self) -> dict[str, TopicSpec]:
         """The topic declarations at the time of first access; empty without a platform."""
         endpoint = Endpoint()
-        return _declared(call(endpoint, "GET", DECLARED)) if endpoint.path and endpoint.token else {}
+        return _parse_specs(call(endpoint, "GET", DECLARED)) if endpoint.path and endpoint.token else {}
 
-    def _spec(self, topic: str, age_s: float) -> TopicSpec | None:
-        """A topic's declaration, at most `age_s` old, or the last known one while the platform is unavailable.
+    def _spec(self, topic: str, max_age_s: float) -> TopicSpec | None:
+        """A topic's declaration, at most `max_age_s` old, or the last known one while the platform is unavailable.
 
-        With an `age_s` of 0, waits for the platform once per outage.
+        With a `max_age_s` of 0, waits for the platform once per outage.
         """
-        if time.monotonic() - self._looked_at >= age_s:
-            endpoint = Endpoint(patience_s=0.0 if age_s or self._is_away else AWAY_S)
+        if time.monotonic() - self._refreshed_at >= max_age_s:
+            endpoint = Endpoint(patience_s=0.0 if max_age_s or self._is_unavailable else AWAY_S)
             if endpoint.path and endpoint.token:
                 try:
                     response = call(endpoint, "GET", DECLARED)
-                    self._newest, self._other, self._is_away = _declared(response), _declared(response, "other"), False
+                    self._latest_specs, self._other_release_specs, self._is_unavailable = (
+                        _parse_specs(response),
+                        _parse_specs(response, "other"),
+                        False,
+                    )
                 except Error:
-                    self._is_away = self._is_away or not age_s
-            self._looked_at = time.monotonic()
-        return (self.specs if self._newest is None else self._newest).get(topic)
+                    self._is_unavailable = self._is_unavailable or not max_age_s
+            self._refreshed_at = time.monotonic()
+        return (self.specs if self._latest_specs is None else self._latest_specs).get(topic)
 
     def cluster(self) -> str:
         """The Kafka cluster ID. Store it with any saved offsets, which are valid only in that cluster."""
@@ -262,16 +266,16 @@ class Topics:
     ) -> None:
         """Write a batch of (key, value) pairs."""
         if topic in self.specs:
-            self._wait_for([topic])
+            self._wait_for_topics([topic])
         self._writer.append(topic, self.records(topic, pairs, headers))
 
     def records(
         self, topic: str, pairs: Iterable[tuple[str | None, Value]], headers: Mapping[str, str] | None = None
     ) -> list[Record]:
         """Records for a topic, with the headers that name their writer and schema."""
-        own = tuple((name, text.encode()) for name, text in (headers or {}).items())
-        signed = dead_letters.signed(Record(headers=own), self.name, self.specs.get(topic)).headers
-        return [Record(None if key is None else key.encode(), _bytes(value), signed) for key, value in pairs]
+        encoded = tuple((name, text.encode()) for name, text in (headers or {}).items())
+        signed = dead_letters.signed(Record(headers=encoded), self.name, self.specs.get(topic)).headers
+        return [Record(None if key is None else key.encode(), _encode_value(value), signed) for key, value in pairs]
 
     # --- reading
 
@@ -293,12 +297,12 @@ class Topics:
         writes; after a restart, records since the last commit are delivered again.
         """
         group = group or self.name.replace("/", ".")
-        self._wait_for(topics)
+        self._wait_for_topics(topics)
         with self._join(group, topics, END if new_only else START) as member:
             commit_at = 0.0
             while True:
                 fetched = list(member.read())
-                yield [message for consumed in fetched if (message := self._usable(consumed, group))]
+                yield [message for consumed in fetched if (message := self._to_message(consumed, group))]
                 if time.monotonic() >= commit_at:
                     member.commit()
                     commit_at = time.monotonic() + commit_every_s
@@ -309,7 +313,7 @@ class Topics:
         This gives exactly-once processing, even if the program is killed or replaced.
         """
         group = group or self.name.replace("/", ".")
-        self._wait_for(topics)
+        self._wait_for_topics(topics)
         instance = instance_of_run(group)
         id = f"{group}.{instance or uuid.uuid4().hex}"
         writer, created_at = self._cluster.transactions(id), time.monotonic()  # aborts a killed run's open transaction
@@ -319,7 +323,7 @@ class Topics:
                 if time.monotonic() - created_at > RENEW_S:
                     writer, created_at = self._cluster.transactions(id), time.monotonic()
                 batch = Transaction(self, writer, self._dead)
-                batch += [message for consumed in fetched if (message := self._usable(consumed, group, batch.bury))]
+                batch += [message for consumed in fetched if (message := self._to_message(consumed, group, batch.bury))]
                 yield batch
                 batch.end(member)
 
@@ -337,37 +341,37 @@ class Topics:
                     break
                 except Exception as error:  # any failure is retried, then dead-lettered
                     reason = f"{type(error).__name__}: {error}"
-                    tried = f"attempt {attempt} of {spec.attempts}"
-                    log.exception("cannot process record %s of %s (%s)", message.offset, topic, tried)
+                    progress = f"attempt {attempt} of {spec.attempts}"
+                    log.exception("cannot process record %s of %s (%s)", message.offset, topic, progress)
                 if attempt < spec.attempts:
                     time.sleep(backoff_s(attempt, spec.backoff_s, BACKOFF_S_MAX))
             else:
                 self._dead_letter(message, record, group, attempts=spec.attempts, reason=reason)
 
-    def _wait_for(self, topics: Iterable[str]) -> None:
+    def _wait_for_topics(self, topics: Iterable[str]) -> None:
         """Wait until these topics exist, since the platform may not have created them yet."""
-        missing = [topic for topic in topics if topic not in self._there]
+        missing = [topic for topic in topics if topic not in self._existing_topics]
         if missing:
             self._cluster.persist(lambda: look_for(self._cluster, missing))
-            self._there.update(missing)
+            self._existing_topics.update(missing)
 
     def _read(self, topics: Iterable[str], group: str, first: int) -> Iterator[tuple[Message, Record]]:
-        self._wait_for(topics)
+        self._wait_for_topics(topics)
         with self._join(group, topics, first) as member:
-            committed_at, is_owed = time.monotonic(), False
+            committed_at, commit_deferred = time.monotonic(), False
             try:
                 while True:
-                    is_owed = time.monotonic() - committed_at < OWED_MS / 1000
-                    if not is_owed:
+                    commit_deferred = time.monotonic() - committed_at < OWED_MS / 1000
+                    if not commit_deferred:
                         committed_at = time.monotonic()
-                    for consumed in member.read(OWED_MS) if is_owed else member.read(commit=True):
-                        if message := self._usable(consumed, group):
+                    for consumed in member.read(OWED_MS) if commit_deferred else member.read(commit=True):
+                        if message := self._to_message(consumed, group):
                             yield message, consumed.record
                         if time.monotonic() - committed_at > COMMIT_S:
                             member.commit()
                             committed_at = time.monotonic()
             except GeneratorExit:
-                if is_owed:
+                if commit_deferred:
                     with suppress(Error):
                         member.commit()
                 raise
@@ -375,25 +379,25 @@ class Topics:
     def _join(self, group: str, topics: Iterable[str], first: int, instance: str | None = None) -> GroupReader:
         self._register(group)
         join = partial(self._cluster.consumer, group, list(topics), first, instance or instance_of_run(group))
-        return HandoverReader(group, join, self._is_for_other)
+        return HandoverReader(group, join, self._is_for_other_release)
 
     def _register(self, group: str) -> None:
         """Declare a group that is not named after the unit. For an external cluster, also check for missed records."""
         endpoint = Endpoint(patience_s=REGISTER_S)
-        is_known = group == self.name.replace("/", ".") and not isinstance(self._place, ClusterConnection)
-        if endpoint.path and endpoint.token and not (is_known or self._is_foreign):
+        is_known = group == self.name.replace("/", ".") and not isinstance(self._address, ClusterConnection)
+        if endpoint.path and endpoint.token and not (is_known or self._is_external):
             try:
                 call(endpoint, "POST", "/v1/self/readers", _encode({"group": group}).encode())
             except Error as error:
                 log.warning("cannot declare the consumer group %s as a reader: %s", group, error.message)
 
-    def _is_for_other(self, consumed: ConsumerRecord) -> bool:
+    def _is_for_other_release(self, consumed: ConsumerRecord) -> bool:
         """Whether only the other release of a rolling update accepts this record."""
-        for age_s in (LOOK_S, 0.0):
-            spec = self._spec(consumed.topic, age_s)
+        for max_age_s in (LOOK_S, 0.0):
+            spec = self._spec(consumed.topic, max_age_s)
             if spec is None or dead_letters.is_accepted(consumed.record, spec):
                 return False
-        other = self._other.get(consumed.topic)
+        other = self._other_release_specs.get(consumed.topic)
         return other is not None and dead_letters.is_accepted(consumed.record, other)
 
     def declaration(self, topic: str) -> TopicSpec | None:
@@ -407,7 +411,9 @@ class Topics:
         except Refused:  # the cached declaration may be older than this record
             return self._records.converted(record, self._spec(topic, 0.0))
 
-    def _usable(self, consumed: ConsumerRecord, group: str, write: DeadLetterWriter | None = None) -> Message | None:
+    def _to_message(
+        self, consumed: ConsumerRecord, group: str, write: DeadLetterWriter | None = None
+    ) -> Message | None:
         """Convert a record for the consumer, or dead-letter the original and return None.
 
         `write` can put the dead letter into a transaction. Also returns None for a record redriven for another group.
@@ -445,7 +451,7 @@ def make_dead(cluster: KafkaClient, topic: str) -> None:
     create_dead_letter_topic(cluster, topic)
 
 
-def _declared(response: bytes, key: str = "topics") -> dict[str, TopicSpec]:
+def _parse_specs(response: bytes, key: str = "topics") -> dict[str, TopicSpec]:
     return msgspec.convert(json.loads(response).get(key, {}), dict[str, TopicSpec])
 
 
@@ -456,7 +462,7 @@ def message_of(topic: str, partition: int, record: Record) -> Message:
     return Message(topic, partition, record.offset, key, record.value, record.timestamp_ms / 1000, headers)
 
 
-def _bytes(value: Value) -> bytes | None:
+def _encode_value(value: Value) -> bytes | None:
     if value is None or isinstance(value, bytes):
         return value
     return _encode(value).encode()
@@ -469,8 +475,8 @@ class _SharedProducer(Topics):
         super().__init__()
         self._lock = threading.RLock()
 
-    def _connect_again(self) -> None:
-        super()._connect_again()
+    def _reset_after_fork(self) -> None:
+        super()._reset_after_fork()
         self._lock = threading.RLock()  # its holder does not exist in the forked process
 
     def write_all(
@@ -494,7 +500,11 @@ def _per_thread(method: Method) -> Method:
     return cast("Method", call_in_thread)
 
 
-_own, _local = _SharedProducer(), threading.local()
-write, write_all = _own.write, _own.write_all
-read, batches, each = _per_thread(_own.read), _per_thread(_own.batches), _per_thread(_own.each)
-transactions, cluster = _per_thread(_own.transactions), _per_thread(_own.cluster)
+_shared_producer, _local = _SharedProducer(), threading.local()
+write, write_all = _shared_producer.write, _shared_producer.write_all
+read, batches, each = (
+    _per_thread(_shared_producer.read),
+    _per_thread(_shared_producer.batches),
+    _per_thread(_shared_producer.each),
+)
+transactions, cluster = _per_thread(_shared_producer.transactions), _per_thread(_shared_producer.cluster)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 
 TEXT, CLOSE, PING, PONG = 1, 8, 9, 10
-_CONTINUED = 0
+_CONTINUATION = 0
 _FIN = _MASKED = 0x80
 
 UPGRADE = {  # the headers of the opening handshake
@@ -38,27 +38,27 @@ class FrameParser:
 
     def __init__(self) -> None:
         self._buffer = bytearray()
-        self._kind = TEXT
-        self._parts = bytearray()  # fragments of the current message
+        self._opcode = TEXT
+        self._fragments = bytearray()  # fragments of the current message
 
     def feed(self, data: bytes) -> list[tuple[int, bytes]]:
         """Consume bytes, and return the completed messages as (opcode, payload)."""
         self._buffer += data
         messages = []
-        while (parsed := self._frame()) is not None:
-            fin, kind, payload = parsed
-            if kind >= CLOSE:
-                messages.append((kind, payload))
+        while (parsed := self._parse_frame()) is not None:
+            fin, opcode, payload = parsed
+            if opcode >= CLOSE:
+                messages.append((opcode, payload))
                 continue
-            if kind != _CONTINUED:
-                self._kind, self._parts = kind, bytearray()
-            self._parts += payload
+            if opcode != _CONTINUATION:
+                self._opcode, self._fragments = opcode, bytearray()
+            self._fragments += payload
             if fin:
-                messages.append((self._kind, bytes(self._parts)))
-                self._parts = bytearray()
+                messages.append((self._opcode, bytes(self._fragments)))
+                self._fragments = bytearray()
         return messages
 
-    def _frame(self) -> tuple[bool, int, bytes] | None:
+    def _parse_frame(self) -> tuple[bool, int, bytes] | None:
         buffer = self._buffer
         if len(buffer) < 2:
             return None

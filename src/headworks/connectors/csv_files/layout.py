@@ -97,8 +97,8 @@ def detect_layout(file: IO[str], options: CsvOptions) -> TableLayout:
         if (rows := sample(candidate)) and _usual_length(rows) > 1:
             try:
                 layout = _layout(candidate, rows, options)
-                misfits = sum(not layout.fits(row) for row in rows if row.line >= layout.data_line)
-                layouts.append(((misfits, layout.title_rows), layout))
+                mismatches = sum(not layout.fits(row) for row in rows if row.line >= layout.data_line)
+                layouts.append(((mismatches, layout.title_rows), layout))
             except Refused as error:
                 errors.append(error)
     if not layouts:

@@ -92,18 +92,20 @@ class RecordBuffer:
 
 
 class ParquetTarget:
-    """`Target` for a directory. `name` is the file name prefix, and `over` is set when the stage stops."""
+    """`Target` for a directory. `name` is the file name prefix, and `stopping` is set when the stage stops."""
 
-    def __init__(self, folder: str, name: str, every_s: float = EVERY_S, over: threading.Event | None = None) -> None:
-        self._folder, self._name, self.delay_s, self._over = Path(folder), name, max(every_s, 1e-9), over
-        self.throttled_until, self._notices, self._shown = 0.0, Notices(), folder.rstrip("/")
+    def __init__(
+        self, directory: str, name: str, every_s: float = EVERY_S, stopping: threading.Event | None = None
+    ) -> None:
+        self._directory, self._name, self.delay_s, self._stopping = Path(directory), name, max(every_s, 1e-9), stopping
+        self.throttled_until, self._notices, self._shown = 0.0, Notices(), directory.rstrip("/")
         self._widenings: dict[str, str] = {}  # the latest warning of each column
         self._schema = pa.schema([])  # of the newest file
-        self._last = self._folder / f".{name}.last"
+        self._last = self._directory / f".{name}.last"
         self._pattern = re.compile(rf"{re.escape(name)}-(\d+)\.parquet")
         self._lock, self._number, self.takes_several = -1, 0, True
         self.written: dict[int, Position] = {}
-        self._places: dict[int, Position] = {}
+        self._positions: dict[int, Position] = {}
         self._stored: dict[int, Position] = {}  # in a file
         self._buffer, self._since = RecordBuffer(), 0.0
 
@@ -115,28 +117,30 @@ class ParquetTarget:
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
         self.close()
         with self._translated_errors():
-            self._folder.mkdir(parents=True, exist_ok=True)
-            self._lock = os.open(self._folder / f".{self._name}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+            self._directory.mkdir(parents=True, exist_ok=True)
+            self._lock = os.open(self._directory / f".{self._name}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         return {number: position for number, position in self.load().items() if number in partitions}
 
     def load(self) -> dict[int, Position]:
         """Read the stored positions of all partitions, without locking the directory."""
         with self._translated_errors():
-            numbers = [int(match[1]) for name in os.listdir(self._folder) if (match := self._pattern.fullmatch(name))]
+            numbers = [
+                int(match[1]) for name in os.listdir(self._directory) if (match := self._pattern.fullmatch(name))
+            ]
             self._number, self.written, self._schema = 0, {}, Columns(pa.schema([])).schema
             if self._last.exists():
-                self._continue(self._last, self._last.name, 0)
+                self._resume_from(self._last, self._last.name, 0)
             if max(numbers, default=0) > self._number:
                 newest = self._path(max(numbers))
-                self._continue(newest, newest.name, max(numbers))
-        self._places, self._stored = dict(self.written), dict(self.written)
+                self._resume_from(newest, newest.name, max(numbers))
+        self._positions, self._stored = dict(self.written), dict(self.written)
         return self.written
 
     def _path(self, number: int) -> Path:
-        return self._folder / f"{self._name}-{number:09}.parquet"
+        return self._directory / f"{self._name}-{number:09}.parquet"
 
-    def _continue(self, file: Path | BinaryIO, name: str, number: int) -> None:
+    def _resume_from(self, file: Path | BinaryIO, name: str, number: int) -> None:
         """Load the position and schema of the newest file."""
         try:
             schema = pq.read_schema(file)
@@ -154,9 +158,9 @@ class ParquetTarget:
         if not self._buffer.count:
             self._since = time.monotonic()
         self._buffer.add(records)
-        self._places |= places
+        self._positions |= places
         if not self._buffer.count:  # reading these records again would make no row either
-            self.written = dict(self._places)
+            self.written = dict(self._positions)
         if self._buffer.count >= RECORDS_MAX or self._buffer.size_bytes >= BYTES_MAX:
             self._finish()
 
@@ -168,11 +172,11 @@ class ParquetTarget:
         """See `Target`. A position that has moved without any row goes to the hidden file."""
         if self._buffer.count:
             self._finish()
-        elif self._places != self._stored:
+        elif self._positions != self._stored:
             self._store(self._schema.with_metadata(self._metadata(self._number)))
 
     def _metadata(self, number: int) -> dict[bytes, str]:
-        return {POSITIONS: json.dumps(self._places), NUMBER: str(number)}
+        return {POSITIONS: json.dumps(self._positions), NUMBER: str(number)}
 
     def _store(self, schema: pa.Schema) -> None:
         """Write the hidden file."""
@@ -180,7 +184,7 @@ class ParquetTarget:
         pq.ParquetWriter(last, schema).close()
         with self._translated_errors():
             files.replace(self._last, last.getvalue().to_pybytes(), durable=True, mode=0o666)
-        self._stored = dict(self._places)
+        self._stored = dict(self._positions)
 
     def _finish(self) -> None:
         """Write the buffered records to the next file."""
@@ -199,17 +203,17 @@ class ParquetTarget:
             self._notices.add(name, f"the string column `{name}` of {self._shown} receives numbers")
         self._store(schema)
         self._number += 1
-        self._schema, self._buffer, self.written = schema, RecordBuffer(), dict(self._places)
+        self._schema, self._buffer, self.written = schema, RecordBuffer(), dict(self._positions)
 
     def _write_files(self, columns: Columns, metadata: Mapping[bytes, str]) -> None:
-        path, new = self._path(self._number + 1), self._folder / f".{self._name}.new"
+        path, new = self._path(self._number + 1), self._directory / f".{self._name}.new"
         with self._translated_errors(), files.creating(path, mode=0o666, new=new) as file:
             self._buffer.write(file, columns, metadata)
 
     def close(self) -> None:
         """Buffered records are written if the stage is stopping. Otherwise they are dropped and read again."""
         try:
-            if self._buffer.count and self._over is not None and self._over.is_set():
+            if self._buffer.count and self._stopping is not None and self._stopping.is_set():
                 self._finish()
         finally:
             if self._lock >= 0:
@@ -223,10 +227,10 @@ class ParquetTarget:
             yield
         except BlockingIOError as error:
             raise Unavailable(
-                f"cannot write to {self._folder}: it is locked by another process of this stage"
+                f"cannot write to {self._directory}: it is locked by another process of this stage"
             ) from error
         except OSError as error:
-            raise Unavailable(f"cannot write to {self._folder}: {(error.strerror or str(error)).lower()}") from error
+            raise Unavailable(f"cannot write to {self._directory}: {(error.strerror or str(error)).lower()}") from error
 
 
 def file_prefix(group: str) -> str:

@@ -52,11 +52,11 @@ class S3Target(ParquetTarget):
         bucket: Bucket,
         name: str,
         every_s: float = EVERY_S,
-        over: threading.Event | None = None,
+        stopping: threading.Event | None = None,
         *,
         by_date: bool = False,
     ) -> None:
-        super().__init__(bucket.shown, name, every_s, over)
+        super().__init__(bucket.shown, name, every_s, stopping)
         self._bucket, self._by_date, self._etag = bucket, by_date, ""
         self._head, self._staging = f"{STATE}/{name}/last", f"{STATE}/{name}/staged"
         self._staged: dict[str, str] = {}
@@ -78,15 +78,15 @@ class S3Target(ParquetTarget):
         self._number, self.written, self._schema = 0, {}, Columns(pa.schema([])).schema
         data, self._etag = self._bucket.read(self._head)
         if self._etag:
-            self._continue(io.BytesIO(data), self._head, 0)
+            self._resume_from(io.BytesIO(data), self._head, 0)
         elif numbered := [
             (int(match[1]), name)
             for name in self._bucket.names()
             if (match := self._pattern.fullmatch(name.partition("/")[2] if name.startswith("date=") else name))
         ]:
             number, name = max(numbered)
-            self._continue(io.BytesIO(self._bucket.download(name)), name, number)
-        self._places, self._stored = dict(self.written), dict(self.written)
+            self._resume_from(io.BytesIO(self._bucket.download(name)), name, number)
+        self._positions, self._stored = dict(self.written), dict(self.written)
         return self.written
 
     def _write_files(self, columns: Columns, metadata: Mapping[bytes, str]) -> None:
@@ -117,7 +117,7 @@ class S3Target(ParquetTarget):
         for name, final in self._staged.items():
             self._bucket.move(name, final)
         # After a failed move the ETag stays stale, so nothing can be committed until `open` has finished the moves.
-        self._etag, self._staged, self._stored = etag, {}, dict(self._places)
+        self._etag, self._staged, self._stored = etag, {}, dict(self._positions)
 
 
 def create_target(route: Route) -> S3Target:

@@ -21,13 +21,13 @@ class Naming(NamedTuple):
     bytes_max: int
     reserved: frozenset[str] = frozenset()
 
-    def _cut(self, name: str, bytes_max: int) -> str:
+    def _truncate(self, name: str, bytes_max: int) -> str:
         return name.encode()[:bytes_max].decode(errors="ignore")
 
     def distinct(self, field: str) -> str:
         """A column name that is unique to this field."""
         suffix = hashlib.sha256(field.encode()).hexdigest()[:HASH_CHARS]
-        return f"{self._cut(field, self.bytes_max - HASH_CHARS - 1)}_{suffix}"
+        return f"{self._truncate(field, self.bytes_max - HASH_CHARS - 1)}_{suffix}"
 
     def columns(self, fields: Collection[str], known: Collection[str]) -> list[str]:
         """The column for each field: one of the `known` columns, or the name of a new one."""
@@ -38,7 +38,7 @@ class Naming(NamedTuple):
         for field in fields:
             if field not in chosen:
                 name = f"value_{field}" if not field or field in self.reserved else field
-                cut = self._cut(name, self.bytes_max)  # as in a table created by hand
+                cut = self._truncate(name, self.bytes_max)  # as in a table created by hand
                 is_usable = cut.casefold() not in taken and (cut == name or cut.casefold() in spelled)
                 chosen[field] = spelled.get(cut.casefold(), name) if is_usable else self.distinct(field)
                 taken.add(chosen[field].casefold())

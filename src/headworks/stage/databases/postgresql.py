@@ -15,11 +15,11 @@ from headworks.foundation.addresses import without_login
 from headworks.stage.databases.database import COMPUTED, NO_UNIQUE_INDEX, quoted
 
 CONNECT_S = 5
-ANSWER_MS = 30_000  # the connection is considered broken after this long without an acknowledgement
+RESPONSE_TIMEOUT_MS = 30_000  # the connection is considered broken after this long without an acknowledgement
 PROBE_S = 10  # without keepalives, that timeout does not run while waiting for a response
 LOCK_MS = 5000  # how long a new process waits for its predecessor's transaction
 
-OF_A_RECORD = (
+RECORD_ERRORS = (
     psycopg.DataError,
     psycopg.IntegrityError,
     errors.DatatypeMismatch,
@@ -28,7 +28,7 @@ OF_A_RECORD = (
     errors.AssertFailure,
     errors.WithCheckOptionViolation,
 )
-NOT_LET_IN = (errors.InvalidPassword, errors.InvalidAuthorizationSpecification, errors.InsufficientPrivilege)
+ACCESS_ERRORS = (errors.InvalidPassword, errors.InvalidAuthorizationSpecification, errors.InsufficientPrivilege)
 _LOCK = "select pg_advisory_xact_lock(%s::integer, number) from unnest(%s::integer[]) number"
 _END_HOLDERS = """
 select pg_terminate_backend(pid) from pg_locks join pg_stat_activity using (pid)
@@ -62,7 +62,7 @@ class PostgresqlDatabase:
     def __init__(self, url: str) -> None:
         self._url = url
         self._name = without_login(url).removeprefix("postgresql://")
-        self._made: psycopg.Connection[tuple[Any, ...]] | None = None
+        self._connection: psycopg.Connection[tuple[Any, ...]] | None = None
 
     def name(self, name: str) -> str:
         """Quote an identifier, and escape `%`, which psycopg would read as a placeholder."""
@@ -71,13 +71,13 @@ class PostgresqlDatabase:
     def connect(self) -> None:
         """See `Database`. A server that has closed the connection may have been restored since."""
         with self._translated_errors():
-            if self._made is not None:
-                self._made.pgconn.consume_input()  # detects that without blocking or sending anything
+            if self._connection is not None:
+                self._connection.pgconn.consume_input()  # detects that without blocking or sending anything
             else:
-                self._made = psycopg.connect(
+                self._connection = psycopg.connect(
                     self._url,
                     connect_timeout=CONNECT_S,
-                    tcp_user_timeout=ANSWER_MS,
+                    tcp_user_timeout=RESPONSE_TIMEOUT_MS,
                     keepalives_idle=PROBE_S,
                     keepalives_interval=PROBE_S,
                     prepare_threshold=None,  # prepared statements do not survive a pool
@@ -87,9 +87,9 @@ class PostgresqlDatabase:
 
     @property
     def _open(self) -> psycopg.Connection[tuple[Any, ...]]:
-        if self._made is None:
+        if self._connection is None:
             raise Unavailable(f"cannot use {self._name}: the connection is closed")
-        return self._made
+        return self._connection
 
     def lock(self, group: str, partitions: Iterable[int], *, take_over: bool = False) -> None:
         """See `Database`. Each transaction of a stage holds advisory locks, by which a successor finds its session."""
@@ -97,15 +97,15 @@ class PostgresqlDatabase:
         with self._translated_errors():
             if not take_over:
                 self._open.execute(_LOCK, keys)
-            elif not self._lock_in_time(keys):
+            elif not self._lock_with_timeout(keys):
                 self._open.execute("set local role none")  # only the login role may terminate its own sessions
                 self._open.execute(_END_HOLDERS, keys)
                 self._open.rollback()  # restores the role that must own new tables
-                if not self._lock_in_time(keys):
+                if not self._lock_with_timeout(keys):
                     message = f"cannot write to {self._name}: another process of this stage has a transaction open"
                     raise Unavailable(message, hint="stop that process or terminate its database session")
 
-    def _lock_in_time(self, keys: tuple[int, list[int]]) -> bool:
+    def _lock_with_timeout(self, keys: tuple[int, list[int]]) -> bool:
         self._open.execute(f"set local lock_timeout = {LOCK_MS}".encode())
         try:
             self._open.execute(_LOCK, keys)
@@ -135,10 +135,10 @@ class PostgresqlDatabase:
             self._open.commit()
 
     def close(self) -> None:
-        if self._made is not None:
+        if self._connection is not None:
             with suppress(psycopg.Error):
-                self._made.close()
-        self._made = None
+                self._connection.close()
+        self._connection = None
 
     @contextmanager
     def _translated_errors(self) -> Iterator[None]:
@@ -146,15 +146,15 @@ class PostgresqlDatabase:
         try:
             yield
         except psycopg.Error as error:
-            raise self._ours(error) from error
+            raise self._translate_error(error) from error
         except UnicodeEncodeError as error:
             raise Refused(f"{self._name} rejected the data: {error}") from error
 
-    def _ours(self, error: psycopg.Error) -> Error:
+    def _translate_error(self, error: psycopg.Error) -> Error:
         message = str(error).strip().partition("\n")[0].removeprefix("ERROR:  ")
-        if isinstance(error, NOT_LET_IN):
+        if isinstance(error, ACCESS_ERRORS):
             return Denied(f"{self._name} denied access: {message}")
-        if isinstance(error, OF_A_RECORD):
+        if isinstance(error, RECORD_ERRORS):
             return Refused(f"{self._name} rejected the data: {message}")
         if isinstance(error, psycopg.ProgrammingError | psycopg.NotSupportedError):
             code = NO_UNIQUE_INDEX if isinstance(error, errors.InvalidColumnReference) else None

@@ -90,13 +90,13 @@ class IdCursor(NamedTuple):
 
     def admissible(self, ids: Sequence[int], horizon: int) -> int:
         """How many of these ascending ids can be read before the gaps above the horizon overflow the note."""
-        room = _capacity(max([self.next_id, *ids[-1:]])) - sum(gap.last > horizon for gap in self.gaps)
+        free_slots = _capacity(max([self.next_id, *ids[-1:]])) - sum(gap.last > horizon for gap in self.gaps)
         starts, previous = {self.next_id, *(gap.first for gap in self.gaps)}, -1
         for index, row_id in enumerate(ids):
             if row_id - 1 > horizon and row_id - 1 != previous and row_id not in starts:
-                if room <= 0:
+                if free_slots <= 0:
                     return index
-                room -= 1
+                free_slots -= 1
             previous = row_id
         return len(ids)
 

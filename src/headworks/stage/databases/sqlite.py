@@ -12,7 +12,7 @@ from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.stage.databases.database import COMPUTED, NO_UNIQUE_INDEX, quoted
 
 BUSY_S = 10.0  # busy timeout while another program writes
-BESIDE = ("-wal", "-shm")  # the write-ahead log and its index
+SIDECAR_SUFFIXES = ("-wal", "-shm")  # the write-ahead log and its index
 GENERATED = (2, 3)  # `hidden` in `table_xinfo`
 
 
@@ -25,29 +25,32 @@ class SqliteDatabase:
     mark = "?"
 
     def __init__(self, path: str, *, only_reads: bool = False) -> None:
-        self._path, self._only_reads = path, only_reads
-        self._made: sqlite3.Connection | None = None
+        self._path, self._read_only = path, only_reads
+        self._connection: sqlite3.Connection | None = None
         self._files: dict[str, tuple[int, int] | None] = {}  # identities of the open files, by suffix
 
     def name(self, name: str) -> str:
         return quoted(name)
 
     def connect(self) -> None:
-        if self._made is not None:
+        if self._connection is not None:
             self._check_file()
             return
         path = Path(self._path).absolute()
         with self._translated_errors():
-            if not self._only_reads:
+            if not self._read_only:
                 path.parent.mkdir(parents=True, exist_ok=True)
-            uri = f"{path.as_uri()}?mode={'ro' if self._only_reads else 'rwc'}"
+            uri = f"{path.as_uri()}?mode={'ro' if self._read_only else 'rwc'}"
             connection = sqlite3.connect(uri, BUSY_S, isolation_level=None, check_same_thread=False, uri=True)
             connection.text_factory = lambda data: data.decode(errors="replace")  # SQLite does not validate text
-            if not self._only_reads:
+            if not self._read_only:
                 connection.execute("pragma journal_mode = wal")
                 connection.execute("pragma synchronous = full")
                 connection.execute("pragma schema_version").fetchall()  # opens the log
-            self._made, self._files = connection, {suffix: self._identity(suffix) for suffix in ("", *BESIDE)}
+            self._connection, self._files = (
+                connection,
+                {suffix: self._identity(suffix) for suffix in ("", *SIDECAR_SUFFIXES)},
+            )
 
     def _identity(self, suffix: str) -> tuple[int, int] | None:
         try:
@@ -67,13 +70,13 @@ class SqliteDatabase:
     @property
     def _open(self) -> sqlite3.Connection:
         """The connection, with an immediate transaction unless it is read-only."""
-        if self._made is None:
+        if self._connection is None:
             raise Unavailable(f"cannot use {self._path}: the connection is closed")
-        if not self._made.in_transaction:
+        if not self._connection.in_transaction:
             self._check_file()
-            if not self._only_reads:
-                self._made.execute("begin immediate")
-        return self._made
+            if not self._read_only:
+                self._connection.execute("begin immediate")
+        return self._connection
 
     def lock(self, group: str, partitions: Iterable[int], *, take_over: bool = False) -> None:
         """A no-op: the first statement locks the whole file, and another process cannot break that lock."""
@@ -94,16 +97,16 @@ class SqliteDatabase:
 
     def commit(self) -> None:
         with self._translated_errors():
-            if self._made is not None and self._made.in_transaction:
+            if self._connection is not None and self._connection.in_transaction:
                 self._check_file()
-                self._made.execute("commit")
+                self._connection.execute("commit")
 
     def close(self) -> None:
-        if self._made is not None:
-            if not self._only_reads and not self._is_in_place():
-                self._complete_moved(self._made)
-            self._made.close()
-        self._made = None
+        if self._connection is not None:
+            if not self._read_only and not self._is_in_place():
+                self._complete_moved(self._connection)
+            self._connection.close()
+        self._connection = None
 
     def _complete_moved(self, connection: sqlite3.Connection) -> None:
         """Checkpoint a moved database. Its WAL keeps the old name, and must not be applied to a new file there."""
@@ -114,7 +117,7 @@ class SqliteDatabase:
                 raise Unavailable(
                     f"cannot checkpoint the database formerly at {self._path}: another process is using it"
                 )
-            for suffix in filter(self._is_in_place, BESIDE):
+            for suffix in filter(self._is_in_place, SIDECAR_SUFFIXES):
                 Path(self._path + suffix).unlink(missing_ok=True)
 
     @contextmanager
@@ -125,12 +128,12 @@ class SqliteDatabase:
         except (sqlite3.IntegrityError, sqlite3.DataError, OverflowError) as error:
             raise Refused(f"{self._path} rejected the data: {error}") from error
         except sqlite3.Error as error:
-            raise _ours(f"cannot use {self._path}: {error}", error) from error
+            raise _translate_error(f"cannot use {self._path}: {error}", error) from error
         except OSError as error:
             raise Unavailable(f"cannot use {self._path}: {(error.strerror or 'unknown error').lower()}") from error
 
 
-def _ours(message: str, error: sqlite3.Error) -> Error:
+def _translate_error(message: str, error: sqlite3.Error) -> Error:
     if str(error) == "database is locked":
         return Unavailable(
             message, hint="another process has a transaction open; if it is suspended, resume or stop it"

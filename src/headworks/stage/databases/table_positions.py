@@ -56,12 +56,12 @@ class TablePositions:
         """Begin a write transaction."""
         self._database.lock(self._group, partitions)
 
-    def advance(self, written: Mapping[int, Position], places: Mapping[int, Position]) -> None:
+    def advance(self, written: Mapping[int, Position], positions: Mapping[int, Position]) -> None:
         """Move the positions in the open transaction. Raises Conflict unless they are still at `written`."""
         database, mark = self._database, self._database.mark
         where = f"where stage = {mark} and partition = {mark} and epoch = {mark} and position = {mark}"
         update = f"update {POSITIONS} set position = {mark}, note = {mark} {where}"
-        for number, position in places.items():
+        for number, position in positions.items():
             before = written.get(number, Position(-1)).offset  # a connection to a pool outlives a failover
             if not database.execute(update, (*position, self._group, number, self._epochs[number], before)):
                 reason = "a newer process of this stage has taken over, or the database has lost its latest commits"

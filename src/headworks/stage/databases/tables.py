@@ -89,11 +89,11 @@ class TableTarget:
                 self._database.close()
             raise
 
-    def _begin(self, places: Mapping[int, Position]) -> None:
+    def _begin(self, positions: Mapping[int, Position]) -> None:
         """Move the position first, so that a fenced process never dead-letters its successor's rows as duplicates."""
         self._mapper.warnings.clear()
-        self._positions.begin(places)
-        self._positions.advance(self.written, places)
+        self._positions.begin(positions)
+        self._positions.advance(self.written, positions)
 
     def _rollback(self) -> None:
         self._database.rollback()
@@ -145,11 +145,11 @@ class TableTarget:
                 raise self._schema.missing_index(key) from error
             raise
 
-    def _find_rejected(self, places: Mapping[int, Position], groups: Sequence[Sequence[Record]]) -> dict[int, str]:
+    def _find_rejected(self, positions: Mapping[int, Position], groups: Sequence[Sequence[Record]]) -> dict[int, str]:
         """See `RolledBack`. Each attempt has a savepoint; its size halves after a failure and doubles after success."""
         database, rejected, start, size = self._database, dict[int, str](), 0, 1
         with self._closing_on_error():
-            self._begin(places)
+            self._begin(positions)
             while attempt := groups[start : start + size]:
                 table = self._schema.table
                 database.execute("savepoint attempt")

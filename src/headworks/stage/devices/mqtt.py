@@ -43,8 +43,8 @@ class MqttSource(LiveSource):
     def __init__(self, route: Route) -> None:
         super().__init__(route)
         self._address, self._report = route.source, route.report
-        self._qos, self._also = int(route.source.options.get("qos", 1)), route.source.options.get("also", "")
-        self._filters = filters_in(route.source.resource, self._also)
+        self._qos, self._extra_filters = int(route.source.options.get("qos", 1)), route.source.options.get("also", "")
+        self._filters = filters_in(route.source.resource, self._extra_filters)
         self._connection: MqttConnection | None = None
         self._session: dict[str, str] = {}
         self._linger_until = 0.0
@@ -114,7 +114,7 @@ class MqttSource(LiveSource):
             if topics not in self._filters:
                 connection.unsubscribe(topics)
         self.warning = QOS_0_WARNING.format(self._address.shown) if qos < self._qos else ""
-        self._store(filter=self._address.resource, also=self._also, qos="" if qos else "0")
+        self._store(filter=self._address.resource, also=self._extra_filters, qos="" if qos else "0")
         log.info("subscribed to %s as %s", self._address.shown, self._session["client"])
 
     def _store(self, **fields: str) -> None:

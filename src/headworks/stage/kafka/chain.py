@@ -56,8 +56,8 @@ class Chain(NamedTuple):
 class Handover:
     """One stage instance's part in rewiring a chain. `topic` is the desired source of its group."""
 
-    def __init__(self, client: KafkaClient, group: str, topic: str, about: Chain) -> None:
-        self._client, self._group, self._topic, self._about = client, group, topic, about
+    def __init__(self, client: KafkaClient, group: str, topic: str, chain: Chain) -> None:
+        self._client, self._group, self._topic, self._chain = client, group, topic, chain
         self._lock = f"{group.partition('.')[0]}.stages:chain"
         self._upstream = ""  # as of the last call to `last_offsets`
 
@@ -67,7 +67,7 @@ class Handover:
             chain = ChainState(self._client, {self._group: self._topic})
             reading = [reader for reader in chain.moving if self._has(chain.at(reader, *READING))]
             paused = [reader for reader in chain.readers([self._group]) if self._has(chain.at(reader, PAUSED))]
-            if {*reading} & {*paused} or (paused and not self._about.wiring()):  # other instances, or another cluster
+            if {*reading} & {*paused} or (paused and not self._chain.wiring()):  # other instances, or another cluster
                 self._commit([self._lock], partial(self._resumed, paused))
             elif reading or not paused:
                 return reading[0].topic if reading else None
@@ -75,7 +75,7 @@ class Handover:
                 self._advance(self._read_state())
 
     def _has(self, by_partition: Notes) -> bool:
-        return any(map(self._about.has, by_partition))
+        return any(map(self._chain.has, by_partition))
 
     def _resumed(self, readers: Sequence[Reader]) -> Step:
         return chain_steps.renoted(self._read_state(), readers, JOINING)
@@ -90,17 +90,17 @@ class Handover:
                 raise Unavailable(f"another stage has paused this stage in {topic}")
             return {reader: leaving}
 
-        if self._about.wiring():
+        if self._chain.wiring():
             self._commit([transaction_of(self._group, ALL)], step)
             return
-        for number, noted in leaving.items():  # no chain, and an external cluster may not allow transactions
-            text = notes.text(noted._replace(kind=LEFT) if noted.kind == PAUSED else noted)
-            self._client.commit_offsets(self._group, {(topic, number): noted.offset}, text)
+        for number, note in leaving.items():  # no chain, and an external cluster may not allow transactions
+            text = notes.text(note._replace(kind=LEFT) if note.kind == PAUSED else note)
+            self._client.commit_offsets(self._group, {(topic, number): note.offset}, text)
 
     def last_offsets(self, topic: str, id: str) -> dict[int, int]:
         """The offsets up to which a topic must be read before leaving it. This stage's notes are already `leaving`."""
         chain = self._read_state()
-        if not self._about.wiring():
+        if not self._chain.wiring():
             own = chain.at(Reader(self._group, topic), *CONNECTED)
             return {number: min(end, own[number].reached) for number, end in chain.offsets(topic, own, END).items()}
         if self._pause_replaced(chain):
@@ -122,11 +122,11 @@ class Handover:
         chain = self._read_state()
         while not chain.joined(self._group) and self._advance(chain):
             chain = self._read_state()
-        start = "oldest" if chain_steps.continues(chain, self._group) else self._about.start
+        start = "oldest" if chain_steps.continues(chain, self._group) else self._chain.start
         return chain_steps.first_offsets(chain, self._group, id), start
 
     def _read_state(self) -> ChainState:
-        wiring = self._about.wiring() or {self._group: self._topic}
+        wiring = self._chain.wiring() or {self._group: self._topic}
         if wiring.get(self._group) != self._topic:
             raise Unavailable("the configuration of this stage changed again; its next run continues the work")
         return ChainState(self._client, dict(wiring))
@@ -158,7 +158,7 @@ class Handover:
 
     def _paused(self, reader: Reader, numbers: Sequence[int]) -> Step:
         reading = of_kind(stable_notes(self._client, reader, numbers), *READING)
-        return {reader: {number: noted._replace(kind=PAUSED) for number, noted in reading.items()}}
+        return {reader: {number: note._replace(kind=PAUSED) for number, note in reading.items()}}
 
     def _commit(self, ids: Sequence[str], decide: Callable[[], Step]) -> None:
         """Acquire the transactional ids, then decide and commit. Retries if another process has taken the first id."""
@@ -187,7 +187,7 @@ def stable_notes(client: KafkaClient, reader: Reader, numbers: Sequence[int]) ->
 
 
 def _move(reader: Reader, by_partition: Notes) -> Move:
-    offsets = {(reader.topic, number): noted.offset for number, noted in by_partition.items()}
+    offsets = {(reader.topic, number): note.offset for number, note in by_partition.items()}
     return Move(
-        reader.group, offsets, {(reader.topic, number): notes.text(noted) for number, noted in by_partition.items()}
+        reader.group, offsets, {(reader.topic, number): notes.text(note) for number, note in by_partition.items()}
     )

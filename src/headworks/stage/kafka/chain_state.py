@@ -141,10 +141,10 @@ class ChainState:
         for group in self.wiring:
             if not self.readers([group]):  # an older version began this change, and its stages left one by one
                 entries += [pair for pair in self.at(Reader(group, topic), LEFT).items() if pair[1].id == id]
-        last = highest({number: noted.reached} for number, noted in entries)
+        last = highest({number: note.reached} for number, note in entries)
         # The first stage to pause takes the end offset, and the others adopt it, because a program may also write to
         # the topic.
-        to_end = last.keys() - {number for number, noted in entries if upstream in ("", noted.upstream)}
+        to_end = last.keys() - {number for number, note in entries if upstream in ("", note.upstream)}
         if to_end:
             self._check_drained(topic)
         ends = self.offsets(topic, last, END)
@@ -153,10 +153,10 @@ class ChainState:
     def has_paused_early(self, reader: Reader) -> bool:
         """Whether a moving stage must read further, because the chain changed again after it paused."""
         paused, upstream = self.at(reader, PAUSED), self.upstream(reader.topic)
-        return any(upstream not in ("", noted.upstream) for noted in paused.values()) or any(
-            number in paused and noted.id == paused[number].id and noted.offset > paused[number].offset
+        return any(upstream not in ("", note.upstream) for note in paused.values()) or any(
+            number in paused and note.id == paused[number].id and note.offset > paused[number].offset
             for other in self.leaving(reader.topic)
-            for number, noted in self.at(other, PAUSED).items()
+            for number, note in self.at(other, PAUSED).items()
         )
 
     def check_paused(self, reader: Reader) -> None:
@@ -178,7 +178,7 @@ class ChainState:
         for stage in pausing:
             self.check_paused(stage)
             for name, own in self.notes(stage.group).items():
-                offsets |= {(stage.group, name, number, noted.offset) for number, noted in own.items()}
+                offsets |= {(stage.group, name, number, note.offset) for number, note in own.items()}
         return hashlib.sha256(repr(sorted(offsets)).encode()).hexdigest()[:16] if pausing else ""
 
     def awaits(self, group: str) -> bool:

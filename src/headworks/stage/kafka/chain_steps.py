@@ -33,7 +33,7 @@ def renoted(chain: ChainState, readers: Iterable[Reader], kind: str, before: str
     """Change the readers' notes from kind `before` to `kind`, at the same offsets."""
     current = {reader: chain.at(reader, before) for reader in readers}
     return {
-        reader: {partition: noted._replace(kind=kind) for partition, noted in own.items()}
+        reader: {partition: note._replace(kind=kind) for partition, note in own.items()}
         for reader, own in current.items()
         if own
     }
@@ -81,19 +81,19 @@ def _take_over(chain: ChainState) -> Step:
         for reader in chain.leaving(topic):
             writers = chain.skipped_writers(reader)
             for source in sorted({stage.topic for stage in writers}):
-                heir = Reader(reader.group, source)
-                step |= {heir: _inherited(chain, heir, writers), **renoted(chain, [reader], LEFT)}
+                successor = Reader(reader.group, source)
+                step |= {successor: _inherited(chain, successor, writers), **renoted(chain, [reader], LEFT)}
             step |= renoted(chain, [stage for stage in writers if stage.group not in chain.wiring], CLOSED)
         if step:
             return step
     return {}
 
 
-def _inherited(chain: ChainState, heir: Reader, writers: Iterable[Reader]) -> Notes:
+def _inherited(chain: ChainState, successor: Reader, writers: Iterable[Reader]) -> Notes:
     """The offsets of skipped stages, except where the heir has its own."""
-    inherited = [chain.at(item, PAUSED, CLOSED) for item in writers if item.topic == heir.topic]
-    id, own = next(iter(inherited[0].values())).id, chain.at(heir, *CONNECTED, "")
-    offsets = highest(_offsets(item, id) for item in (*inherited, chain.at(heir, LEFT)))
+    inherited = [chain.at(item, PAUSED, CLOSED) for item in writers if item.topic == successor.topic]
+    id, own = next(iter(inherited[0].values())).id, chain.at(successor, *CONNECTED, "")
+    offsets = highest(_offsets(item, id) for item in (*inherited, chain.at(successor, LEFT)))
     return _joining({number: offset for number, offset in offsets.items() if number not in own}, id)
 
 
@@ -191,4 +191,4 @@ def _predecessors(chain: ChainState, group: str, *kinds: str) -> list[Reader]:
 
 def _offsets(by_partition: Notes, id: str) -> dict[int, int]:
     """The offsets in these notes, except those from an earlier topic of the same name."""
-    return {number: noted.offset for number, noted in by_partition.items() if noted.id in ("", id)}
+    return {number: note.offset for number, note in by_partition.items() if note.id in ("", id)}

@@ -62,16 +62,14 @@ def parse(committed: OffsetAndMetadata) -> Noted:
     return Noted(offset, kind, note, offset, receipt)
 
 
-def text(noted: Noted) -> str:
+def text(note: Noted) -> str:
     """The metadata for a note, without a receipt."""
-    return f"{noted.kind} {noted.note}" + {LEAVING: f" {noted.reached}", PAUSED: f" {noted.upstream}"}.get(
-        noted.kind, ""
-    )
+    return f"{note.kind} {note.note}" + {LEAVING: f" {note.reached}", PAUSED: f" {note.upstream}"}.get(note.kind, "")
 
 
 def of_kind(notes: Notes, *kinds: str) -> Notes:
     """Filter notes by kind."""
-    return {number: noted for number, noted in notes.items() if noted.kind in kinds}
+    return {number: note for number, note in notes.items() if note.kind in kinds}
 
 
 def topic_id(note: str) -> str:

@@ -133,11 +133,11 @@ class TopicTarget:
             if (part == ALL) == self._way.is_alone:
                 self._writers[part] = writer
         self._first = None if self._way.is_alone else min(partitions, default=None)
-        noted = self._noted(partitions)
+        noted = self._committed_notes(partitions)
         if others := {int(item.receipt) for item in noted.values() if item.receipt.isdecimal()} - {*partitions}:
             for part in others:
                 self._client.transactions(transaction_of(self._group, part))
-            noted = self._noted(partitions)
+            noted = self._committed_notes(partitions)
         positions = {
             number: Position(item.offset, item.note) for number, item in noted.items() if item.kind in notes.READING
         }
@@ -148,7 +148,7 @@ class TopicTarget:
             self.tick()
         return self.written
 
-    def _noted(self, partitions: Sequence[int]) -> dict[int, Noted]:
+    def _committed_notes(self, partitions: Sequence[int]) -> dict[int, Noted]:
         committed = self._client.committed(self._group, [(self._positions_in, number) for number in partitions])
         return {number: notes.parse(entry) for (_, number), entry in committed.items()}
 
@@ -181,21 +181,22 @@ class TopicTarget:
             for number, position in places.items():
                 self._write(self._writers[number], [], {number: position})
 
-    def write_with_state(self, records: Sequence[Record], places: Mapping[int, Position], state: Changelog) -> None:
+    def write_with_state(self, records: Sequence[Record], positions: Mapping[int, Position], state: Changelog) -> None:
         """`write` for a stage with one instance, which also appends to the changelog of its state."""
-        self._write(self._writers[ALL], records, places, state)
+        self._write(self._writers[ALL], records, positions, state)
 
     def _write(
         self,
         writer: Transactions,
         records: Sequence[Record],
-        places: Mapping[int, Position],
+        positions: Mapping[int, Position],
         state: Changelog | None = None,
     ) -> None:
-        offsets = {(self._positions_in, number): position.offset for number, position in places.items()}
+        offsets = {(self._positions_in, number): position.offset for number, position in positions.items()}
         first = "" if self._first is None else f"{notes.RECEIPT}{self._first}"
         texts = {
-            (self._positions_in, number): f"{notes.HERE} {position.note}{first}" for number, position in places.items()
+            (self._positions_in, number): f"{notes.HERE} {position.note}{first}"
+            for number, position in positions.items()
         }
         try:
             signed = self._checked(records)
@@ -203,12 +204,12 @@ class TopicTarget:
                 writer.append(*state, 0)
             if signed and self._way.receipts is not None:
                 firsts = writer.append(self._topic, signed)
-                self._way.receipts.note(self._source, self.written, places, Written(self._id, *min(firsts.items())))
+                self._way.receipts.note(self._source, self.written, positions, Written(self._id, *min(firsts.items())))
                 writer.commit(self._group, offsets, metadata=texts)
             else:
                 wait_s = writer.commit_records(self._topic, signed, Move(self._group, offsets, texts))
                 self.throttled_until = time.monotonic() + wait_s
-            self.written |= places
+            self.written |= positions
         except Error as error:
             with suppress(Error):
                 writer.abort()

@@ -53,10 +53,10 @@ class OffsetPositions(Sequence[Position]):
 class TopicSource:
     """`Source` for a topic. With `is_own`, the target shares its cluster and commits the group's offsets."""
 
-    def __init__(self, client: KafkaClient, topic: str, group: str, about: Chain, *, is_own: bool) -> None:
-        self._client, self._chain, self._is_own = client, about, is_own
+    def __init__(self, client: KafkaClient, topic: str, group: str, chain: Chain, *, is_own: bool) -> None:
+        self._client, self._chain, self._is_own = client, chain, is_own
         self._topic, self._group = topic, group
-        self._handover = Handover(client, self._group, self._topic, about)
+        self._handover = Handover(client, self._group, self._topic, chain)
         self.name = self._topic
         self._buffer = FetchBuffer(client, self._topic)
         self._has_begun = False
@@ -91,7 +91,7 @@ class TopicSource:
         return former
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
-        numbers, noted, initial = self.open(), self._noted(), dict[int, int]()
+        numbers, noted, initial = self.open(), self._committed_notes(), dict[int, int]()
         if self._has_begun and of_kind(noted, *notes.ENDED):
             raise Conflict(f"another stage has replaced this stage as the reader of {self._topic}")
         start: Start = "oldest"  # in partitions that were added
@@ -100,7 +100,7 @@ class TopicSource:
             noted = stable_notes(self._client, Reader(self._group, self._topic), numbers)
         if of_kind(noted, notes.PAUSED).keys() & numbers:
             raise Unavailable(f"reading {self._topic} is paused while the chain of stages changes")
-        requested = {number: self._wanted(known.get(number), noted.get(number)) for number in numbers}
+        requested = {number: self._desired_offset(known.get(number), noted.get(number)) for number in numbers}
         for number in (initial.keys() & numbers) - of_kind(noted, "", *notes.READING).keys():
             requested[number] = max(initial[number], requested[number] or 0)
         positions = self._in_range(requested, start)
@@ -112,12 +112,12 @@ class TopicSource:
     def _join(self) -> tuple[dict[int, int], Start]:
         return self._client.persist(lambda: self._handover.join(self._id))
 
-    def _noted(self) -> dict[int, Noted]:
+    def _committed_notes(self) -> dict[int, Noted]:
         """The committed offsets of the stage's group in this topic."""
         committed = self._client.committed(self._group).items()
         return {number: notes.parse(entry) for (topic, number), entry in committed if topic == self._topic}
 
-    def _wanted(self, known: Position | None, noted: Noted | None) -> int | None:
+    def _desired_offset(self, known: Position | None, noted: Noted | None) -> int | None:
         """The offset that the stage or an operator has chosen, or None if the stage is new to this partition."""
         if noted is not None and not noted.kind:
             return noted.offset
@@ -158,7 +158,7 @@ class TopicSource:
         if not places:  # there are more instances than partitions
             time.sleep(wait_s)
             return []
-        if len(self._own(places)) < len(places):
+        if len(self._current_positions(places)) < len(places):
             raise Unavailable(f"{self._topic} was deleted and recreated")
         wait_s = min(wait_s, max(time.monotonic() - self._read_at, WAIT_S_MIN))
         fetched = self._buffer.read({number: position.offset for number, position in places.items()}, wait_s)
@@ -175,7 +175,7 @@ class TopicSource:
         return {number: end > places[number].offset for number, end in self._offsets(places, END).items()}
 
     def backlog(self, places: Mapping[int, Position]) -> Backlog:
-        own = self._own(places)
+        own = self._current_positions(places)
         starts, ends = self._offsets(own, START), self._offsets(own, END)
         for number, position in own.items():
             self._count_lost(number, max(position.offset, self._buffer.fetched_until(number)), starts[number])
@@ -184,12 +184,12 @@ class TopicSource:
         waiting = sum(max(0, ends[number] - offset) for number, offset in offsets.items())
         return Backlog(waiting, self._buffer.oldest_ms(offsets) / 1000 if waiting else 0.0)
 
-    def _own(self, places: Mapping[int, Position]) -> dict[int, Position]:
+    def _current_positions(self, positions: Mapping[int, Position]) -> dict[int, Position]:
         """Drop the positions that belong to a previous source topic."""
-        return {number: position for number, position in places.items() if notes.topic_id(position.note) == self._id}
+        return {number: position for number, position in positions.items() if notes.topic_id(position.note) == self._id}
 
     def keep(self, places: Mapping[int, Position]) -> None:
-        own, is_due = self._own(places), abs(time.time() - self._renewed_at) > RENEW_S
+        own, is_due = self._current_positions(places), abs(time.time() - self._renewed_at) > RENEW_S
         self._has_begun = True
         if self._is_own or (own == self._kept and not is_due):
             return
@@ -203,10 +203,12 @@ class TopicSource:
         self._commit(changed)
         self._kept, self._renewed_at = own, time.time() if is_due else self._renewed_at
 
-    def _commit(self, places: Mapping[int, Position]) -> None:
-        for note in {position.note for position in places.values()}:
+    def _commit(self, positions: Mapping[int, Position]) -> None:
+        for note in {position.note for position in positions.values()}:
             offsets = {
-                (self._topic, number): position.offset for number, position in places.items() if position.note == note
+                (self._topic, number): position.offset
+                for number, position in positions.items()
+                if position.note == note
             }
             self._client.commit_offsets(self._group, offsets, f"{notes.HERE} {note}")
 

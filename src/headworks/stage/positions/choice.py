@@ -31,7 +31,7 @@ def choose(writer: Writer, slots: Sequence[Slot], default_key: str, held: Slot |
     own = writer.claim
     claimed = [slot for slot in slots if slot.claim_text and slot.claim.target == own.target]
     claimed = [slot for slot in claimed if slot.claim.table == own.table]
-    claimed.sort(key=lambda slot: (_kinship(writer, slot.claim), slot.claim.generation), reverse=True)
+    claimed.sort(key=lambda slot: (_latest_shared_epoch(writer, slot.claim), slot.claim.generation), reverse=True)
     unclaimed = max(
         (slot for slot in slots if not slot.claim_text and _may_be_of_source(writer, slot)),
         key=lambda slot: (slot.key == default_key, sum(position.offset for position in slot.positions.values())),
@@ -40,7 +40,10 @@ def choose(writer: Writer, slots: Sequence[Slot], default_key: str, held: Slot |
     if writer.reach != "platform":
         return _for_home(writer, claimed, held) or _for_newcomer(writer, claimed, unclaimed)
     related = [slot for slot in claimed if slot.claim.location == own.location]
-    is_foreign = bool(related and writer.epochs and related[0].claim.epoch) and _kinship(writer, related[0].claim) < 0
+    is_foreign = (
+        bool(related and writer.epochs and related[0].claim.epoch)
+        and _latest_shared_epoch(writer, related[0].claim) < 0
+    )
     if unclaimed is not None and (not related or (is_foreign and unclaimed.key == default_key)):
         return check_history(writer, unclaimed)
     if is_foreign and len(related) > 1:
@@ -48,7 +51,7 @@ def choose(writer: Writer, slots: Sequence[Slot], default_key: str, held: Slot |
     return check_history(writer, related[0], is_running=held is not None) if related else Choice()
 
 
-def _kinship(writer: Writer, claim: Claim) -> int:
+def _latest_shared_epoch(writer: Writer, claim: Claim) -> int:
     """The index of the latest epoch that a claim shares with the writer; -1 if there is none."""
     return next((writer.epochs.index(epoch) for epoch in (claim.epoch, claim.origin) if epoch in writer.epochs), -1)
 
@@ -142,15 +145,17 @@ def _fork_at_copy(writer: Writer, slot: Slot) -> Choice:
 def _for_home(writer: Writer, claimed: Sequence[Slot], held: Slot | None) -> Choice | None:
     """Choose among the slots of this home, its copies and its cluster; None if there are none."""
     own = writer.claim
-    ours = [slot for slot in claimed if _kinship(writer, slot.claim) >= 0 or _is_shared(writer, slot.claim)]
-    for slot in ours:
+    related = [
+        slot for slot in claimed if _latest_shared_epoch(writer, slot.claim) >= 0 or _is_shared(writer, slot.claim)
+    ]
+    for slot in related:
         claim = slot.claim
         if claim.by == own.by and (claim.address == own.address or claim.location == own.location):
             return _check_copy(writer, slot, held)
-    if not ours or writer.topic is not None:
+    if not related or writer.topic is not None:
         return None
-    changed = "database" if ours[0].claim.by == own.by else "`by` column"
-    return Choice(ours[0], question=f"it was stored for another {changed}")
+    changed = "database" if related[0].claim.by == own.by else "`by` column"
+    return Choice(related[0], question=f"it was stored for another {changed}")
 
 
 def _is_shared(writer: Writer, claim: Claim) -> bool:

@@ -63,7 +63,7 @@ def committed_positions(client: KafkaClient, group: str, topic: str) -> dict[int
     """The positions that a stage's group has committed in a topic."""
     positions = {}
     for (name, number), committed in client.committed(group).items():
-        noted = notes.parse(committed)
-        if name == topic and noted.kind in notes.READING:
-            positions[number] = Position(noted.offset, noted.note)
+        note = notes.parse(committed)
+        if name == topic and note.kind in notes.READING:
+            positions[number] = Position(note.offset, note.note)
     return positions

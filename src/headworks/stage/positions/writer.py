@@ -28,7 +28,7 @@ from headworks.streams.epochs import EPOCHS_MAX
 from headworks.streams.protocol.topics import Metadata
 from headworks.unit.calls import Endpoint, call
 
-PATIENCE_S = 5.0
+TIMEOUT_S = 5.0
 BrokerEpoch = Metadata.Response.Epoch
 Reach = Literal["platform", "network", "loopback", "file"]  # platform: one of its topics
 
@@ -66,7 +66,7 @@ class _Response(msgspec.Struct):
 
 def fetch_home() -> StageHome:
     """Ask the system process about the home."""
-    endpoint = Endpoint(patience_s=PATIENCE_S)
+    endpoint = Endpoint(patience_s=TIMEOUT_S)
     if not (endpoint.path and endpoint.token):
         return StageHome()
     return msgspec.json.decode(call(endpoint, "GET", "/v1/self/stage"), type=_Response).home
@@ -174,10 +174,10 @@ class WriterProbe:
         if self._client is None or stage_of_group(group) != stage_of_group(self._route.source_group):
             return
         for partition, committed in self._client.committed(group).items():
-            noted = notes.parse(committed)
-            if partition[0] == topic and noted.kind == notes.HERE:
-                retired = notes.text(noted._replace(kind=notes.RETIRED))
-                self._client.commit_offsets(group, {partition: noted.offset}, retired)
+            note = notes.parse(committed)
+            if partition[0] == topic and note.kind == notes.HERE:
+                retired = notes.text(note._replace(kind=notes.RETIRED))
+                self._client.commit_offsets(group, {partition: note.offset}, retired)
 
     def release(self) -> None:
         """Disconnect, unless `check_epoch` needs the connection."""

@@ -114,12 +114,14 @@ class AlertRule:
             key = _KEY if verdict["subject"] is None else _KEY + field_text(verdict["subject"]).encode()
         subject = _decode(stored) if (stored := self.store.entries.get(key)) else None
         if not spec.when:
-            return self._hear(key, subject)
+            return self._record_arrival(key, subject)
         if verdict["violates"] != 1 and (subject is None or _precedes_violation(record, subject)):
             return []
-        return self._judge(key, subject or Subject(self.timers.now), record, verdict)
+        return self._apply_verdict(key, subject or Subject(self.timers.now), record, verdict)
 
-    def _judge(self, key: bytes, subject: Subject, record: Record, verdict: dict[str, int | None]) -> list[Record]:
+    def _apply_verdict(
+        self, key: bytes, subject: Subject, record: Record, verdict: dict[str, int | None]
+    ) -> list[Record]:
         """A null verdict, as for a missing field, changes nothing."""
         transitions, now = [], self.timers.now
         if now - subject.seen_at > self._slack_s:
@@ -134,13 +136,13 @@ class AlertRule:
             held_ms = record.timestamp_ms - subject.since_ms + verdict["violates"]  # a value holds until the next one
             if subject.since_at is not None and held_ms > self._spec.for_s * 1000:
                 transitions.append(self._toggle(key, subject))
-                return transitions + self._judge(key, subject, record, verdict)
+                return transitions + self._apply_verdict(key, subject, record, verdict)
             if not verdict["violates"]:
                 subject.since_at = None
         self._put(key, subject)
         return transitions
 
-    def _hear(self, key: bytes, subject: Subject | None) -> list[Record]:
+    def _record_arrival(self, key: bytes, subject: Subject | None) -> list[Record]:
         timers, transitions = self.timers, []
         # A long pause counts only in part, or all keys would be overdue when the first one returns.
         timers.heard_s += min(timers.now - timers.topic.seen_at, self._spec.silent_s / 2)

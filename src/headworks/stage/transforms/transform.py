@@ -130,14 +130,14 @@ class WithOffsets:
 
 
 class Program:
-    """A program that reads and writes JSON Lines. `over` is set when the stage stops."""
+    """A program that reads and writes JSON Lines. `stopping` is set when the stage stops."""
 
     warning = ""
 
     def __init__(
-        self, command: Sequence[str], env: Mapping[str, str] | None = None, over: threading.Event | None = None
+        self, command: Sequence[str], env: Mapping[str, str] | None = None, stopping: threading.Event | None = None
     ) -> None:
-        self._command, self._env, self._over = list(command), env, over
+        self._command, self._env, self._stopping = list(command), env, stopping
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         if not records:
@@ -150,7 +150,7 @@ class Program:
             raise Unavailable(f"cannot start {self._command[0]}: {error.strerror}") from error
         except subprocess.TimeoutExpired as error:
             raise Refused(f"{self._command[0]} timed out after {PROGRAM_S_MAX:.0f} s") from error
-        if self._over is not None and self._over.wait(SIGNAL_S if completed.returncode in STOPPED else 0.0):
+        if self._stopping is not None and self._stopping.wait(SIGNAL_S if completed.returncode in STOPPED else 0.0):
             raise Unavailable(f"cannot finish a batch: {self._command[0]} was stopped with the stage")
         stderr = completed.stderr.decode("utf-8", "replace").strip()
         if completed.returncode:

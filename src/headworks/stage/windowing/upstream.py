@@ -76,7 +76,7 @@ class Upstream:
         except NotFound:
             return {}
         starts = self.client.offsets(list(ends), START)
-        return {place[1]: end for place, end in ends.items() if end > starts[place]}
+        return {partition[1]: end for partition, end in ends.items() if end > starts[partition]}
 
     def drain(self, topic: str, poll_s: float) -> Wait:
         """Wait for all stages upstream of a topic. Starts over when the configuration changes."""
@@ -162,10 +162,10 @@ class Upstream:
         while True:
             positions, is_moving = dict[int, Position](), False
             for (topic, partition), committed in self.client.committed(group).items():
-                noted = notes.parse(committed)
+                note = notes.parse(committed)
                 if topic == source:
-                    positions[partition] = Position(noted.offset, noted.note)
-                elif topic != path[-2] and noted.kind in notes.CONNECTED:
+                    positions[partition] = Position(note.offset, note.note)
+                elif topic != path[-2] and note.kind in notes.CONNECTED:
                     is_moving = True
             if not is_moving and (bound_ms := complete_until(positions, ends)) is not None:
                 return min(bound_ms, upstream_ms)

@@ -62,7 +62,7 @@ from headworks.store.validation import below
 REQUESTS_MAX, LEASE_REQUESTS_MAX = 32, 4
 READ_S, VERSION_S = 10.0, 2.0
 # The first patch releases that neither serve stale reads after a member was suspended nor renew revoked leases.
-SOUND = {"3.4": 42, "3.5": 28, "3.6": 9}
+PATCH_VERSION_MIN = {"3.4": 42, "3.5": 28, "3.6": 9}
 # A member's gateway connects to that member as a client, presenting the member's own certificate.
 OWN_CLIENT = (
     "if this persists, check that the etcd members' certificates allow clientAuth and are signed by a CA they trust"
@@ -74,11 +74,11 @@ log = logging.getLogger("headworks")
 class Etcd:
     """The etcd `Engine`. Create it with `open`."""
 
-    def __init__(self, gateway: Gateway, lease_gateway: Gateway, keys: Keys, place: Token, compact: bool) -> None:
+    def __init__(self, gateway: Gateway, lease_gateway: Gateway, keys: Keys, token: Token, compact: bool) -> None:
         self.limits = Limits("etcd")
         self._keys = keys
         self._gateway, self._lease_gateway = gateway, lease_gateway
-        self._history = EtcdHistory(gateway, keys, place)
+        self._history = EtcdHistory(gateway, keys, token)
         self._compact_revs: dict[int, int] = defaultdict(lambda: 1)  # by epoch
         upkeep = (self._history.follow(), self._history.keep_up(compact=compact))
         self._tasks = [asyncio.create_task(work) for work in upkeep]
@@ -230,7 +230,7 @@ class Etcd:
 def version_fault(version: str) -> str:
     """A warning if this etcd version has known consistency bugs. Empty for fixed and unknown versions."""
     series, _, patch = version.rpartition(".")
-    fixed_patch = SOUND.get(series, 0)
+    fixed_patch = PATCH_VERSION_MIN.get(series, 0)
     if not patch.isdecimal() or int(patch) >= fixed_patch:
         return ""
     problem = f"etcd {version} may return stale data and renew expired leases"

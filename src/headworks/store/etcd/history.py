@@ -45,12 +45,12 @@ log = logging.getLogger("headworks")
 class EtcdHistory:
     """`feed` holds the watchers. The engine starts and cancels the `follow` and `keep_up` tasks."""
 
-    def __init__(self, gateway: Gateway, keys: Keys, place: Token) -> None:
-        self.feed = Feed(place, self._read)
+    def __init__(self, gateway: Gateway, keys: Keys, token: Token) -> None:
+        self.feed = Feed(token, self._read)
         self._gateway, self._keys = gateway, keys
         self._newest: deque[tuple[Batch, int]] = deque()
         self._newest_bytes = 0
-        self._newest_after = self._seen_rev = place.rev
+        self._newest_after = self._seen_rev = token.rev
         self._moved = asyncio.Event()
         self._is_closed = False
         self._records: deque[tuple[float, int]] = deque()  # time seen and revision of each identity write
@@ -85,23 +85,23 @@ class EtcdHistory:
 
     async def follow(self) -> None:
         """Publish all changes."""
-        failures, silences, has_gap = 0, 0, False
+        failures, timeouts, has_gap = 0, 0, False
         while True:
-            heard_at = boottime()
+            received_at = boottime()
             try:
                 now = await identify(self._gateway, self._keys.identity, self.now, write=has_gap)
                 if has_gap or not is_same(now, self.feed.place):
                     self._restart(now)
                     has_gap = False
-                watch = changes(self._gateway, self._keys, self.feed.place, live=True, silences=silences)
+                watch = changes(self._gateway, self._keys, self.feed.place, live=True, silences=timeouts)
                 async with aclosing(watch) as batches:
                     async for batch in batches:
                         self._publish(batch)
-                        failures, silences, heard_at = 0, 0, boottime()
+                        failures, timeouts, received_at = 0, 0, boottime()
             except Compacted:  # this process was disconnected for too long
                 failures, has_gap = failures + 1, True
             except Exception as error:
-                failures, silences = failures + 1, silences + (boottime() > heard_at + SILENCE_S)
+                failures, timeouts = failures + 1, timeouts + (boottime() > received_at + SILENCE_S)
                 if not isinstance(error, Error):
                     log.exception("cannot watch etcd; retrying")
             await asyncio.sleep(backoff_s(failures, PAUSE_S, PAUSE_S_MAX) * random.random())

@@ -36,7 +36,7 @@ from headworks.store.etcd.messages import (
 )
 from headworks.store.types import Token
 
-ANSWER_S = 10.0
+RESPONSE_TIMEOUT_S = 10.0
 ATTEMPTS = 20
 
 
@@ -72,7 +72,7 @@ def _record(kv: KeyValue) -> Record:
 async def status_of(gateway: Gateway) -> StatusResponse:
     """A member's status, or an empty one where that requires an administrator (etcd 3.5.28 to 3.5.31)."""
     try:
-        return await gateway.repeat("/v3/maintenance/status", Nothing(), StatusResponse, ANSWER_S)
+        return await gateway.repeat("/v3/maintenance/status", Nothing(), StatusResponse, RESPONSE_TIMEOUT_S)
     except Denied:
         return StatusResponse()
 
@@ -83,7 +83,7 @@ async def identify(gateway: Gateway, key: bytes, known: Token | None, *, write: 
     `known` is the last token that the caller has seen.
     """
     for _ in range(ATTEMPTS):
-        current = await gateway.repeat("/v3/kv/range", Range(key), RangeResponse, ANSWER_S)
+        current = await gateway.repeat("/v3/kv/range", Range(key), RangeResponse, RESPONSE_TIMEOUT_S)
         status = await status_of(gateway)
         if status.header.member_id and status.header.member_id != current.header.member_id:
             continue  # responses from different members are not comparable
@@ -95,7 +95,7 @@ async def identify(gateway: Gateway, key: bytes, known: Token | None, *, write: 
         unchanged = Condition(key, "MOD", mod_revision=old.mod_revision if old else 0)
         try:
             request = TxnRequest([unchanged], [put])
-            response = await gateway.repeat("/v3/kv/txn", request, TxnResponse, ANSWER_S)
+            response = await gateway.repeat("/v3/kv/txn", request, TxnResponse, RESPONSE_TIMEOUT_S)
         except QuotaExceeded:
             if old is None or token_of(old).epoch != record.epoch:
                 raise

@@ -99,11 +99,11 @@ class Keys:
         """Convert a transaction's operations, in the order in which etcd must run them."""
         return [self._operation(ops[index]) for index in _reads_first(ops)]
 
-    def results(self, ops: Sequence[Op], answers: Sequence[OperationResponse]) -> tuple[Result, ...]:
+    def results(self, ops: Sequence[Op], responses: Sequence[OperationResponse]) -> tuple[Result, ...]:
         """The results of a `branch`, in the order of the transaction."""
         results = {
             index: self._result(ops[index], response)
-            for index, response in zip(_reads_first(ops), answers, strict=True)
+            for index, response in zip(_reads_first(ops), responses, strict=True)
         }
         return tuple(results[index] for index in range(len(ops)))
 

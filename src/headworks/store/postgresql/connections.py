@@ -34,7 +34,7 @@ FAILOVER_FUNCTIONS = re.compile("pg_control_system|pg_current_wal_lsn|pg_walfile
 NO_TABLES = (errors.UndefinedTable, errors.UndefinedFunction, errors.InvalidSchemaName)
 STANDBY = (errors.ReadOnlySqlTransaction, errors.ObjectNotInPrerequisiteState)
 ENDED = ("08", "57P")  # connection errors; the statement may already have been committed
-GIVES_UP = ("FATAL", "PANIC")  # likewise: a commit that failed to sync may still be in the WAL
+FATAL_SEVERITIES = ("FATAL", "PANIC")  # likewise: a commit that failed to sync may still be in the WAL
 
 
 class ConnectionLost(Unavailable):
@@ -57,11 +57,11 @@ class Connections:
         """
         if not writes:
             with suppress(ConnectionLost):
-                return await self._ask(statement, values, writes=False)
-        return await self._ask(statement, values, writes=writes)
+                return await self._execute(statement, values, writes=False)
+        return await self._execute(statement, values, writes=writes)
 
-    async def _ask(self, statement: str, values: Sequence[Any], *, writes: bool) -> list[Row]:
-        connection = await self._take()
+    async def _execute(self, statement: str, values: Sequence[Any], *, writes: bool) -> list[Row]:
+        connection = await self._acquire()
         try:
             rows = await connection.ask(statement, values, ANSWER_S)
         except psycopg.Error as error:
@@ -69,32 +69,32 @@ class Connections:
                 await connection.close()
                 await self._close_idle()
             else:
-                await self._give_back(connection)
+                await self._release(connection)
             if connection.is_aborted:
                 raise self._lost(f"no response within {ANSWER_S:g} s", writes=writes) from None
             problem = self._translated(error, writes=writes)
             raise ConnectionLost(problem.message) if connection.closed and not writes else problem from error
         except Exception:  # values that cannot be sent
-            await self._give_back(connection)
+            await self._release(connection)
             raise
-        await self._give_back(connection)
+        await self._release(connection)
         if connection.in_doubt:
             raise self._lost("the commit may not have reached a standby", writes=writes)
         return rows
 
     async def run(self, script: str) -> None:
         """Run several statements as one transaction."""
-        connection = await self._take()
+        connection = await self._acquire()
         try:
             await connection.execute(script.encode())
         except psycopg.Error as error:
             raise self._translated(error, writes=True) from error
         finally:
-            await self._give_back(connection)
+            await self._release(connection)
 
     async def ready(self) -> None:
         """Ensure that a connection is available. An error here means that nothing was sent."""
-        await self._give_back(await self._take())
+        await self._release(await self._acquire())
 
     async def close(self) -> None:
         """Close the idle connections. The others are closed when they are released."""
@@ -105,7 +105,7 @@ class Connections:
         while self._idle:
             await self._idle.pop().close()
 
-    async def _take(self) -> ServerConnection:
+    async def _acquire(self) -> ServerConnection:
         """Get an idle connection or open a new one. If this fails, nothing was sent."""
         if self._closed:
             raise NotSent("cannot use the store: it is closed")
@@ -119,7 +119,7 @@ class Connections:
         except psycopg.Error as error:
             raise self._translated(error, writes=False) from error
 
-    async def _give_back(self, connection: ServerConnection) -> None:
+    async def _release(self, connection: ServerConnection) -> None:
         now = time.monotonic()
         if self._closed or not connection.is_usable():
             await connection.close()
@@ -140,7 +140,7 @@ class Connections:
     def _translated(self, error: psycopg.Error, *, writes: bool) -> Error:
         """Translate a driver error. An ordinary error response means that the statement was rolled back."""
         text = first_line(error)
-        if writes and error.diag.severity_nonlocalized in GIVES_UP:
+        if writes and error.diag.severity_nonlocalized in FATAL_SEVERITIES:
             return self._lost(text, writes=True)
         if isinstance(error, errors.InsufficientPrivilege) and (function := FAILOVER_FUNCTIONS.search(text)):
             hint = f"as an administrator, run in this database: GRANT EXECUTE ON FUNCTION {function[0]} TO the_user"

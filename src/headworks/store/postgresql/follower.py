@@ -58,9 +58,9 @@ class Follower:
         self._clock = clock
         self._feed = Feed(reader.place, self._history)
         self._beats: dict[int, Beat] = {}
-        self._answered_at = clock()
+        self._responded_at = clock()
         self._next_end_s = REST_S
-        self._poke = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._followed = asyncio.Event()
         self._closed = False
         self._bug: Exception | None = None
@@ -68,13 +68,13 @@ class Follower:
     def on_commit(self) -> None:
         """Poll immediately after a local write, if there are watchers."""
         if self._feed.is_watched:
-            self._poke.set()
+            self._wakeup.set()
 
     async def watch(self, prefix: str, since: Token) -> AsyncGenerator[Batch, None]:
         """Implements `Engine.watch`. If `since` is ahead of the feed, the feed must catch up first."""
         known_rev = min(since.rev, self._reader.place.rev)
         while self._feed.place.rev < known_rev and not self._closed:
-            self._poke.set()
+            self._wakeup.set()
             await self._followed.wait()
         async with aclosing(self._feed.watch(prefix, since)) as changes:
             async for batch in changes:
@@ -104,10 +104,10 @@ class Follower:
                 delay_s = min(delay_s * 1.5, REST_S if self._feed.is_watched else UNWATCHED_S)
             try:
                 async with asyncio.timeout(min(delay_s, self._next_end_s)):
-                    await self._poke.wait()
+                    await self._wakeup.wait()
             except TimeoutError:
                 pass
-            self._poke.clear()
+            self._wakeup.clear()
 
     def close(self) -> None:
         """End the watches."""
@@ -138,9 +138,9 @@ class Follower:
             await self._forget(self._retention.mark(now, rev))
 
     async def _end_leases(self, writer: GroupCommit, leases: list[tuple[int, float, int]], now: float) -> None:
-        if now - self._answered_at > ABSENT_S:
+        if now - self._responded_at > ABSENT_S:
             self._beats.clear()
-        self._answered_at = now
+        self._responded_at = now
         self._next_end_s = REST_S if leases else UNWATCHED_S
         previous, self._beats = self._beats, {}
         ended = []

@@ -48,7 +48,7 @@ class GroupCommit:
         self._lease_keys_max = lease_keys_max
         self._on_commit = on_commit
         self._waiting: deque[WaitingWrite] = deque()
-        self._more = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._closing = False
         self._task = asyncio.create_task(self._run(), name="cluster store: write")
 
@@ -60,7 +60,7 @@ class GroupCommit:
             raise NotSent(f"cannot write to the store: {JOBS_WAITING_MAX} writes are already queued")
         job = WaitingWrite(write, asyncio.get_running_loop().create_future(), size_bytes)
         self._waiting.append(job)
-        self._more.set()
+        self._wakeup.set()
         try:
             async with asyncio.timeout(timeout_s):
                 return await job.answer
@@ -80,7 +80,7 @@ class GroupCommit:
     async def close(self) -> None:
         """Complete the queued writes, then stop."""
         self._closing = True
-        self._more.set()
+        self._wakeup.set()
         await self._task
 
     def _withdraw(self, job: WaitingWrite) -> bool:
@@ -94,8 +94,8 @@ class GroupCommit:
     async def _run(self) -> None:
         while self._waiting or not self._closing:
             if not self._waiting:
-                self._more.clear()
-                await self._more.wait()
+                self._wakeup.clear()
+                await self._wakeup.wait()
                 continue
             try:
                 await self._connections.ready()  # callers can still withdraw during this wait

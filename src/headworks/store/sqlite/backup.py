@@ -17,7 +17,7 @@ from headworks.errors import Unavailable
 from headworks.store.sqlite.tables import connect, translated
 
 PAGES = 1000  # copied at a time
-TAKE_S = 1.0  # the owner may be suspended while holding a lock
+LOCK_TIMEOUT_S = 1.0  # the owner may be suspended while holding a lock
 
 
 class SqliteSnapshot:
@@ -33,7 +33,7 @@ class SqliteSnapshot:
     def take(self) -> None:
         """Start the read transaction. Raises `Unavailable` if the owner holds a lock for too long."""
         try:
-            self._db.execute(f"PRAGMA busy_timeout = {TAKE_S * 1000:.0f}")
+            self._db.execute(f"PRAGMA busy_timeout = {LOCK_TIMEOUT_S * 1000:.0f}")
             self._db.execute("BEGIN")
             self._db.execute("SELECT rev FROM meta").fetchone()  # the transaction begins with the first read
         except sqlite3.Error as error:

@@ -68,11 +68,11 @@ def _entries(db: sqlite3.Connection) -> Iterator[tuple[Entry, int]]:
                 offset += 1
                 yield _entry(*row)
             return
-        yield _one(db, query, offset)  # the error may have come from the following row
+        yield _entry_at(db, query, offset)  # the error may have come from the following row
         offset += 1
 
 
-def _one(db: sqlite3.Connection, query: str, offset: int) -> tuple[Entry, int]:
+def _entry_at(db: sqlite3.Connection, query: str, offset: int) -> tuple[Entry, int]:
     with suppress(sqlite3.DatabaseError):
         return _entry(*db.execute(query, (1, offset)).fetchone())
     with suppress(sqlite3.DatabaseError):
@@ -102,7 +102,7 @@ def _events(body: bytes) -> tuple[Event, ...]:
         return ()
 
 
-def repair(path: Path, tables: Tables, tell: OnDamage) -> None:
+def repair(path: Path, tables: Tables, on_damage: OnDamage) -> None:
     """Restore or remove each damaged entry, all in one transaction."""
     db = tables.db
     if is_whole(db):
@@ -123,7 +123,7 @@ def repair(path: Path, tables: Tables, tell: OnDamage) -> None:
             restored[original.key] = original
     for entries, is_restored in ((restored, True), (lost, False)):
         for entry in entries.values():
-            tell(entry, is_restored)
+            on_damage(entry, is_restored)
     db.executemany(PUT, map(row_of, restored.values()))
     missing = lost.keys() - tables.entries(list(lost)).keys()
     db.executemany(PUT, [row_of(Entry(key, b"", 0, 0, 0)) for key in missing])

@@ -74,8 +74,8 @@ class Options(Struct, frozen=True, kw_only=True):
 class Sqlite:
     """The embedded `Engine`. Create it with `await Sqlite.open(folder)`."""
 
-    def __init__(self, folder: Path, lock: int, options: Options) -> None:
-        path = folder / FILE
+    def __init__(self, directory: Path, lock: int, options: Options) -> None:
+        path = directory / FILE
         self._lock = lock
         self._db = open_with_reserve(path, keep_format=options.keep_format)
         self.limits = Limits(
@@ -92,7 +92,7 @@ class Sqlite:
         repair(path, self._tables, options.on_damage)
         self._reader = Reader(path, options.quota_bytes)
         self._feed = Feed(self._tables.place, self._history)
-        ages = RevisionTimes(folder, self._tables.place)
+        ages = RevisionTimes(directory, self._tables.place)
         retention = Retention(options.history_s, options.history_revs, ages, boottime())
         retention.keep_bytes = options.history_bytes
         space = FileSpace(path, self._tables, options.headroom_bytes)
@@ -211,11 +211,11 @@ class Sqlite:
         """Called on the writer thread after each commit."""
         assert self._loop is not None
         try:
-            self._loop.call_soon_threadsafe(self._answer, results, batches)
+            self._loop.call_soon_threadsafe(self._resolve_jobs, results, batches)
         except RuntimeError:
             pass  # the event loop has ended, and all callers with it
 
-    def _answer(self, results: Sequence[Answer], batches: Sequence[Batch]) -> None:
+    def _resolve_jobs(self, results: Sequence[Answer], batches: Sequence[Batch]) -> None:
         for job, value, error in results:
             if job.answer is None or job.answer.done():
                 continue

@@ -20,27 +20,27 @@ from pathlib import Path
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.procfs import mounts
 
-TRY_EVERY_S = 0.02
+RETRY_INTERVAL_S = 0.02
 NETWORK_KINDS = ("nfs", "cifs", "smb", "fuse.sshfs", "fuse.glusterfs", "9p", "afs", "ceph", "lustre")
 
 
-async def lock_folder(folder: Path, timeout_s: float) -> int:
+async def lock_folder(directory: Path, timeout_s: float) -> int:
     """Lock the directory and return the lock's file descriptor. Closing it releases the lock.
 
     Raises `Unavailable` after `timeout_s`.
     """
-    if kind := network_kind(folder):
+    if kind := network_kind(directory):
         raise Refused(
-            f"cannot open a store in {folder}: it is on a network file system ({kind})",
+            f"cannot open a store in {directory}: it is on a network file system ({kind})",
             hint="use a local disk; the store relies on file locks and fsync",
         )
-    lock = os.open(folder / "store.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    lock = os.open(directory / "store.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         give_up_at = time.monotonic() + timeout_s
         while not _try_lock(lock):
             if time.monotonic() >= give_up_at:
-                raise _held(lock, folder, timeout_s)
-            await asyncio.sleep(TRY_EVERY_S)
+                raise _held(lock, directory, timeout_s)
+            await asyncio.sleep(RETRY_INTERVAL_S)
         _write_pid(lock)
     except BaseException:
         os.close(lock)
@@ -75,9 +75,9 @@ def _held(lock: int, directory: Path, timeout_s: float) -> Unavailable:
     )
 
 
-def network_kind(folder: Path) -> str:
-    """The type of the network file system that holds `folder`, or an empty string if it is local."""
-    device = folder.stat().st_dev
+def network_kind(directory: Path) -> str:
+    """The type of the network file system that holds `directory`, or an empty string if it is local."""
+    device = directory.stat().st_dev
     device_id = f"{os.major(device)}:{os.minor(device)}"
     kind = next((mount.kind for mount in mounts() if mount.device == device_id), "")
     return kind if kind.startswith(NETWORK_KINDS) else ""

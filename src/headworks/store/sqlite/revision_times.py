@@ -35,12 +35,12 @@ class _Written(msgspec.Struct, frozen=True):
 
 
 class RevisionTimes:
-    """The marks file in `folder`. `place` is the store's token when it was opened."""
+    """The marks file in `directory`. `token` is the store's token when it was opened."""
 
-    def __init__(self, folder: Path, place: Token, machine: bytes | None = None) -> None:
-        self._file = folder / FILE
-        self._place = place
-        self._store = f"{place.store_id}/{place.epoch}"
+    def __init__(self, directory: Path, token: Token, machine: bytes | None = None) -> None:
+        self._file = directory / FILE
+        self._token = token
+        self._store = f"{token.store_id}/{token.epoch}"
         self._machine = (machine or boot_id()).hex()
 
     def read(self, now: float) -> tuple[Mark, ...]:
@@ -50,7 +50,7 @@ class RevisionTimes:
         except (OSError, msgspec.DecodeError):
             return ()
         marks = written.marks
-        if not marks or written.store != self._store or marks[-1].rev > self._place.rev:
+        if not marks or written.store != self._store or marks[-1].rev > self._token.rev:
             return ()
         newest = marks[-1].at
         late_s = max(0.0, newest - now) if written.machine == self._machine else newest

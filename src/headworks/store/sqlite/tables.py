@@ -54,7 +54,7 @@ from headworks.store.types import (
 )
 from headworks.store.validation import below
 
-ROWS_PER_TIDY = 5_000
+ROWS_PER_CLEANUP = 5_000
 ONE_BY_ONE_MAX = 8
 
 SCHEMA = """
@@ -110,12 +110,12 @@ def connect(path: Path, *, read_only: bool = False) -> sqlite3.Connection:
     return db
 
 
-def translated(error: sqlite3.Error | OSError, doing: str) -> Error:
+def translated(error: sqlite3.Error | OSError, action: str) -> Error:
     """Convert a SQLite or OS error from opening or reading into a Headworks error."""
     name = getattr(error, "sqlite_errorname", "")
     if name.startswith(("SQLITE_CORRUPT", "SQLITE_NOTADB")):
-        return Corrupt(f"cannot {doing}: {error}", hint="the file is corrupt; restore a backup")
-    return Unavailable(f"cannot {doing}: {error}", hint="check the free disk space and write permissions")
+        return Corrupt(f"cannot {action}: {error}", hint="the file is corrupt; restore a backup")
+    return Unavailable(f"cannot {action}: {error}", hint="check the free disk space and write permissions")
 
 
 def has_checksums(db: sqlite3.Connection) -> bool:
@@ -182,7 +182,7 @@ class Tables:
         self.place = Token(store_id, epoch, rev)
         self._columns = None if has_checksums(db) else -1  # format 1 omits the last column, the checksum
         self._put, self._put_change = (PUT, PUT_CHANGE) if has_checksums(db) else (PUT_1, PUT_CHANGE_1)
-        self._place_before = self.place
+        self._previous_token = self.place
         self._size_bytes: int | None = None  # estimate for the current group; None until measured
         self.beats = LeaseTimers(dict(db.execute("SELECT id, ttl_s FROM lease")))
 
@@ -191,7 +191,7 @@ class Tables:
     def begin(self) -> None:
         self.db.execute("BEGIN IMMEDIATE")
         self.batches = []
-        self._place_before = self.place
+        self._previous_token = self.place
         self._size_bytes = None
 
     def commit(self) -> None:
@@ -203,7 +203,7 @@ class Tables:
     def rollback(self) -> None:
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
-        self.place = self._place_before
+        self.place = self._previous_token
         self.batches = []
         self.compact_rev = self.db.execute("SELECT compact_rev FROM meta").fetchone()[0]
 
@@ -249,7 +249,7 @@ class Tables:
     def tidy(self) -> None:
         """Delete a batch of compacted history rows."""
         first = self.db.execute("SELECT min(rev) FROM history").fetchone()[0]
-        self.db.execute("DELETE FROM history WHERE rev <= ?", (min(self.compact_rev, first + ROWS_PER_TIDY),))
+        self.db.execute("DELETE FROM history WHERE rev <= ?", (min(self.compact_rev, first + ROWS_PER_CLEANUP),))
 
     # Queries.
 

@@ -70,7 +70,7 @@ class Writer(threading.Thread):
         self._changed = threading.Condition()
         self._closing = False
         self._broken: str | None = None
-        self._untidy = False
+        self._needs_cleanup = False
         self._leases_at = 0.0  # earliest time to check for expired leases again
 
     # Called by the event loop.
@@ -79,7 +79,7 @@ class Writer(threading.Thread):
         """Queue a job. Raises `NotSent` if it cannot be accepted."""
         with self._changed:
             if self._broken:
-                raise self._refusal()
+                raise self._broken_error()
             if self._closing:
                 raise NotSent("cannot use the store: it is closed")
             if len(self._waiting) >= JOBS_WAITING_MAX:
@@ -114,18 +114,18 @@ class Writer(threading.Thread):
             try:
                 jobs += self._ended_leases()
                 if jobs:
-                    self._do(jobs)
+                    self._commit_jobs(jobs)
                 self._maintain()
             except Exception as bug:  # fail later callers, who would hang if the thread died
                 self._broken = f"the writer thread failed ({bug!r})"
 
-    def _refusal(self) -> NotSent:
+    def _broken_error(self) -> NotSent:
         return NotSent(f"cannot write to the store: {self._broken}", hint="restart the process that owns the store")
 
     def _take(self) -> list[Job] | None:
         """Wait for the next group. Returns an empty list if other work is due, and None on shutdown."""
         with self._changed:
-            if not self._waiting and not self._closing and not self._untidy:
+            if not self._waiting and not self._closing and not self._needs_cleanup:
                 self._changed.wait(self._idle_s())
             if self._closing and not self._waiting:
                 return None
@@ -151,10 +151,10 @@ class Writer(threading.Thread):
             return []
         return [end_lease(self._tables, lease) for lease in self._tables.beats.take_ended()]
 
-    def _do(self, jobs: list[Job]) -> None:
+    def _commit_jobs(self, jobs: list[Job]) -> None:
         """Run the jobs in a single commit."""
         if self._broken:
-            self._deliver([(job, None, self._refusal()) for job in jobs], [])
+            self._deliver([(job, None, self._broken_error()) for job in jobs], [])
             return
         tables = self._tables
         results: list[Answer] = []
@@ -189,7 +189,7 @@ class Writer(threading.Thread):
             self._broken = self._broken or f"a rollback failed ({worse})"
         if len(jobs) > 1 and not unknown and not self._broken:
             for job in jobs:
-                self._do([job])
+                self._commit_jobs([job])
             return
         self._leases_at = boottime() + RETRY_S
         self._deliver([(job, None, _outcome(error, name, unknown)) for job in jobs], [])
@@ -197,19 +197,19 @@ class Writer(threading.Thread):
     def _maintain(self) -> None:
         """Compact old history and checkpoint the WAL. Runs after the results have been delivered."""
         if self._broken:
-            self._untidy = False
+            self._needs_cleanup = False
             return
         tables = self._tables
         try:
             self._space.before_commit()
             self._forget(boottime())
-            if self._untidy:
+            if self._needs_cleanup:
                 tables.begin()
                 tables.tidy()
                 tables.commit()
-                self._untidy = tables.is_untidy()
+                self._needs_cleanup = tables.is_untidy()
         except sqlite3.Error as error:
-            self._untidy = False
+            self._needs_cleanup = False
             self._undo([], error, committing=False)
         try:
             self._space.maintain()
@@ -235,7 +235,7 @@ class Writer(threading.Thread):
             tables.begin()
             tables.compact(upto)
             tables.commit()
-        self._untidy = tables.is_untidy()
+        self._needs_cleanup = tables.is_untidy()
 
 
 def end_lease(tables: Tables, lease: int, future: asyncio.Future[Any] | None = None) -> Job:

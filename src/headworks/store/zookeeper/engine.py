@@ -47,7 +47,7 @@ from headworks.store.zookeeper.log import ZookeeperLog
 from headworks.store.zookeeper.sequencer import Request, Sequencer
 from headworks.store.zookeeper.session import Create, Rejected, SetData, ZookeeperSession, refusal
 
-CANCEL_AGAIN_S = 0.1
+CANCEL_RETRY_S = 0.1
 TIMEOUT_S = 15.0  # long enough for a leader election in the ensemble
 RETRY_S = 0.02
 UNPROTECTED = (
@@ -96,7 +96,7 @@ class Zookeeper:
             await engine.close()
             if isinstance(error, TimeoutError):
                 hint = f"check that ZooKeeper is running at {engine._session.hosts} and is reachable from this machine"
-                reason = engine._silence(options.timeout_s)
+                reason = engine._timeout_reason(options.timeout_s)
                 raise Unavailable(f"cannot open the store: {reason}", hint=hint) from None
             raise
         housekeeper = Housekeeper(engine._session, engine._log, engine._sequencer)
@@ -115,7 +115,7 @@ class Zookeeper:
 
     async def txn(self, txn: Txn, timeout_s: float) -> TxnResult:
         size_bytes = sum(len(op.key) + len(op.value) for op in (*txn.then, *txn.orelse) if isinstance(op, Put))
-        return await self._do(lambda draft: draft.txn(txn), timeout_s, size_bytes)
+        return await self._execute(lambda draft: draft.txn(txn), timeout_s, size_bytes)
 
     def watch(self, prefix: str, since: Token | None) -> AsyncGenerator[Batch, None]:
         """Without a token, start at this process's revision, which may include others' most recent commits."""
@@ -124,18 +124,18 @@ class Zookeeper:
     async def lease(self, ask: Grant | KeepAlive | Revoke) -> GrantedLease:
         if isinstance(ask, Revoke):
             end = LeaseEnd(ask.lease)
-            await self._do(lambda draft: draft.end_lease(end), self.limits.timeout_s)
+            await self._execute(lambda draft: draft.end_lease(end), self.limits.timeout_s)
             return GrantedLease(ask.lease, 0.0)
         self._check_open()
         try:
             async with asyncio.timeout(self.limits.timeout_s):
-                return await self._beat(ask)
+                return await self._touch_lease(ask)
         except TimeoutError:
             hint = "restore the connection before the lease expires"
             raise Unavailable("cannot reach ZooKeeper to renew a lease", hint=hint) from None
 
     async def compact(self, rev: int) -> None:
-        await self._do(lambda draft: draft.compact(rev), self.limits.timeout_s)
+        await self._execute(lambda draft: draft.compact(rev), self.limits.timeout_s)
 
     async def status(self) -> Status:
         head, size_bytes = await self._read(lambda draft: (draft.head, draft.size_bytes))
@@ -149,7 +149,7 @@ class Zookeeper:
         self._closed = True
         if self._housekeeping is not None:
             while self._housekeeping.cancel():  # a TaskGroup loses a cancellation that races with a task's error
-                await asyncio.wait([self._housekeeping], timeout=CANCEL_AGAIN_S)
+                await asyncio.wait([self._housekeeping], timeout=CANCEL_RETRY_S)
             await asyncio.gather(self._housekeeping, return_exceptions=True)
         await self._sequencer.close(self.limits.timeout_s)
         await self._session.close()
@@ -159,15 +159,15 @@ class Zookeeper:
             raise NotSent("cannot use the store: it is closed")
 
     async def _read(self, work: Callable[[Draft], T]) -> T:
-        """Like `_do`, for a read-only request."""
+        """Like `_execute`, for a read-only request."""
         try:
-            return await self._do(work, self.limits.timeout_s)
+            return await self._execute(work, self.limits.timeout_s)
         except (NotSent, Unknown) as error:
             if self._closed:
                 raise
-            raise Unavailable(f"cannot read the store: {self._silence(self.limits.timeout_s)}") from error
+            raise Unavailable(f"cannot read the store: {self._timeout_reason(self.limits.timeout_s)}") from error
 
-    async def _do(self, work: Callable[[Draft], T], timeout_s: float, size_bytes: int = 0) -> T:
+    async def _execute(self, work: Callable[[Draft], T], timeout_s: float, size_bytes: int = 0) -> T:
         """Run a request on the sequencer. On timeout, the error indicates whether it may still be applied."""
         self._check_open()
         request = Request(work, asyncio.get_running_loop().create_future(), size_bytes)
@@ -178,14 +178,14 @@ class Zookeeper:
                 return result
         except TimeoutError:
             if self._sequencer.withdraw(request):
-                raise NotSent(f"cannot write: {self._silence(timeout_s)}", hint="nothing was written") from None
-            message = f"cannot determine whether the write was committed: {self._silence(timeout_s)}"
+                raise NotSent(f"cannot write: {self._timeout_reason(timeout_s)}", hint="nothing was written") from None
+            message = f"cannot determine whether the write was committed: {self._timeout_reason(timeout_s)}"
             raise Unknown(message, hint="read the affected keys to check") from None
         except asyncio.CancelledError:
             self._sequencer.withdraw(request)
             raise
 
-    async def _beat(self, ask: Grant | KeepAlive) -> GrantedLease:
+    async def _touch_lease(self, ask: Grant | KeepAlive) -> GrantedLease:
         """Create or touch a lease's znode. Both are idempotent, so they are retried until ZooKeeper responds."""
         lease = secrets.randbits(62) | 1 if isinstance(ask, Grant) else ask.lease
         path = self._log.lease_path(lease)
@@ -218,5 +218,5 @@ class Zookeeper:
             if await self._session.is_open_to_all(self._log.head_path):
                 log.warning("%s", UNPROTECTED)
 
-    def _silence(self, timeout_s: float) -> str:
+    def _timeout_reason(self, timeout_s: float) -> str:
         return self._session.obstacle or f"no response from ZooKeeper within {timeout_s:g} s"

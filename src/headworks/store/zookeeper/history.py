@@ -62,7 +62,7 @@ class ZookeeperHistory:
         self._marks.clear()
         self._recent, self._recent_bytes = {}, 0
         for batch in batches:
-            self._keep(batch)
+            self._cache_batch(batch)
         self._head = head
         token = Token(head.store_id, head.epoch, head.rev)
         if self._feed is None:
@@ -75,7 +75,7 @@ class ZookeeperHistory:
         assert self._feed is not None
         committed = numbered(head, head.rev - len(batches) + 1, batches)
         for batch in committed:
-            self._keep(batch)
+            self._cache_batch(batch)
         self._head = head
         self._feed.publish(committed)
         now = boottime()
@@ -107,7 +107,7 @@ class ZookeeperHistory:
         if self._feed is not None:
             self._feed.close()
 
-    def _keep(self, batch: Batch) -> None:
+    def _cache_batch(self, batch: Batch) -> None:
         self._recent[batch.rev] = batch
         size_bytes = size_of(batch.events)
         self._logged_bytes += size_bytes

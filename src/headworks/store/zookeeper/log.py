@@ -89,11 +89,11 @@ _entries = msgspec.msgpack.Decoder(tuple[Entry, ...])
 
 
 class ZookeeperLog:
-    """Reads and writes the store's internal znodes, under `root` + `folder`. Methods may raise `ConnectionLoss`."""
+    """Reads and writes the store's internal znodes, under `root` + `directory`. Methods may raise `ConnectionLoss`."""
 
-    def __init__(self, session: ZookeeperSession, root: str, folder: str = "") -> None:
+    def __init__(self, session: ZookeeperSession, root: str, directory: str = "") -> None:
         self.root = root
-        self.folder = f"{root}{folder}/{FOLDER}"
+        self.folder = f"{root}{directory}/{FOLDER}"
         self.head_path = f"{self.folder}/head"
         self._session = session
 

@@ -82,13 +82,13 @@ class Sequencer:
         self._last: Commits | None = None  # used to detect a restored log
         self._lost: Head | None = None  # a head that ZooKeeper has lost
         self._connection = 0  # the connection on which the version was read
-        self._is_new_here = True  # nothing has been read on that connection yet
+        self._is_new_connection = True  # nothing has been read on that connection yet
         self._has_changed = False
         self._ended: set[int] = set()  # leases
-        self._turn = WritePriority(session, f"{log.folder}/turn")
+        self._write_priority = WritePriority(session, f"{log.folder}/turn")
         self._waiting: deque[Request] = deque()
-        self._doing: list[Request] = []
-        self._again: list[Request] = []  # the last group, if it must be retried
+        self._in_flight: list[Request] = []
+        self._to_retry: list[Request] = []  # the last group, if it must be retried
         self._is_behind_a_write = False  # whether a `multi` has reached ZooKeeper since that group was queued
         self._wake = asyncio.Event()
         self._closing = False
@@ -100,7 +100,7 @@ class Sequencer:
         while self._task is None:
             await self._session.ready()
             try:
-                await self._check_in()
+                await self._adopt_connection()
                 await self._load()
                 self._task = asyncio.create_task(self._run(), name="store")
             except ConnectionLoss:
@@ -133,32 +133,32 @@ class Sequencer:
 
     def withdraw(self, request: Request) -> bool:
         """Remove a request from the queue. Returns True if it was queued, and so will never be applied."""
-        for requests in (self._waiting, self._again):
+        for requests in (self._waiting, self._to_retry):
             if request in requests:
                 requests.remove(request)
                 return True
         return False
 
-    async def close(self, patience_s: float) -> None:
-        """Complete the queued requests, waiting at most `patience_s`."""
+    async def close(self, timeout_s: float) -> None:
+        """Complete the queued requests, waiting at most `timeout_s`."""
         self._closing = True
         self._wake.set()
         if self._task is not None:
-            has_work = self._doing or self._again or self._waiting
-            await asyncio.wait([self._task], timeout=patience_s if has_work else CLOSE_S)
+            has_work = self._in_flight or self._to_retry or self._waiting
+            await asyncio.wait([self._task], timeout=timeout_s if has_work else CLOSE_S)
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
         self._refuse(NotSent("cannot use the store: it is closed"))
         self.history.close()
 
     def _refuse(self, error: Error) -> None:
-        for request in (*self._again, *self._waiting):
+        for request in (*self._to_retry, *self._waiting):
             _finish(request, None, error)
-        self._again = []
+        self._to_retry = []
         self._waiting.clear()
 
     async def _run(self) -> None:
-        while self._again or self._waiting or not self._closing:
+        while self._to_retry or self._waiting or not self._closing:
             try:
                 await self._session.ready()
                 await self._step()
@@ -176,13 +176,13 @@ class Sequencer:
     async def _step(self) -> None:
         """Perform the next pending action."""
         if self._connection != self._session.connections:
-            await self._check_in()
+            await self._adopt_connection()
         if self._version is None:
             await self._catch_up()
             if self._is_behind_a_write:  # the replica is then recent enough for read-only requests
-                self._again = [request for request in self._again if not self._read(request)]
+                self._to_retry = [request for request in self._to_retry if not self._read(request)]
         elif requests := self._take():
-            await self._do(requests)
+            await self._execute(requests)
         elif not self._has_changed:
             await self._wake.wait()
             self._wake.clear()
@@ -195,7 +195,7 @@ class Sequencer:
 
     def _take(self) -> list[Request]:
         self._wake.clear()
-        requests, self._again = self._again, []
+        requests, self._to_retry = self._to_retry, []
         if requests:
             return requests
         size_bytes = 0
@@ -224,10 +224,10 @@ class Sequencer:
     def _writes(self, draft: Draft) -> bool:
         return draft.head != self._head or bool(draft.ends)
 
-    async def _do(self, requests: list[Request]) -> None:
+    async def _execute(self, requests: list[Request]) -> None:
         draft = self._draft()
         results = [(request, *_attempt(request, draft)) for request in requests]
-        self._doing, self._is_behind_a_write = requests, False
+        self._in_flight, self._is_behind_a_write = requests, False
         try:
             committed = await self._commit(draft)
         except Error as refused:  # nothing was applied
@@ -236,10 +236,10 @@ class Sequencer:
                 _finish(request, None, refused)
             return
         finally:
-            self._doing = []
+            self._in_flight = []
         if not committed:
             draft.undo()
-            self._again = [request for request in requests if not request.answer.done()]
+            self._to_retry = [request for request in requests if not request.answer.done()]
             return
         self._head = draft.head
         self._tree.forget()
@@ -251,8 +251,8 @@ class Sequencer:
         """Try to commit the draft. Returns False if nothing was applied and a retry may succeed."""
         writes = self._writes(draft)
         try:
-            if writes and not self._turn.is_ready:
-                await self._turn.prepare()
+            if writes and not self._write_priority.is_ready:
+                await self._write_priority.prepare()
                 self._version = None
                 return False
             changes, commits = await self._changes(draft)
@@ -262,7 +262,7 @@ class Sequencer:
             results = await self._session.multi(changes)
         except Rejected as rejected:
             self._is_behind_a_write = True
-            self._learn(changes[rejected.at], rejected.reason, draft)
+            self._handle_rejection(changes[rejected.at], rejected.reason, draft)
             return False
         except ConnectionLoss:
             self._version = None
@@ -272,7 +272,7 @@ class Sequencer:
             if isinstance(changes[0], SetData):
                 self._version = results[0].version
         if writes:
-            self._turn.pass_on()
+            self._write_priority.pass_on()
         self._last = commits or self._last
         return True
 
@@ -285,7 +285,7 @@ class Sequencer:
         if not self._writes(draft):
             return [Check(path, self._version)], None
         draft.finish()
-        changes = [SetData(path, msgspec.json.encode(draft.head), self._version), self._turn.change()]
+        changes = [SetData(path, msgspec.json.encode(draft.head), self._version), self._write_priority.change()]
         changes += [Check(self._log.lease_path(lease)) for lease in draft.leases]
         changes += [Remove(self._log.lease_path(end.lease), end.version) for end in draft.ends]
         changes += self._tree.changes(draft)
@@ -297,14 +297,14 @@ class Sequencer:
         data = await self._log.encode(commits, MULTI_BYTES - size_bytes)
         return [*changes, Create(self._log.path(first), data)], commits
 
-    def _learn(self, change: Change, reason: Exception, draft: Draft) -> None:
+    def _handle_rejection(self, change: Change, reason: Exception, draft: Draft) -> None:
         """Adjust to the reason that ZooKeeper rejected a draft. Raises if a retry cannot help."""
         if change.path == self._log.head_path and isinstance(reason, (BadVersionError, NoNodeError)):
             self._version = None
             if isinstance(change, SetData):
-                self._turn.fail()
-        elif change.path == self._turn.path:
-            self._turn.lose()
+                self._write_priority.fail()
+        elif change.path == self._write_priority.path:
+            self._write_priority.lose()
         elif lease := self._log.lease_at(change.path):
             if isinstance(reason, BadVersionError):
                 for end in draft.ends:
@@ -321,14 +321,14 @@ class Sequencer:
         while True:
             await self._session.ready()
             try:
-                await self._check_in()
+                await self._adopt_connection()
                 return commits is not None and await self._log.has(commits)
             except ConnectionLoss:
                 await asyncio.sleep(RETRY_S)
 
     # Catching up.
 
-    async def _check_in(self) -> None:
+    async def _adopt_connection(self) -> None:
         """Start using a new connection with a write barrier.
 
         Afterwards, requests on the old connection have been applied or never will be, and this server has everything
@@ -340,7 +340,7 @@ class Sequencer:
             await self._session.multi([Check(self._log.head_path)])
         except Rejected:
             pass  # the store does not exist
-        self._connection, self._is_new_here, self._is_behind_a_write = connection, True, True
+        self._connection, self._is_new_connection, self._is_behind_a_write = connection, True, True
 
     async def _catch_up(self) -> None:
         """Apply the commits of other processes."""
@@ -355,17 +355,19 @@ class Sequencer:
             while self._head.rev < head.rev:
                 for commits in await self._log.read(head, self._head.rev):
                     self._apply(commits, head)
-                if self._head.rev < head.rev and self._wants_to_write() and not await self._turn.hold():
+                if self._head.rev < head.rev and self._wants_to_write() and not await self._write_priority.hold():
                     self._version = None  # this head is not the newest
                     return
         except NoNodeError:  # this process has fallen behind the retained log
             await self._load()
             return
-        self._head, self._version, self._is_new_here = head, version, False
+        self._head, self._version, self._is_new_connection = head, version, False
 
     def _wants_to_write(self) -> bool:
-        waiting = (*self._again, *self._waiting)
-        return any(request.size_bytes for request in waiting) or (bool(self._again) and self._turn.was_overtaken)
+        waiting = (*self._to_retry, *self._waiting)
+        return any(request.size_bytes for request in waiting) or (
+            bool(self._to_retry) and self._write_priority.was_overtaken
+        )
 
     def _apply(self, commits: Commits, newest: Head) -> None:
         for events in commits.batches:
@@ -382,7 +384,7 @@ class Sequencer:
         """Whether `head` descends from our state. It does not after ZooKeeper has been restored."""
         if (head.store_id, head.epoch) != (self._head.store_id, self._head.epoch) or head.rev < self._head.rev:
             return False
-        if not self._is_new_here or self._last is None or self._last.last <= head.compact_rev:
+        if not self._is_new_connection or self._last is None or self._last.last <= head.compact_rev:
             return True
         return await self._log.has(self._last)
 

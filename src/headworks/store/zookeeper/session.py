@@ -65,7 +65,7 @@ LOST = (
     SessionMovedError,
     ThrottledOpError,
 )
-ANSWERS = (BadVersionError, NodeExistsError, NoNodeError, NotEmptyError)  # errors that callers handle
+EXPECTED_ERRORS = (BadVersionError, NodeExistsError, NoNodeError, NotEmptyError)  # errors that callers handle
 
 
 class Create(Struct, frozen=True):
@@ -183,7 +183,7 @@ class ZookeeperSession:
         self._loop = asyncio.get_running_loop()
         self._connected = asyncio.Event()
         self._id: tuple[int, bytes] | None = None
-        self._alone: asyncio.TimerHandle | None = None
+        self._zxid_reset_timer: asyncio.TimerHandle | None = None
         self._closed = False
         self._outstanding: set[asyncio.Future[Any]] = set()
         self._restarting: asyncio.Task[None] | None = None
@@ -247,8 +247,8 @@ class ZookeeperSession:
     async def close(self) -> None:
         """End the session, so that ZooKeeper releases it immediately."""
         self._closed = True
-        if self._alone is not None:
-            self._alone.cancel()
+        if self._zxid_reset_timer is not None:
+            self._zxid_reset_timer.cancel()
         if self._restarting is not None:
             await asyncio.gather(self._restarting, return_exceptions=True)
         await asyncio.to_thread(_end, self._client)
@@ -290,8 +290,8 @@ class ZookeeperSession:
             self._id, self.refusal = id, ""
             self.connections += 1
             self._connected.set()
-            if self._alone is not None:
-                self._alone.cancel()
+            if self._zxid_reset_timer is not None:
+                self._zxid_reset_timer.cancel()
             return
         self._connected.clear()
         if self._closed:
@@ -307,9 +307,9 @@ class ZookeeperSession:
             self._restarting = self._loop.create_task(self._restart())
 
     def _schedule_zxid_reset(self) -> None:
-        if self._alone is not None:
-            self._alone.cancel()
-        self._alone = self._loop.call_later(ALONE_S, self._forget)
+        if self._zxid_reset_timer is not None:
+            self._zxid_reset_timer.cancel()
+        self._zxid_reset_timer = self._loop.call_later(ALONE_S, self._forget)
 
     def _forget(self) -> None:
         """Reset the zxid, so that restored servers accept this client. The session's users detect the restore."""
@@ -346,7 +346,7 @@ def refusal(reason: Exception) -> Error:
 def _translated(error: Exception) -> Exception:
     if isinstance(error, LOST):
         error = ConnectionLoss()
-    elif not isinstance(error, ANSWERS):
+    elif not isinstance(error, EXPECTED_ERRORS):
         error = refusal(error)
     return error
 

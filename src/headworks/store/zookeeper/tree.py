@@ -19,7 +19,7 @@ from kazoo.exceptions import NoAuthError, NodeExistsError, NoNodeError, NotEmpty
 from headworks.store.zookeeper.draft import Draft
 from headworks.store.zookeeper.session import Change, Create, Remove, SetData
 
-_NOT_TAKEN = re.compile("[%\U00010000-\U0010ffff]")
+_NEEDS_ESCAPE = re.compile("[%\U00010000-\U0010ffff]")
 
 
 class ReadableTree:
@@ -40,7 +40,7 @@ class ReadableTree:
         writes: list[Change] = []
         removals: list[Change] = []
         for path in sorted(data):
-            value, znode = data[path], self._root + _NOT_TAKEN.sub(lambda match: quote(match[0]), path)
+            value, znode = data[path], self._root + _NEEDS_ESCAPE.sub(lambda match: quote(match[0]), path)
             if f"{znode}/".startswith(self._hidden):
                 continue
             if value is None and path not in self._shared:

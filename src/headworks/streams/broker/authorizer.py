@@ -40,19 +40,19 @@ class Authorizer:
         self._file = ChangingFile(home / Layout.BROKER_GUESTS)
         self.access = AccessFile(home)
         self._guest = Guest({}, ("*",), ("*",), is_reserved=is_reserved)
-        self._own = {ROOT, os.getuid()}
+        self._trusted_uids = {ROOT, os.getuid()}
         self._unit_users = frozenset[int]()
 
     def guard(self, connection: Connection) -> Guard | None:
         """The topic guard for a client without a `user`, or None if it is unrestricted."""
-        if connection.uid in self._own:
+        if connection.uid in self._trusted_uids:
             return None
         shared = self._guest.read
         return lambda name, is_own: not is_own or name in shared
 
     def must_log_in(self, connection: Connection) -> bool:
         """Whether this client must authenticate before making other requests."""
-        is_known = connection.uid in self._own or connection.uid in self._unit_users
+        is_known = connection.uid in self._trusted_uids or connection.uid in self._unit_users
         return connection.edge is None and (connection.secure or (self.access.now.local_login and not is_known))
 
     def user(self, pending: PendingRequest) -> BrokerUser | None:
@@ -61,7 +61,7 @@ class Authorizer:
         if isinstance(connection.edge, BrokerUser):
             return connection.edge
         if connection.login is None:
-            if connection.uid in self._own or pending.api in BEFORE_LOGIN:
+            if connection.uid in self._trusted_uids or pending.api in BEFORE_LOGIN:
                 return None
             if not self.must_log_in(connection):
                 return None if connection.uid in self._unit_users else self._guest

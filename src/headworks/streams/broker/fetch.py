@@ -91,11 +91,11 @@ class FetchHandler:
             return fetch.FetchResponse([], error_codes.SESSION_NOT_FOUND)
         if not self.memory.share:
             guard = self._log.guard
-            self.memory.wait(pending, lambda: self._fetch_again(pending, guard))
+            self.memory.wait(pending, lambda: self._retry_fetch(pending, guard))
             return None
         idle = self._idle_partitions(pending.connection, request)
-        response, enough = self.read(request, idle)
-        if enough or request.wait_ms <= 0:
+        response, is_satisfied = self.read(request, idle)
+        if is_satisfied or request.wait_ms <= 0:
             self.memory.hold(pending, size_of(response))
             return response
         DelayedFetch(self, pending, self._loop, idle)
@@ -114,7 +114,7 @@ class FetchHandler:
         idle = self._idle[connection] = IdlePartitions(request.isolation, now_ms)
         return idle
 
-    def _fetch_again(self, pending: PendingRequest, guard: Guard | None) -> None:
+    def _retry_fetch(self, pending: PendingRequest, guard: Guard | None) -> None:
         """Retry a Fetch that waited for memory, with the client's permissions."""
         self._log.guard = guard
         try:
@@ -275,8 +275,8 @@ class DelayedFetch:
         if not memory.share:
             memory.wait(self._begin, lambda: self._check(late=late))
             return
-        response, enough = self._records.read(self._query, self._idle)
-        if enough or late:
+        response, is_satisfied = self._records.read(self._query, self._idle)
+        if is_satisfied or late:
             self._timer.cancel()
             memory.hold(self._begin, size_of(response))
             self._begin.answer(response)

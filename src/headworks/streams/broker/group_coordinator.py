@@ -68,19 +68,19 @@ class GroupCoordinator:
     """Coordinates all consumer groups.
 
     `unstable(group, topic, partition)` reports whether an open transaction is about to change that offset.
-    `when_synced(group, then)` calls `then` once no restart can replay a transaction and so overwrite an offset.
+    `when_synced(group, on_done)` calls `on_done` once no restart can replay a transaction and so overwrite an offset.
     """
 
     def __init__(self, log: Log, loop: EventLoop) -> None:
         self._log, self._loop = log, loop
         self.unstable: Unstable = lambda _group, _topic, _partition: False
-        self.when_synced: Callable[[str, Callable[[], None]], None] = lambda _group, then: then()
+        self.when_synced: Callable[[str, Callable[[], None]], None] = lambda _group, on_done: on_done()
         self.is_declared: Callable[[str], bool] = lambda _group: False  # see `streams/declared_readers.py`
         self.is_stage: Callable[[str], bool] = lambda _group: False
         self.on_join: Callable[[str], None] = lambda _group: None
         self._groups: dict[str, ConsumerGroup] = {}
         self._positions: dict[str, Positions] = {}
-        self._coming: dict[int, list[CommittedOffset]] = {}  # written but not yet durable; one group per list
+        self._pending_offsets: dict[int, list[CommittedOffset]] = {}  # written but not yet durable; one group per list
         self._connections: dict[Connection, set[str]] = {}  # the groups joined over each connection
         self._timers: dict[str, tuple[int, Timer]] = {}
         self._damaged: set[tuple[str, str, int]] = set()  # corrupt offsets, as (group, topic, partition)
@@ -102,12 +102,12 @@ class GroupCoordinator:
                 if isinstance(record, bytes):
                     self._damaged.update(key for key in keys_in(record) if not self.check(*key[1:], None))
                 else:
-                    self._recall(record)
+                    self._replay_record(record)
         self._loaded = True
         for group in self._groups.values():
             self._arm(group)
 
-    def _recall(self, record: Record) -> None:
+    def _replay_record(self, record: Record) -> None:
         assert record.key is not None
         name = stored_records.group_name(record.key)
         if name is not None:
@@ -127,16 +127,16 @@ class GroupCoordinator:
             self._positions.setdefault(position.group, {})[key] = position
 
     def _write(
-        self, group: str, records: list[tuple[bytes, bytes | None]], then: Callable[[], None] | None
+        self, group: str, records: list[tuple[bytes, bytes | None]], on_done: Callable[[], None] | None
     ) -> Partition:
-        """Append to the group's partition, and call `then` once durable. Without `then`, nothing is synced."""
+        """Append to the group's partition, and call `on_done` once durable. Without `on_done`, nothing is synced."""
         now_ms, count = self._loop.wall_ms(), self._log.topic(OFFSETS_TOPIC).partitions
         partition = self._log.partition(OFFSETS_TOPIC, group_partition(group, count))
         assert isinstance(partition, Partition)
         batch = [Record(key, value, (), now_ms) for key, value in records]
-        written = partition.write(batch, now_ms=now_ms, coordinator=True, sync=then is not None)
-        if then is not None:
-            partition.when(written.last_offset + 1, lambda: self.when_synced(group, then))
+        written = partition.write(batch, now_ms=now_ms, coordinator=True, sync=on_done is not None)
+        if on_done is not None:
+            partition.when(written.last_offset + 1, lambda: self.when_synced(group, on_done))
         return partition
 
     def _group(self, name: str) -> ConsumerGroup:
@@ -165,7 +165,7 @@ class GroupCoordinator:
             self._groups[group.name] = group
             self._watch(pending.connection, group.name)
             self.on_join(group.name)
-        self._carry(group)
+        self._persist_and_respond(group)
         return None
 
     def _watch(self, connection: Connection, group: str) -> None:
@@ -181,7 +181,7 @@ class GroupCoordinator:
             group = self._groups.get(name)
             if group is not None:
                 group.disconnected(connection, self._loop.now_ms())
-                self._carry(group)
+                self._persist_and_respond(group)
 
     @handles(ConsumerGroupHeartbeat)
     def refuse_new_protocol(self, _: PendingRequest) -> ConsumerGroupHeartbeat.Response:
@@ -195,7 +195,7 @@ class GroupCoordinator:
         request: SyncGroup.Request = pending.request
         group = self._group(request.group)
         group.sync(request, pending, self._loop.now_ms())
-        self._carry(group)
+        self._persist_and_respond(group)
         return None
 
     @handles(Heartbeat)
@@ -216,12 +216,12 @@ class GroupCoordinator:
             )
             for member in leaving
         ]
-        self._carry(group)
+        self._persist_and_respond(group)
         if pending.version < 3:
             return LeaveGroup.Response(error=left[0].error)
         return LeaveGroup.Response(members=left)
 
-    def _carry(self, group: ConsumerGroup) -> None:
+    def _persist_and_respond(self, group: ConsumerGroup) -> None:
         """Send a group's pending responses, after persisting the group if it has changed."""
         responses = group.take_responses()
 
@@ -255,7 +255,7 @@ class GroupCoordinator:
         group = self._groups.get(name)  # may have been replaced since the timer was set
         if group is not None:
             group.tick(self._loop.now_ms())
-            self._carry(group)
+            self._persist_and_respond(group)
 
     # --- offsets ------------------------------------------------------------------------------------------------------
 
@@ -307,26 +307,26 @@ class GroupCoordinator:
             error_codes.METADATA_TOO_LARGE if len((metadata or "").encode()) > METADATA_BYTES_MAX else error_codes.NONE
         )
 
-    def apply(self, positions: Iterable[CommittedOffset], then: Callable[[], None]) -> None:
-        """Write the offsets of one group, and call `then` once they have taken effect."""
+    def apply(self, positions: Iterable[CommittedOffset], on_done: Callable[[], None]) -> None:
+        """Write the offsets of one group, and call `on_done` once they have taken effect."""
         batch = list(positions)
 
         def done() -> None:
-            del self._coming[id(batch)]
+            del self._pending_offsets[id(batch)]
             for position in batch:
                 self._damaged.discard(position[:3])
                 self._positions.setdefault(position.group, {})[position.topic, position.partition] = position
-            then()
+            on_done()
 
         if not batch:
-            then()
+            on_done()
             return
         self.load()
-        self._coming[id(batch)] = batch
+        self._pending_offsets[id(batch)] = batch
         try:
             self._write(batch[0].group, [(key_of(*position[:3]), value_of(position)) for position in batch], done)
         except Error:
-            del self._coming[id(batch)]
+            del self._pending_offsets[id(batch)]
             raise
 
     def apply_decided(self, positions: list[CommittedOffset]) -> Partition:
@@ -337,7 +337,7 @@ class GroupCoordinator:
             {(position.topic, position.partition): position for position in positions}
         )
         self._damaged -= keys
-        for earlier in self._coming.values():
+        for earlier in self._pending_offsets.values():
             earlier[:] = [position for position in earlier if position[:3] not in keys]
         return self._write(group, [(key_of(*position[:3]), value_of(position)) for position in positions], None)
 
@@ -406,13 +406,13 @@ class GroupCoordinator:
     def forget_topic(self, topic: str) -> None:
         """Delete the offsets of a deleted topic, which would be wrong for a new topic of the same name."""
         self.load()
-        for group in {*self._positions, *(coming[0].group for coming in self._coming.values() if coming)}:
+        for group in {*self._positions, *(offsets[0].group for offsets in self._pending_offsets.values() if offsets)}:
             self._forget(group, lambda key: key[0] == topic)
 
     def _forget(self, group: str, matches: Callable[[tuple[str, int]], bool]) -> None:
         """Delete matching offsets, including unsynced ones, which would otherwise take effect when synced."""
         known = self._positions.get(group, {})
-        unsynced = [batch for batch in self._coming.values() if batch and batch[0].group == group]
+        unsynced = [batch for batch in self._pending_offsets.values() if batch and batch[0].group == group]
         written = {(position.topic, position.partition) for positions in unsynced for position in positions}
         keys = [key for key in sorted({*known, *written}) if matches(key)]
         if keys:

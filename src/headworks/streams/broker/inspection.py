@@ -98,9 +98,11 @@ class InspectionHandler:
     @handles(DescribeTransactions)
     def describe(self, pending: PendingRequest) -> DescribeTransactions.Response:
         request: DescribeTransactions.Request = pending.request
-        return DescribeTransactions.Response(transactions=[self._described(name) for name in request.transactions])
+        return DescribeTransactions.Response(
+            transactions=[self._describe_transaction(name) for name in request.transactions]
+        )
 
-    def _described(self, name: str) -> DescribeTransactions.Response.Transaction:
+    def _describe_transaction(self, name: str) -> DescribeTransactions.Response.Transaction:
         transaction = self._transactions.get(name)
         if transaction is None:
             return DescribeTransactions.Response.Transaction(transaction=name, error=error_codes.TRANSACTION_NOT_FOUND)
@@ -124,13 +126,14 @@ class InspectionHandler:
         return ElectLeaders.Response(
             topics=[
                 ElectLeaders.Response.Topic(
-                    name=topic.name, partitions=[self._elected(topic.name, number) for number in topic.partitions]
+                    name=topic.name,
+                    partitions=[self._election_result(topic.name, number) for number in topic.partitions],
                 )
                 for topic in request.topics or ()
             ]
         )
 
-    def _elected(self, topic: str, number: int) -> ElectLeaders.Response.Topic.Partition:
+    def _election_result(self, topic: str, number: int) -> ElectLeaders.Response.Topic.Partition:
         known = self._log.topics.get(topic)
         exists = known is not None and 0 <= number < known.partitions
         return ElectLeaders.Response.Topic.Partition(

@@ -23,7 +23,7 @@ from headworks.streams.log.segment import base_offsets
 if TYPE_CHECKING:  # commands and the system process need only the names
     from headworks.streams.log.log import Log
 
-LOOK_EVERY_MS = 5000
+DISCOVERY_INTERVAL_MS = 5000
 RESERVED = {"events", "logs", "store.changes", "__consumer_offsets", "__transaction_state"}
 
 

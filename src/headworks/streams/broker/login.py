@@ -137,9 +137,9 @@ class LoginHandler:
             print(message, file=sys.stderr, flush=True)
             self._failed, self._reported_ms = 0, self._loop.now_ms()
 
-        def answer() -> None:
+        def respond() -> None:
             pending.on_sent = lambda: self._loop.soon(connection.close)
             failed = error_codes.SASL_AUTHENTICATION_FAILED
             pending.answer(SaslAuthenticate.Response(error=failed, message=f"cannot log in: {reason}"))
 
-        self._loop.at(self._loop.now_ms() + FAILURE_MS, answer)
+        self._loop.at(self._loop.now_ms() + FAILURE_MS, respond)

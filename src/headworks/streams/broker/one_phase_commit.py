@@ -63,19 +63,19 @@ class Unflushed:
         self.transaction = transaction
         self.ends: dict[Partition, int] = {}  # the offset up to which each must be synced
         self.positions: Positions = {}
-        self._places: dict[Partition, PartitionKey] = {}  # partitions with markers
+        self._partition_keys: dict[Partition, PartitionKey] = {}  # partitions with markers
 
     def add(self, marked: dict[PartitionKey, Partition], logs: list[Partition], positions: Positions) -> None:
         """Track new writes. `logs` are the partitions to which the offsets were written."""
         self.ends |= {partition: partition.end for partition in (*marked.values(), *logs)}
         self.positions |= positions
-        self._places |= {partition: key for key, partition in marked.items()}
+        self._partition_keys |= {partition: key for key, partition in marked.items()}
 
     def markers(self) -> list[PartitionKey]:
         """The partitions whose markers are not yet durable."""
         return [
             key
-            for partition, key in self._places.items()
+            for partition, key in self._partition_keys.items()
             if not partition.closed and partition.synced_end < self.ends[partition]
         ]
 
@@ -83,7 +83,9 @@ class Unflushed:
         """Drop the writes that were synced, and return whether none remain."""
         self.ends = {partition: end for partition, end in self.ends.items() if ends.get(partition) != end}
         self.positions = _without(self.positions, positions)
-        self._places = {partition: key for partition, key in self._places.items() if partition in self.ends}
+        self._partition_keys = {
+            partition: key for partition, key in self._partition_keys.items() if partition in self.ends
+        }
         return not self.ends and not self.positions
 
 
@@ -101,7 +103,7 @@ class OnePhaseCommits:
         for transaction in self._stored.known.values():
             if transaction.firsts or transaction.moved:
                 transaction.is_committing = True
-                self._carry_out(transaction, list(transaction.firsts), dict(transaction.moved), lambda: None)
+                self._complete(transaction, list(transaction.firsts), dict(transaction.moved), lambda: None)
 
     # --- before the decision ----------------------------------------------------------------------------------------
 
@@ -163,10 +165,10 @@ class OnePhaseCommits:
         for partition in partitions:
             partition.when(partition.end, synced)
 
-    def end_left_open(self, transaction: Transaction, place: PartitionKey, partition: Partition) -> None:
+    def end_left_open(self, transaction: Transaction, key: PartitionKey, partition: Partition) -> None:
         """End a transaction of this producer that a crash left open, or its next records would become part of it."""
         if (leftover := partition.state.producers.open_of(transaction.producer_id)) is not None:
-            commit = transaction.has_committed(place, leftover.producer_epoch, leftover.first_offset)
+            commit = transaction.has_committed(key, leftover.producer_epoch, leftover.first_offset)
             partition.end_transaction(
                 leftover.producer_id, leftover.producer_epoch, commit=commit, now_ms=self._loop.wall_ms()
             )
@@ -186,9 +188,9 @@ class OnePhaseCommits:
         before = transaction.firsts, transaction.moved
         transaction.firsts = self._unsynced(transaction) | commit.firsts
         transaction.moved, transaction.changed_ms = transaction.moved | commit.positions, self._loop.wall_ms()
-        respond = partial(self._answer, commit)
+        respond = partial(self._respond, commit)
         durable = countdown(
-            1 + len(after), lambda: self._carry_out(transaction, commit.firsts, commit.positions, respond)
+            1 + len(after), lambda: self._complete(transaction, commit.firsts, commit.positions, respond)
         )
         try:
             for (topic, number), (partition, _) in commit.batches.items():
@@ -210,14 +212,14 @@ class OnePhaseCommits:
 
     # --- after the decision -----------------------------------------------------------------------------------------
 
-    def _carry_out(
+    def _complete(
         self,
         transaction: Transaction,
         partitions: Iterable[PartitionKey],
         positions: Positions,
-        then: Callable[[], None],
+        on_done: Callable[[], None],
     ) -> None:
-        """Write offsets and markers, retrying while the disk is full. Call `then` once readers can see them."""
+        """Write offsets and markers, retrying while the disk is full. Call `on_done` once readers can see them."""
         now_ms, by_group = self._loop.wall_ms(), dict[str, list[CommittedOffset]]()
         for key, (offset, metadata, _) in positions.items():
             by_group.setdefault(key[0], []).append(CommittedOffset(*key, offset, metadata, now_ms))
@@ -230,7 +232,7 @@ class OnePhaseCommits:
             }
         except Error:
             self._loop.at(
-                self._loop.now_ms() + RETRY_MS, lambda: self._carry_out(transaction, partitions, positions, then)
+                self._loop.now_ms() + RETRY_MS, lambda: self._complete(transaction, partitions, positions, on_done)
             )
             return
         unflushed = self._unflushed.setdefault(transaction.name, Unflushed(transaction))
@@ -239,11 +241,11 @@ class OnePhaseCommits:
         if not self._will_flush:
             self._will_flush = True
             self._loop.at(self._loop.now_ms() + FLUSH_MS, self._flush_all)
-        visible = countdown(len(marked), then)
+        visible = countdown(len(marked), on_done)
         for partition in marked.values():
             partition.when(partition.end, visible)
 
-    def _answer(self, commit: Commit) -> None:
+    def _respond(self, commit: Commit) -> None:
         finished = FinishedCommit(commit.pending.request.topic, commit.began_ms, self._loop.now_ms())
         wait_ms = self._throttle.throttle_ms(commit.transaction.name, finished, [key[1] for key in commit.positions])
         commit.pending.answer(OnePhaseCommit.Response(throttle_ms=wait_ms))
@@ -268,12 +270,12 @@ class OnePhaseCommits:
         for unflushed in list(self._unflushed.values()):
             self.flush(unflushed.transaction, lambda: None)
 
-    def flush_group(self, group: str, then: Callable[[], None]) -> None:
-        """Call `then` once recovery would no longer replay earlier offsets of this group."""
+    def flush_group(self, group: str, on_done: Callable[[], None]) -> None:
+        """Call `on_done` once recovery would no longer replay earlier offsets of this group."""
         affected = [
             unflushed for unflushed in self._unflushed.values() if any(key[0] == group for key in unflushed.positions)
         ]
-        done = countdown(len(affected), lambda: self._stored.when_synced(then))
+        done = countdown(len(affected), lambda: self._stored.when_synced(on_done))
         for unflushed in affected:
             self.flush(unflushed.transaction, done)
 
@@ -281,18 +283,18 @@ class OnePhaseCommits:
         """Whether the markers and offsets of all its commits are durable."""
         return transaction.name not in self._unflushed
 
-    def flush(self, transaction: Transaction, then: Callable[[], None]) -> None:
+    def flush(self, transaction: Transaction, on_done: Callable[[], None]) -> None:
         """Sync the markers and offsets written so far, then store the transaction without those offsets."""
         if (unflushed := self._unflushed.get(transaction.name)) is None:
-            then()
+            on_done()
             return
         ends, positions = dict(unflushed.ends), dict(unflushed.positions)
-        synced = countdown(len(ends), lambda: self._forget(unflushed, ends, positions, then))
+        synced = countdown(len(ends), lambda: self._forget(unflushed, ends, positions, on_done))
         for partition in ends:
             partition.when_synced(synced)
 
     def _forget(
-        self, unflushed: Unflushed, ends: dict[Partition, int], positions: Positions, then: Callable[[], None]
+        self, unflushed: Unflushed, ends: dict[Partition, int], positions: Positions, on_done: Callable[[], None]
     ) -> None:
         transaction = unflushed.transaction
         before, transaction.moved = transaction.moved, _without(transaction.moved, positions)
@@ -301,11 +303,11 @@ class OnePhaseCommits:
                 self._stored.write(transaction, None)
         except Error:
             transaction.moved = before
-            self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._forget(unflushed, ends, positions, then))
+            self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._forget(unflushed, ends, positions, on_done))
             return
         if unflushed.remove(ends, positions) and self._unflushed.get(transaction.name) is unflushed:
             del self._unflushed[transaction.name]
-        then()
+        on_done()
 
 
 def _without(positions: Positions, others: Positions) -> Positions:

@@ -72,12 +72,12 @@ class Quotas:
 
     def usage(self) -> list[Quota]:
         """The usage of all users, with rates measured since the last call."""
-        (then_ms, before), now_ms = self._measured, self._loop.now_ms()
+        (measured_ms, before), now_ms = self._measured, self._loop.now_ms()
         self._measured = now_ms, {key: account.bytes for key, account in self._accounts.items()}
         quotas = []
         for name, user in sorted(self._access.now.users.items()):
             for direction, rate in rates_of(user).items():
                 account = self._accounts.get((name, direction), Account())
-                speed = (account.bytes - before.get((name, direction), 0)) * 1000 // max(1, now_ms - then_ms)
+                speed = (account.bytes - before.get((name, direction), 0)) * 1000 // max(1, now_ms - measured_ms)
                 quotas.append(Quota(name, direction, rate, speed, account.bytes, round(account.delayed_ms / 1000, 3)))
         return quotas

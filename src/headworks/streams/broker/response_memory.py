@@ -18,7 +18,7 @@ from headworks.streams.broker.pending_request import PendingRequest
 from headworks.streams.broker.server.event_loop import EventLoop
 
 ANSWERS_BYTES_MAX = 32 * 1024 * 1024
-ANSWER_BYTES_MIN = 64 * 1024
+RESPONSE_BYTES_MIN = 64 * 1024
 PART = 4  # one response gets a quarter of the free bytes
 SLOW_MS = 10_000
 
@@ -29,33 +29,33 @@ class ResponseMemory:
     def __init__(self, loop: EventLoop) -> None:
         self._loop = loop
         self._bytes = 0
-        self._leaving: dict[PendingRequest, int] = {}  # the time at which sending began, oldest first
+        self._sending_since: dict[PendingRequest, int] = {}  # the time at which sending began, oldest first
         self._waiting: deque[tuple[PendingRequest, Callable[[], None]]] = deque()
-        self._looking = False  # a check for slow clients is scheduled
+        self._check_scheduled = False  # a check for slow clients is scheduled
 
     @property
     def share(self) -> int:
         """The size limit of the next response; 0 when it has to wait."""
         left = ANSWERS_BYTES_MAX - self._bytes
-        return max(ANSWER_BYTES_MIN, left // PART) if left > 0 else 0
+        return max(RESPONSE_BYTES_MIN, left // PART) if left > 0 else 0
 
     def hold(self, pending: PendingRequest, size: int) -> None:
         """Record the bytes that are being sent for this request."""
         if size:
             self._bytes += size
-            self._leaving[pending] = self._loop.now_ms()
+            self._sending_since[pending] = self._loop.now_ms()
             pending.on_sent = lambda: self._sent(pending, size)
 
     def _sent(self, pending: PendingRequest, size: int) -> None:
         self._bytes -= size
-        del self._leaving[pending]
+        del self._sending_since[pending]
         if self._waiting:
             self._loop.soon(self._serve)
 
     def wait(self, pending: PendingRequest, call: Callable[[], None]) -> None:
         """Run `call` once there is room again."""
         self._waiting.append((pending, call))
-        self._look_later()
+        self._schedule_check()
 
     def _serve(self) -> None:
         while self._waiting and self.share:
@@ -63,18 +63,20 @@ class ResponseMemory:
             if not pending.connection.closed:
                 call()
 
-    def _look_later(self) -> None:
-        if self._waiting and not self._looking:
-            self._looking = True
-            oldest_ms = next(iter(self._leaving.values()), self._loop.now_ms())
+    def _schedule_check(self) -> None:
+        if self._waiting and not self._check_scheduled:
+            self._check_scheduled = True
+            oldest_ms = next(iter(self._sending_since.values()), self._loop.now_ms())
             self._loop.at(oldest_ms + SLOW_MS, self._disconnect_slow)
 
     def _disconnect_slow(self) -> None:
         """Disconnect clients that keep others waiting."""
-        self._looking = False
+        self._check_scheduled = False
         before_ms = self._loop.now_ms() - SLOW_MS
         slow = (
-            [pending for pending, since_ms in self._leaving.items() if since_ms <= before_ms] if self._waiting else []
+            [pending for pending, since_ms in self._sending_since.items() if since_ms <= before_ms]
+            if self._waiting
+            else []
         )
         for pending in slow:
             if not pending.connection.closed:
@@ -84,4 +86,4 @@ class ResponseMemory:
                 )
                 pending.connection.fail(Unavailable(message))
         self._serve()
-        self._look_later()
+        self._schedule_check()

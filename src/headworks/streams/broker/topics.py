@@ -53,7 +53,7 @@ class TopicHandler:
     def describe(self, pending: PendingRequest) -> Metadata.Response:
         request: Metadata.Request = pending.request
         if request.topics is None or (pending.version == 0 and not request.topics):
-            topics = [_described(topic) for topic in self._log.topics.values()]
+            topics = [_topic_metadata(topic) for topic in self._log.topics.values()]
         else:
             topics = [self._look_up(requested, request.may_create) for requested in request.topics]
         host, port = pending.connection.address
@@ -76,14 +76,14 @@ class TopicHandler:
         if request.name is None:
             for topic in self._log.topics.values():
                 if topic.id == request.id:
-                    return _described(topic)
+                    return _topic_metadata(topic)
             return Metadata.Response.Topic(error=error_codes.UNKNOWN_TOPIC_ID, name=None, id=request.id)
         try:
             if request.name not in self._log.topics and is_reserved(request.name):
                 self._journals.refresh()  # its journal may be new; if there is none, readers wait for it
             elif request.name not in self._log.topics and may_create:
-                return _described(self._create(request.name, self._log.partitions_default, {}))
-            return _described(self._log.topic(request.name))
+                return _topic_metadata(self._create(request.name, self._log.partitions_default, {}))
+            return _topic_metadata(self._log.topic(request.name))
         except Error as error:
             return Metadata.Response.Topic(error=code_of(error), name=request.name)
 
@@ -231,7 +231,7 @@ def _partitions_of(request: CreateTopics.Request.Topic, default: int) -> int:
     return default if request.partitions == -1 else request.partitions
 
 
-def _described(topic: Topic) -> Metadata.Response.Topic:
+def _topic_metadata(topic: Topic) -> Metadata.Response.Topic:
     partitions = [
         Metadata.Response.Topic.Partition(number=number, leader=NODE, leader_epoch=0, replicas=[NODE], in_sync=[NODE])
         for number in range(topic.partitions)

@@ -46,8 +46,8 @@ from headworks.streams.protocol.transactions import (
 )
 
 RETRY_MS = 1000
-LOOK_EVERY_MS = 1000
-KEPT_MS = 7 * 24 * 3600 * 1000
+CHECK_INTERVAL_MS = 1000
+RETENTION_MS = 7 * 24 * 3600 * 1000
 
 
 class TransactionCoordinator:
@@ -58,7 +58,7 @@ class TransactionCoordinator:
         self._stored = TransactionLog(log, loop)
         self.known = self._stored.known
         self.one_phase = OnePhaseCommits(log, loop, self._stored, groups)
-        self._looking = False
+        self._check_scheduled = False
 
     def load(self) -> None:
         """Load the stored transactions, and complete those that were decided."""
@@ -66,8 +66,8 @@ class TransactionCoordinator:
         self.one_phase.load()
         for transaction in list(self.known.values()):
             if transaction.stage in PREPARED:
-                self._carry_out(transaction, lambda: None)
-        self._look_later()
+                self._complete(transaction, lambda: None)
+        self._schedule_check()
 
     # --- producer ids -------------------------------------------------------------------------------------------------
 
@@ -161,12 +161,12 @@ class TransactionCoordinator:
             return Transaction(name), error_codes.INVALID_PRODUCER_ID_MAPPING
         return transaction, transaction.may_add(producer_id, epoch)
 
-    def _store_ongoing(self, transaction: Transaction, then: Callable[[], None]) -> int:
+    def _store_ongoing(self, transaction: Transaction, on_done: Callable[[], None]) -> int:
         """Begin the transaction if necessary, and persist what was added. Returns an error code."""
         transaction.begin(self._loop.wall_ms())
-        self._look_later()
+        self._schedule_check()
         try:
-            self._stored.write(transaction, then)
+            self._stored.write(transaction, on_done)
         except Error as error:
             return code_of(error)
         return error_codes.NONE
@@ -228,18 +228,18 @@ class TransactionCoordinator:
         self._end(transaction, lambda: pending.answer(EndTxn.Response()), commit=request.commit)
         return None
 
-    def _end(self, transaction: Transaction, then: Callable[[], None], *, commit: bool) -> None:
+    def _end(self, transaction: Transaction, on_done: Callable[[], None], *, commit: bool) -> None:
         transaction.decide(self._loop.wall_ms(), commit=commit)
-        self._decide(transaction, then)
+        self._decide(transaction, on_done)
 
-    def _decide(self, transaction: Transaction, then: Callable[[], None]) -> None:
+    def _decide(self, transaction: Transaction, on_done: Callable[[], None]) -> None:
         """Persist the decision, retrying while the disk is full."""
         try:
-            self._stored.write(transaction, lambda: self._carry_out(transaction, then))
+            self._stored.write(transaction, lambda: self._complete(transaction, on_done))
         except Error:
-            self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._decide(transaction, then))
+            self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._decide(transaction, on_done))
 
-    def _carry_out(self, transaction: Transaction, then: Callable[[], None]) -> None:
+    def _complete(self, transaction: Transaction, on_done: Callable[[], None]) -> None:
         """Write the markers and offsets, then complete the transaction."""
         by_group: dict[str, list[CommittedOffset]] = {}
         if transaction.stage is TransactionState.PREPARE_COMMIT:
@@ -247,7 +247,7 @@ class TransactionCoordinator:
                 position = CommittedOffset(group, topic, number, offset, metadata, self._loop.wall_ms(), epoch)
                 by_group.setdefault(group, []).append(position)
         steps = [*sorted(transaction.partitions), *by_group.values()]
-        done = countdown(len(steps), lambda: self._finish(transaction, then))
+        done = countdown(len(steps), lambda: self._finish(transaction, on_done))
         for key in sorted(transaction.partitions):
             self._mark(transaction, key, done)
         for positions in by_group.values():
@@ -274,33 +274,33 @@ class TransactionCoordinator:
         except Error:
             self._loop.at(self._loop.now_ms() + RETRY_MS, lambda: self._apply(positions, done))
 
-    def _finish(self, transaction: Transaction, then: Callable[[], None]) -> None:
+    def _finish(self, transaction: Transaction, on_done: Callable[[], None]) -> None:
         transaction.finish(self._loop.wall_ms())
         try:
             self._stored.write(transaction, None)
         except Error:  # recovery rewrites the markers
             pass
-        then()
+        on_done()
 
     # --- timeouts -----------------------------------------------------------------------------------------------------
 
-    def _look_later(self) -> None:
+    def _schedule_check(self) -> None:
         """Schedule a timeout check if any transaction is open."""
-        if not self._looking and any(
+        if not self._check_scheduled and any(
             transaction.stage is TransactionState.ONGOING for transaction in self.known.values()
         ):
-            self._looking = True
-            self._loop.at(self._loop.now_ms() + LOOK_EVERY_MS, self._check_timeouts)
+            self._check_scheduled = True
+            self._loop.at(self._loop.now_ms() + CHECK_INTERVAL_MS, self._check_timeouts)
 
     def _check_timeouts(self) -> None:
-        self._looking = False
+        self._check_scheduled = False
         now = timeline_of(self._log.home).now()
         for transaction in list(self.known.values()):
             due_ms, timeout_ms = transaction.due_ms(), transaction.timeout_ms
             if due_ms is not None and now.age_s((due_ms - timeout_ms) / 1000) * 1000 >= timeout_ms:
                 transaction.fence(may_return=True)
                 self._end(transaction, lambda: None, commit=False)
-        self._look_later()
+        self._schedule_check()
 
     def end_forgotten(self) -> None:
         """End orphaned transactions, which would block read-committed consumers forever.
@@ -360,7 +360,7 @@ class TransactionCoordinator:
         for transaction in list(self.known.values()):
             idle = transaction.stage is not TransactionState.ONGOING and transaction.stage not in PREPARED
             idle = idle and not transaction.is_committing and self.one_phase.is_flushed(transaction)
-            if idle and now.age_s(transaction.changed_ms / 1000) > KEPT_MS / 1000:
+            if idle and now.age_s(transaction.changed_ms / 1000) > RETENTION_MS / 1000:
                 self._stored.write(transaction, lambda: None, forget=True)
                 del self.known[transaction.name]
 

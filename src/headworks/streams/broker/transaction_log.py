@@ -87,9 +87,9 @@ class TransactionLog:
         self._will_sync = False
         self.when_synced(lambda: None)
 
-    def when_synced(self, then: Callable[[], None]) -> None:
-        """Call `then` once all writes so far are durable."""
+    def when_synced(self, on_done: Callable[[], None]) -> None:
+        """Call `on_done` once all writes so far are durable."""
         if self._partition is None:
-            then()
+            on_done()
         else:
-            self._partition.when_synced(then)
+            self._partition.when_synced(on_done)

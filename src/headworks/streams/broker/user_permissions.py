@@ -50,15 +50,20 @@ from headworks.streams.protocol.transactions import (
 )
 
 Method = Callable[[PendingRequest], Any]
-READING = {Fetch, OffsetCommit, TxnOffsetCommit}
-WRITING = {Produce, AddPartitionsToTxn}
-LOOKING = {DescribeConfigs, ListOffsets, Metadata, OffsetForLeaderEpoch}  # allowed with either read or write access
-ENDING = {EndTxn, InitProducerId}  # the topics are those already in the transaction
-OF_TRANSACTIONS = {AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, InitProducerId, Produce, TxnOffsetCommit}
-OF_GROUPS = {AddOffsetsToTxn, Heartbeat, JoinGroup, LeaveGroup, OffsetCommit, OffsetDelete, SyncGroup, TxnOffsetCommit}
-OF_STAGES = {CreateTopics, OnePhaseCommit, OffsetCommit, TxnOffsetCommit}  # a stage stores its position in its target
-OF_GUESTS = {CreateTopics, DescribeLogDirs, DescribeProducers, DescribeTransactions}
-OF_THE_CLUSTER = {DescribeLogDirs, DescribeUserScramCredentials, OnePhaseCommit}
+READ_APIS = {Fetch, OffsetCommit, TxnOffsetCommit}
+WRITE_APIS = {Produce, AddPartitionsToTxn}
+DESCRIBE_APIS = {
+    DescribeConfigs,
+    ListOffsets,
+    Metadata,
+    OffsetForLeaderEpoch,
+}  # allowed with either read or write access
+END_TRANSACTION_APIS = {EndTxn, InitProducerId}  # the topics are those already in the transaction
+TRANSACTION_APIS = {AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, InitProducerId, Produce, TxnOffsetCommit}
+GROUP_APIS = {AddOffsetsToTxn, Heartbeat, JoinGroup, LeaveGroup, OffsetCommit, OffsetDelete, SyncGroup, TxnOffsetCommit}
+STAGE_APIS = {CreateTopics, OnePhaseCommit, OffsetCommit, TxnOffsetCommit}  # a stage stores its position in its target
+GUEST_APIS = {CreateTopics, DescribeLogDirs, DescribeProducers, DescribeTransactions}
+CLUSTER_APIS = {DescribeLogDirs, DescribeUserScramCredentials, OnePhaseCommit}
 
 
 class _Several(NamedTuple):
@@ -69,7 +74,7 @@ class _Several(NamedTuple):
     refuse: Callable[[Any], Any]
 
 
-SEVERAL = {
+BATCH_APIS = {
     DeleteGroups: _Several(
         "groups",
         "groups",
@@ -99,16 +104,16 @@ SEVERAL = {
 
 def topic_guard(user: BrokerUser, api: type[Api]) -> Guard | None:
     """The guard that limits the topics this user may access through this API."""
-    if api in ENDING:
+    if api in END_TRANSACTION_APIS:
         return None
     patterns: tuple[str, ...] = ()
-    if user.is_edge and api in OF_STAGES:
+    if user.is_edge and api in STAGE_APIS:
         patterns += user.write + (user.read if api is OnePhaseCommit else ())
-    if isinstance(user, Guest) and api in OF_GUESTS:
+    if isinstance(user, Guest) and api in GUEST_APIS:
         patterns += user.write
-    if api in READING or api in LOOKING:
+    if api in READ_APIS or api in DESCRIBE_APIS:
         patterns += user.read
-    if api in WRITING or api in LOOKING:
+    if api in WRITE_APIS or api in DESCRIBE_APIS:
         patterns += user.write
 
     def may_use(name: str, is_own: bool) -> bool:
@@ -127,8 +132,8 @@ def response_for(user: BrokerUser, pending: PendingRequest, method: Method) -> A
     if api is Metadata:
         may_write = user.is_edge and all(topic.name in user.write for topic in request.topics or ())
         request.may_create = request.may_create and (may_write or isinstance(user, Guest))
-    elif api in SEVERAL:
-        return _answer_some(user, pending, method)
+    elif api in BATCH_APIS:
+        return _handle_permitted(user, pending, method)
     response = method(pending)
     if api is Metadata and request.topics is None:  # the guard never hides the coordinators' topics
         response.topics = [topic for topic in response.topics if topic.name not in COORDINATORS]
@@ -148,11 +153,11 @@ def _error(user: BrokerUser, pending: PendingRequest) -> int:
         if request.offsets and not user.may_use_group(request.group):
             return error_codes.GROUP_AUTHORIZATION_FAILED
         return error_codes.TOPIC_AUTHORIZATION_FAILED if request.batches and request.topic not in user.write else 0
-    if api in OF_THE_CLUSTER and not (isinstance(user, Guest) and api in OF_GUESTS):
+    if api in CLUSTER_APIS and not (isinstance(user, Guest) and api in GUEST_APIS):
         return error_codes.CLUSTER_AUTHORIZATION_FAILED
-    if api in OF_TRANSACTIONS and request.transaction is not None and not user.may_use_group(request.transaction):
+    if api in TRANSACTION_APIS and request.transaction is not None and not user.may_use_group(request.transaction):
         return error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-    names_group = api in OF_GROUPS or (api is OffsetFetch and pending.version < 8)
+    names_group = api in GROUP_APIS or (api is OffsetFetch and pending.version < 8)
     return error_codes.GROUP_AUTHORIZATION_FAILED if names_group and not user.may_use_group(request.group) else 0
 
 
@@ -180,9 +185,9 @@ def _refused(pending: PendingRequest, error: int) -> Any:
     return api.Response(error=error, **({"folders": []} if api is DescribeLogDirs else {}))
 
 
-def _answer_some(user: BrokerUser, pending: PendingRequest, method: Method) -> Any:
+def _handle_permitted(user: BrokerUser, pending: PendingRequest, method: Method) -> Any:
     """Handle the entries that belong to this user, and deny the rest."""
-    request_field, response_field, refuse = SEVERAL[pending.api]
+    request_field, response_field, refuse = BATCH_APIS[pending.api]
     entries = list(getattr(pending.request, request_field))
     allowed = [entry for entry in entries if user.may_use_group(entry if isinstance(entry, str) else entry.group)]
     setattr(pending.request, request_field, allowed)

@@ -21,17 +21,17 @@ DRIVER = "confluent_kafka"
 ClusterAddress = str | ClusterConnection
 
 
-def connect(place: ClusterAddress, patience_s: float = PATIENCE_S, home: Path | None = None) -> KafkaClient:
+def connect(address: ClusterAddress, patience_s: float = PATIENCE_S, home: Path | None = None) -> KafkaClient:
     """Create a client for the embedded broker or an external cluster.
 
-    `place` is a `ClusterConnection`, a `kafka://` URL for a cluster without TLS and SASL, or the address of an embedded
-    broker. A list of addresses always means a cluster. `home` is the embedded broker's home, if readable.
+    `address` is a `ClusterConnection`, a `kafka://` URL for a cluster without TLS and SASL, or the address of an
+    embedded broker. A list of addresses always means a cluster. `home` is the embedded broker's home, if readable.
     """
-    is_address = isinstance(place, str) and place.startswith(SCHEME)
-    if isinstance(place, str) and (is_address or "," in place):
-        place = ClusterConnection.from_url(place)
-    if isinstance(place, str):
-        return EmbeddedClient(place, patience_s, home)
+    is_address = isinstance(address, str) and address.startswith(SCHEME)
+    if isinstance(address, str) and (is_address or "," in address):
+        address = ClusterConnection.from_url(address)
+    if isinstance(address, str):
+        return EmbeddedClient(address, patience_s, home)
     try:
         from headworks.streams.kafka.client import ClusterClient
     except ImportError as error:
@@ -42,23 +42,23 @@ def connect(place: ClusterAddress, patience_s: float = PATIENCE_S, home: Path | 
             hint="pip install 'headworks[kafka]'",
             code="missing_package",
         ) from error
-    return ClusterClient(place, patience_s, is_address=is_address)
+    return ClusterClient(address, patience_s, is_address=is_address)
 
 
 class LastingClient:
     """Keeps the connection to an external cluster open between polls, to avoid reauthenticating. Not thread-safe."""
 
     def __init__(self, patience_s: float) -> None:
-        self._patience_s = patience_s
-        self._place: ClusterAddress = ""
+        self._timeout_s = patience_s
+        self._address: ClusterAddress = ""
         self._client: KafkaClient | None = None
 
     @contextmanager
     def at(self, place: ClusterAddress) -> Iterator[KafkaClient]:
         """Provide a client for this address, reconnecting if it has changed."""
-        if self._client is None or place != self._place:
+        if self._client is None or place != self._address:
             self.close()
-            self._place, self._client = place, connect(place, self._patience_s)
+            self._address, self._client = place, connect(place, self._timeout_s)
         try:
             yield self._client
         except (Denied, Unavailable):  # a new connection would pick up a corrected certificate

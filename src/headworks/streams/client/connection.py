@@ -38,7 +38,7 @@ class BrokerConnection:
 
     def __init__(self, address: tuple[str, int]) -> None:
         self.address = address
-        self._number, self._ahead = 0, b""  # `_ahead` buffers received but unconsumed bytes
+        self._number, self._read_ahead = 0, b""  # `_read_ahead` buffers received but unconsumed bytes
         try:
             self._socket = socket.create_connection(address, CONNECT_S)
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -110,18 +110,18 @@ class BrokerConnection:
 
     def _receive(self, size: int) -> bytes:
         """Receive exactly `size` bytes. Reads ahead, so that a small response takes one system call."""
-        ahead = self._ahead or self._socket.recv(RECEIVE_BYTES)
-        self._ahead = ahead[size:]
+        ahead = self._read_ahead or self._socket.recv(RECEIVE_BYTES)
+        self._read_ahead = ahead[size:]
         if len(ahead) >= size:
             return ahead[:size]
-        data, have = bytearray(size), len(ahead)
-        data[:have] = ahead
+        data, received = bytearray(size), len(ahead)
+        data[:received] = ahead
         view = memoryview(data)
-        while have < size:
-            count = self._socket.recv_into(view[have:])
+        while received < size:
+            count = self._socket.recv_into(view[received:])
             if not count:
                 raise ConnectionResetError("the broker closed the connection")
-            have += count
+            received += count
         return bytes(data)
 
     def close(self) -> None:

@@ -42,8 +42,8 @@ from headworks.streams.protocol.fields import Message, decode, encode, int16, in
 from headworks.streams.protocol.groups import Heartbeat, JoinGroup, LeaveGroup, OffsetCommit, SyncGroup
 
 SESSION_MS, REBALANCE_MS = 30_000, 60_000
-BEAT_S = 3.0
-LOOK_BEATS = 10  # heartbeats between the leader's checks for new partitions
+HEARTBEAT_INTERVAL_S = 3.0
+HEARTBEATS_PER_CHECK = 10  # heartbeats between the leader's checks for new partitions
 ASSIGNOR = "range"
 
 
@@ -104,7 +104,7 @@ def _partition_counts(cluster: Cluster, topics: Iterable[str]) -> dict[str, int]
     return {name: len(metadata[name].partitions) if name in metadata else 0 for name in names}
 
 
-def _later(error: NotFound) -> Unavailable:
+def _as_retriable(error: NotFound) -> Unavailable:
     """Make the error retriable, because a missing topic may be about to be recreated."""
     return Unavailable(error.message, hint=error.hint)
 
@@ -124,10 +124,10 @@ class Consumer:
         self._counts: dict[str, int] | None = None  # leader only: the partition counts at the last assignment
         self._id, self._generation = "", -1
         self.places: dict[TopicPartition, int] = {}  # the next offset to read
-        self._done: dict[TopicPartition, int] = {}  # the committed offsets
+        self._committed: dict[TopicPartition, int] = {}  # the committed offsets
         self._ids: dict[str, UUID] = {}  # of the subscribed topics
         self._missing = False  # one of them was missing at the last check
-        self._joined, self._over = threading.Event(), threading.Event()
+        self._joined, self._closed = threading.Event(), threading.Event()
         self._beats: threading.Thread | None = None
 
     def __enter__(self) -> Consumer:
@@ -141,10 +141,10 @@ class Consumer:
     def read(self, wait_ms: int = 1000, *, commit: bool = False) -> Iterator[ConsumerRecord]:
         if not self._joined.is_set():
             self.commit()  # best effort: uncommitted records are redelivered
-            self.places, self._done = {}, {}  # other members may take over, so these positions are void
+            self.places, self._committed = {}, {}  # other members may take over, so these positions are void
             self._cluster.persist(self._join)
         if not self.places:  # more members than partitions
-            self._over.wait(wait_ms / 1000)
+            self._closed.wait(wait_ms / 1000)
             return
         for batch in self._cluster.persist(lambda: self._fetch(wait_ms, commit=commit)):
             partition = (batch.topic, batch.partition)
@@ -159,13 +159,13 @@ class Consumer:
     def _fetch(self, wait_ms: int, *, commit: bool) -> list[StoredBatch]:
         try:
             if self._missing:
-                self._find_again()
+                self._reset_recreated()
             if commit and (changed := self._uncommitted()):
                 return self._commit_and_fetch(changed, wait_ms)
             return list(fetch(self._cluster, self.places, wait_ms))
         except NotFound as error:
             self._missing = True
-            raise _later(error) from error
+            raise _as_retriable(error) from error
         except Refused as error:
             if error.code != f"kafka_{error_codes.OFFSET_OUT_OF_RANGE}":
                 raise
@@ -178,15 +178,17 @@ class Consumer:
         requests = [(OffsetCommit, request), (ClientFetch, fetch_request(self.places, wait_ms))]
         committed, fetched = self._cluster.ask_all(requests, wait_ms / 1000)
         if not any(part.error for topic in committed.topics for part in topic.partitions):
-            self._done |= changed
+            self._committed |= changed
         elif not self.commit() or self._missing:  # `commit` handles each error code
             return []
         return list(fetched_batches(self._cluster, self.places, fetched))
 
     def _uncommitted(self) -> dict[TopicPartition, int]:
-        return {partition: offset for partition, offset in self.places.items() if self._done.get(partition) != offset}
+        return {
+            partition: offset for partition, offset in self.places.items() if self._committed.get(partition) != offset
+        }
 
-    def _find_again(self) -> None:
+    def _reset_recreated(self) -> None:
         """Restart each recreated topic at the position where a new group would start."""
         ids = {name: topic.id for name, topic in self._cluster.topics({topic for topic, _ in self.places}).items()}
         recreated = [partition for partition in self.places if ids[partition[0]] != self._ids.get(partition[0])]
@@ -216,7 +218,7 @@ class Consumer:
         except Conflict:
             self._joined.clear()
             return False
-        self._done |= changed
+        self._committed |= changed
         return True
 
     def commit_with(self, writer: Transactions) -> bool:
@@ -227,10 +229,10 @@ class Consumer:
             if error.code in WRITER_REPLACED:
                 raise
             writer.abort()
-            self.places, self._done = {}, {}  # the next `read` resumes from the committed offsets
+            self.places, self._committed = {}, {}  # the next `read` resumes from the committed offsets
             self._joined.clear()
             return False
-        self._done |= positions
+        self._committed |= positions
         return True
 
     # --- membership
@@ -308,24 +310,24 @@ class Consumer:
         committed = undamaged_offsets(self._group, *groups.offsets_and_lost(self._cluster, self._group, partitions))
         fresh = [partition for partition in partitions if partition not in committed]
         begins = offsets(self._cluster, fresh, self._first) if fresh else {}
-        self._done = {partition: committed[partition] for partition in partitions if partition in committed}
-        self.places = {**self._done, **begins}
+        self._committed = {partition: committed[partition] for partition in partitions if partition in committed}
+        self.places = {**self._committed, **begins}
         try:
             self._ids = {
                 name: topic.id for name, topic in self._cluster.topics({name for name, _ in partitions}).items()
             }
         except NotFound as error:
-            raise _later(error) from error
+            raise _as_retriable(error) from error
         self._joined.set()
         if self._beats is None:
-            self._beats = threading.Thread(target=self._beat, name=f"group {self._group}", daemon=True)
+            self._beats = threading.Thread(target=self._run_heartbeats, name=f"group {self._group}", daemon=True)
             self._beats.start()
 
-    def _beat(self) -> None:
+    def _run_heartbeats(self) -> None:
         """Send heartbeats and detect rebalances. Runs in its own thread."""
         with self._cluster.another(0.0) as cluster:
             for beat in itertools.count(1):
-                if self._over.wait(BEAT_S):
+                if self._closed.wait(HEARTBEAT_INTERVAL_S):
                     return
                 if not self._joined.is_set():
                     continue
@@ -335,14 +337,14 @@ class Consumer:
                 )
                 try:
                     changed = bool(cluster.ask(Heartbeat, request).error)
-                    changed = changed or (beat % LOOK_BEATS == 0 and self._has_grown(cluster))
+                    changed = changed or (beat % HEARTBEATS_PER_CHECK == 0 and self._has_new_partitions(cluster))
                 except Error:  # the broker is unavailable; retry within the session timeout
                     cluster.close()
                     continue
                 if changed and generation == self._generation:
                     self._joined.clear()
 
-    def _has_grown(self, cluster: Cluster) -> bool:
+    def _has_new_partitions(self, cluster: Cluster) -> bool:
         """As the leader, whether partitions were added since the assignment. Rejoining then triggers a rebalance."""
         counts = self._counts
         if counts is None:
@@ -351,7 +353,7 @@ class Consumer:
 
     def close(self) -> None:
         """Leave the group, so that others take over immediately. Uncommitted records are redelivered."""
-        self._over.set()
+        self._closed.set()
         if self._id:
             leaving = LeaveGroup.Request(
                 group=self._group,

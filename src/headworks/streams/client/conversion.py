@@ -36,7 +36,10 @@ class RecordConverter:
         types = schema_types(schema.text)
         self._queries = {version: RecordQuery(sql, types) for version, sql in schema.convert.items()}
         self._steps: dict[str, list[RecordQuery]] = {}
-        self._now = {"hw-version": schema.version.encode(), "hw-schema": f"{topic}/{schema.version}".encode()}
+        self._version_headers = {
+            "hw-version": schema.version.encode(),
+            "hw-schema": f"{topic}/{schema.version}".encode(),
+        }
 
     def apply(self, record: Record) -> Record:
         """Return the converted record, or the same object if no conversion applies. Raise `Refused` on failure."""
@@ -55,7 +58,7 @@ class RecordConverter:
             raise Refused(
                 f"cannot convert the record from version {version} to {self.schema.version}: {reason}"
             ) from error
-        headers = tuple((name, self._now.get(name, value)) for name, value in converted.headers)
+        headers = tuple((name, self._version_headers.get(name, value)) for name, value in converted.headers)
         return record._replace(value=converted.value, headers=headers)
 
     def _converted(self, record: Record, steps: list[RecordQuery]) -> Record:

@@ -37,7 +37,7 @@ class DeadLetterTopics:
     def __init__(self, client: KafkaClient) -> None:
         self._client = client
         self._producer: RecordProducer | None = None
-        self._there: set[str] = set()
+        self._existing_topics: set[str] = set()
 
     def write(self, topic: str, *letters: Record) -> None:
         """Write dead letters durably."""
@@ -49,7 +49,7 @@ class DeadLetterTopics:
 
     def reset(self) -> None:
         """Make the next write use a new producer and check again that its topic exists."""
-        self._producer, self._there = None, set()
+        self._producer, self._existing_topics = None, set()
 
     def _append(self, topic: str, letters: Sequence[Record]) -> None:
         if self._producer is None:
@@ -59,9 +59,9 @@ class DeadLetterTopics:
     def _write(
         self, letters: Letters, append: Callable[[str, Sequence[Record]], object], undo: Callable[[], None]
     ) -> None:
-        for topic in letters.keys() - self._there:
+        for topic in letters.keys() - self._existing_topics:
             self._client.persist(partial(create_dead_letter_topic, self._client, topic))
-            self._there.add(topic)
+            self._existing_topics.add(topic)
         pauses_s = {topic: list(PAUSES_S) for topic in letters}
         while True:
             try:

@@ -83,10 +83,10 @@ def fault(record: Record, spec: TopicSpec | None, *, is_known_to_fit: bool = Fal
     return record_schema(spec.schema.text).fault(record.value)
 
 
-def dead(record: Record, place: tuple[str, int], group: str, attempts: int, reason: str) -> Record:
+def dead(record: Record, origin: tuple[str, int], group: str, attempts: int, reason: str) -> Record:
     """Turn a record into a dead letter."""
     fields = {
-        "topic": place[0], "partition": place[1], "offset": record.offset, "group": group, "attempts": attempts,
+        "topic": origin[0], "partition": origin[1], "offset": record.offset, "group": group, "attempts": attempts,
         "reason": reason,
     }  # fmt: skip
     more: Headers = tuple(

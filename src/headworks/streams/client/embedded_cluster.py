@@ -48,7 +48,7 @@ class Cluster:
 
     def __init__(self, address: str, patience_s: float = PATIENCE_S, home: Path | None = None) -> None:
         self._address, self.patience_s, self.home = address, patience_s, home
-        self._place = address_of(address)
+        self._bootstrap = address_of(address)
         self._connection: BrokerConnection | None = None
         self.id, self.node_ids = "", tuple[int, ...]()
 
@@ -75,7 +75,7 @@ class Cluster:
         return persist(work, self.patience_s, self.on_wait, self.close)
 
     def _connect(self) -> BrokerConnection:
-        return BrokerConnection(self._place)
+        return BrokerConnection(self._bootstrap)
 
     def _connected(self) -> BrokerConnection:
         if self._connection is None or self._connection.is_closed:

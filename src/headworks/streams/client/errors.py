@@ -8,7 +8,7 @@ from __future__ import annotations
 from headworks.errors import Conflict, Denied, Error, NotFound, Refused, Unavailable
 from headworks.streams.protocol import error_codes
 
-_LATER = {  # retriable: a transient failure, or the request belongs to another broker
+_RETRIABLE = {  # retriable: a transient failure, or the request belongs to another broker
     -1, 5, 6, 7, 8, 9, 13, 14, 15, 16, 19, 20, 27, 41, 51, 56, 72, 74, 75, 78, 88, error_codes.QUOTA_EXCEEDED,
     error_codes.UNKNOWN_TOPIC_ID, 103,
 }  # fmt: skip
@@ -35,7 +35,12 @@ def check(error: int, action: str, message: str | None = None) -> None:
     if not error:
         return
     kind: type[Error] = Refused
-    for codes, error_class in ((_LATER, Unavailable), (_DENIED, Denied), (_CONFLICT, Conflict), ({3, 69}, NotFound)):
+    for codes, error_class in (
+        (_RETRIABLE, Unavailable),
+        (_DENIED, Denied),
+        (_CONFLICT, Conflict),
+        ({3, 69}, NotFound),
+    ):
         if error in codes:
             kind = error_class
     reason = message or WORDS.get(error, f"Kafka error code {error}")

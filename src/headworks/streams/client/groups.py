@@ -18,7 +18,7 @@ from headworks.streams.protocol.groups import DescribeGroups, ListGroups, Offset
 
 MemberIdentity = tuple[int, str, str | None]  # generation, member id, instance id
 NO_MEMBER: MemberIdentity = (-1, "", None)
-GROUPS_AT_ONCE = 1000  # in one request
+GROUPS_PER_REQUEST = 1000  # in one request
 
 
 def delete_offsets(cluster: Cluster, group: str, topic: str, numbers: Sequence[int]) -> None:
@@ -50,7 +50,7 @@ def count_members(cluster: Cluster, groups: Sequence[str]) -> dict[str, int]:
             check(description.error, f"describe group {description.group}")
         return {description.group: len(description.members) for description in descriptions}
 
-    parts = [groups[first : first + GROUPS_AT_ONCE] for first in range(0, len(groups), GROUPS_AT_ONCE)]
+    parts = [groups[first : first + GROUPS_PER_REQUEST] for first in range(0, len(groups), GROUPS_PER_REQUEST)]
     return {name: count for part in parts for name, count in cluster.persist(partial(attempt, part)).items()}
 
 
@@ -105,10 +105,10 @@ def committed_and_lost(
 def offsets_of_groups(cluster: Cluster, groups: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
     """The committed offsets of several groups, fetched in batches."""
     offsets = {}
-    for first in range(0, len(groups), GROUPS_AT_ONCE):
+    for first in range(0, len(groups), GROUPS_PER_REQUEST):
         requested = [
             OffsetFetch.Request.Group(group=group_id, topics=None)
-            for group_id in groups[first : first + GROUPS_AT_ONCE]
+            for group_id in groups[first : first + GROUPS_PER_REQUEST]
         ]
         response = cluster.persist(partial(cluster.ask, OffsetFetch, OffsetFetch.Request(groups=requested)))
         for group in response.groups:

@@ -91,16 +91,16 @@ def offsets_and_damage(
     return resolved, damaged
 
 
-def damage(cluster: Cluster, place: TopicPartition, offset: int | None = None) -> Corrupt:
+def damage(cluster: Cluster, partition: TopicPartition, offset: int | None = None) -> Corrupt:
     """Build the error for a corrupt partition, with file and position if the broker's files are readable."""
     from headworks.streams.log.recovery.damage_search import find_damage  # imported only when there is damage
 
-    located = None if cluster.home is None else find_damage(cluster.home, *place, offset)
-    detail: dict[str, Any] = {"topic": place[0], "partition": place[1], "offset": offset}
+    located = None if cluster.home is None else find_damage(cluster.home, *partition, offset)
+    detail: dict[str, Any] = {"topic": partition[0], "partition": partition[1], "offset": offset}
     where = "" if offset is None else f" from offset {offset}"
     reason = "the records are corrupt" if located is None else located.message.removeprefix("cannot read ")
     return Corrupt(
-        f"cannot read {place[0]}-{place[1]}{where}: {reason}",
+        f"cannot read {partition[0]}-{partition[1]}{where}: {reason}",
         hint="" if cluster.home is None else "run `hw doctor records` for repair instructions",
         **detail,
         **({} if located is None else located.detail),
@@ -201,7 +201,7 @@ class Producer:
         self._cluster, self._compression = cluster, compression
         self._producer = (-1, -1)
         self._next: dict[TopicPartition, int] = {}  # sequence numbers
-        self._turn = 0
+        self._round_robin = 0
         self._partitions: dict[str, tuple[int, float]] = {}  # (partition count, time of the lookup)
 
     def append(self, topic: str, records: Sequence[Record], partition: int | None = None) -> dict[int, int]:
@@ -215,19 +215,21 @@ class Producer:
         """The encoded batches of each partition."""
         return {
             number: [compressed(pack(part), self._compression) for part in cut(share)]
-            for number, share in self._shares(topic, records, partition).items()
+            for number, share in self._partition_records(topic, records, partition).items()
         }
 
-    def _shares(self, topic: str, records: Sequence[Record], partition: int | None) -> dict[int, list[Record]]:
+    def _partition_records(
+        self, topic: str, records: Sequence[Record], partition: int | None
+    ) -> dict[int, list[Record]]:
         """Divide the records among the partitions."""
         by_partition: dict[int, list[Record]] = {}
         count, now_ms = self._count(topic), int(time.time() * 1000)
-        self._turn += 1
+        self._round_robin += 1
         timed = [record if record.timestamp_ms else Record(*record[:3], now_ms) for record in records]
         if timed and (partition is not None or count == 1):
             return {partition or 0: timed}
         keys = {record.key for record in timed}
-        partitions = {key: self._turn % count if key is None else partition_of(key, count) for key in keys}
+        partitions = {key: self._round_robin % count if key is None else partition_of(key, count) for key in keys}
         for record in timed:
             by_partition.setdefault(partitions[record.key], []).append(record)
         return by_partition
@@ -296,13 +298,13 @@ class Producer:
             for number, packed in batches.items()
         }
 
-    def _count_written(self, place: TopicPartition, batch: PackedRecords) -> None:
-        self._next[place] = (self._next.get(place, 0) + batch.records) % SEQUENCES
+    def _count_written(self, partition: TopicPartition, batch: PackedRecords) -> None:
+        self._next[partition] = (self._next.get(partition, 0) + batch.records) % SEQUENCES
 
 
-def append_batch(cluster: Cluster, place: TopicPartition, data: bytes, transaction: str | None = None) -> int:
+def append_batch(cluster: Cluster, partition: TopicPartition, data: bytes, transaction: str | None = None) -> int:
     """Write one encoded batch unchanged, and return the offset of its first record."""
-    topic, number = place
+    topic, number = partition
     response = append_batches(cluster, topic, {number: data}, transaction)[number]
     check(response.error, f"write to {topic}", response.message)
     offset: int = response.offset

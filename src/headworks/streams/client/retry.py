@@ -9,8 +9,8 @@ from typing import TypeVar
 from headworks.errors import Unavailable
 
 T = TypeVar("T")
-AGAIN_S, AGAIN_S_MAX = 0.02, 0.5
-AGAIN_SHARE = 0.2  # of the elapsed time, which bounds the extra latency after a recovery
+RETRY_S, RETRY_S_MAX = 0.02, 0.5
+RETRY_FRACTION = 0.2  # of the elapsed time, which bounds the extra latency after a recovery
 SILENT_S = 5.0  # longer outages are reported
 
 
@@ -37,4 +37,4 @@ def persist(
             if on_wait is not None and not is_reported and passed_s >= SILENT_S:
                 on_wait(error)
                 is_reported = True
-        time.sleep(min(max(AGAIN_S, AGAIN_SHARE * passed_s), AGAIN_S_MAX))
+        time.sleep(min(max(RETRY_S, RETRY_FRACTION * passed_s), RETRY_S_MAX))

@@ -52,15 +52,15 @@ class TransactionalProducer(Producer):
 
     def _identify(self) -> tuple[int, int]:
         request = InitProducerId.Request(transaction=self._id, timeout_ms=TIMEOUT_MS, one_phase=True)
-        response = self._ask(InitProducerId, request)
+        response = self._request(InitProducerId, request)
         check(response.error, "initialize transactions")
         self._has_one_phase = response.one_phase
         return response.producer_id, response.producer_epoch
 
-    def _ask(self, api: Any, request: Any) -> Any:
+    def _request(self, api: Any, request: Any) -> Any:
         return self._cluster.ask(api, request)
 
-    def _own(self) -> dict[str, Any]:
+    def _producer_fields(self) -> dict[str, Any]:
         if self._has_failed:
             raise Unavailable(f"cannot continue as {self._id}: the outcome of its last transaction is unknown")
         return {"transaction": self._id, "producer_id": self._producer[0], "producer_epoch": self._producer[1]}
@@ -79,7 +79,7 @@ class TransactionalProducer(Producer):
     def _commit_at_once(self, topic: str, batches: Mapping[int, PackedRecords], move: Move) -> float:
         kind, sealed = OnePhaseCommit.Request, self._sealed(topic, batches, TRANSACTIONAL)
         request = kind(
-            **self._own(),
+            **self._producer_fields(),
             topic=topic,
             batches=[kind.Batch(number=number, records=data) for number, data in sealed.items()],
             group=move.group,
@@ -94,7 +94,7 @@ class TransactionalProducer(Producer):
             ],
         )
         self._has_failed = True
-        response: OnePhaseCommit.Response = self._ask(OnePhaseCommit, request)
+        response: OnePhaseCommit.Response = self._request(OnePhaseCommit, request)
         check(
             response.error,
             f"write to {topic}" if batches else f"commit the offsets of group {move.group}",
@@ -112,9 +112,11 @@ class TransactionalProducer(Producer):
     def _add(self, topic: str, numbers: Iterable[int]) -> None:
         """Add partitions to the transaction."""
         if new := [number for number in numbers if (topic, number) not in self._open]:
-            request = AddPartitionsToTxn.Request(**self._own(), topics=[TopicPartitions(name=topic, partitions=new)])
+            request = AddPartitionsToTxn.Request(
+                **self._producer_fields(), topics=[TopicPartitions(name=topic, partitions=new)]
+            )
             self._is_begun = True
-            response = self._ask(AddPartitionsToTxn, request)
+            response = self._request(AddPartitionsToTxn, request)
             errors = [part.error for part in response.topics[0].partitions]
             for error in sorted(errors, key=lambda code: code == error_codes.NOT_ATTEMPTED):
                 check(error, f"write to {topic} in a transaction")
@@ -130,15 +132,15 @@ class TransactionalProducer(Producer):
         member: MemberIdentity | None = None,
         metadata: Mapping[TopicPartition, str] | None = None,
     ) -> None:
-        self._move(Move(group, places, metadata or {}), member or NO_MEMBER)
+        self._send_offsets(Move(group, places, metadata or {}), member or NO_MEMBER)
         self._end(commit=True)
 
     def commit_moves(self, moves: Sequence[Move]) -> None:
         for move in moves:
-            self._move(move, NO_MEMBER)
+            self._send_offsets(move, NO_MEMBER)
         self._end(commit=True)
 
-    def _move(self, move: Move, member: MemberIdentity) -> None:
+    def _send_offsets(self, move: Move, member: MemberIdentity) -> None:
         requests, self._is_begun = self._requests(move, member), True
         self._cluster.persist(lambda: self._check_move(move, *self._cluster.ask_all(requests)))
 
@@ -155,7 +157,7 @@ class TransactionalProducer(Producer):
             )
             topics.setdefault(partition[0], []).append(part)
         request_topics = [kind(name=name, partitions=partitions) for name, partitions in topics.items()]
-        common, (generation, id, instance) = {**self._own(), "group": move.group}, member
+        common, (generation, id, instance) = {**self._producer_fields(), "group": move.group}, member
         request = TxnOffsetCommit.Request(
             **common, generation=generation, member=id, instance=instance, topics=request_topics
         )
@@ -172,7 +174,7 @@ class TransactionalProducer(Producer):
 
     def _end(self, *, commit: bool) -> None:
         def end() -> None:
-            response = self._ask(EndTxn, EndTxn.Request(**self._own(), commit=commit))
+            response = self._request(EndTxn, EndTxn.Request(**self._producer_fields(), commit=commit))
             check(response.error, "end a transaction")
 
         self._cluster.persist(end)

@@ -14,8 +14,8 @@ from headworks.foundation import files
 from headworks.streams.hosted import accounts, membership, metadata_log
 from headworks.streams.hosted.admin import BrokerAdmin
 
-PATIENCE_S = 540.0  # less than the timeout of the tasks, which are retried
-CHECK_PATIENCE_S = 3.0
+TIMEOUT_S = 540.0  # less than the timeout of the tasks, which are retried
+CHECK_TIMEOUT_S = 3.0
 
 
 def run_hook(name: str) -> None:
@@ -32,8 +32,8 @@ def run_hook(name: str) -> None:
         if former:
             files.replace(recovering, b"", durable=True)
         return
-    patience_s = CHECK_PATIENCE_S if name in ("synced", "complete") else PATIENCE_S
-    with BrokerAdmin(int(os.environ["KAFKA_PORT"]), os.environ["KAFKA_PASSWORD"], patience_s) as admin:
+    timeout_s = CHECK_TIMEOUT_S if name in ("synced", "complete") else TIMEOUT_S
+    with BrokerAdmin(int(os.environ["KAFKA_PORT"]), os.environ["KAFKA_PASSWORD"], timeout_s) as admin:
         admin.on_wait = lambda reason: print(reason.message, flush=True)
         if name == "synced":
             membership.check_synced(admin, member)

@@ -26,8 +26,8 @@ def update_accounts(admin: BrokerAdmin, passwords: Mapping[str, str]) -> None:
     response = admin.ask(DescribeUserScramCredentials, DescribeUserScramCredentials.Request(users=None))
     _check([response])
     revoked = {result.user for result in response.results if result.user.startswith(PREFIX)} - desired.keys()
-    anything: dict[str, Any] = dict.fromkeys(("resource_type", "pattern_type", "operation", "permission"), ANY)
-    filters = [AclFilter(principal=f"User:{user}", resource=None, host=None, **anything) for user in revoked]
+    wildcards: dict[str, Any] = dict.fromkeys(("resource_type", "pattern_type", "operation", "permission"), ANY)
+    filters = [AclFilter(principal=f"User:{user}", resource=None, host=None, **wildcards) for user in revoked]
     _check(admin.ask(DeleteAcls, DeleteAcls.Request(filters=filters)).results)
     request = AlterUserScramCredentials.Request(
         deletions=[AlterUserScramCredentials.Request.Deletion(user=user, mechanism=SCRAM_SHA_256) for user in revoked],

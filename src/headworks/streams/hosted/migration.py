@@ -78,7 +78,7 @@ def user_topics(source: KafkaClient) -> dict[str, int]:
 def clear_target(home: Path, target: KafkaClient, names: Mapping[str, int]) -> None:
     """Delete empty topics of these names, and the copies of an interrupted migration. Refuses any other records."""
     copied: dict[str, list[int]] = msgspec.json.decode("".join(files.lines_of(home / Layout.MIGRATION_COPIES)) or "{}")
-    doomed = []
+    to_delete = []
     for name, topic in target.persist(target.topics).items():
         if name in names or str(topic.id) in copied:
             ends = target.offsets([(name, state.number) for state in topic.partitions], HIGH_WATERMARK)
@@ -86,8 +86,8 @@ def clear_target(home: Path, target: KafkaClient, names: Mapping[str, int]) -> N
             if any(end > own.get(number, 0) for (_, number), end in ends.items()):
                 hint = "delete one of the two topics; nothing was changed"
                 raise Conflict(f"cannot migrate {name}: Kafka has a topic of that name with other records", hint=hint)
-            doomed.append(name)
-    for name in doomed:
+            to_delete.append(name)
+    for name in to_delete:
         with suppress(NotFound):
             target.persist(partial(target.delete_topic, name))
 

@@ -64,10 +64,10 @@ ANSWER_S = 15.0  # the request timeout for a reachable cluster
 DOWN_S, AGAIN_S = 0.3, 2.0  # grace period once all brokers are down: during a request, or before it
 # librdkafka 2.16 has a use-after-free when it finds the group coordinator for a request that has timed out. These
 # requests therefore get its maximum timeout, and `_result` enforces the deadline instead.
-NEVER_S = 3600.0
+TIMEOUT_S_MAX = 3600.0
 TICK_S = 0.02
-MIN_COPIES = "min.insync.replicas"
-NEWS_S = 0.1  # the usual time for a new topic to reach all brokers
+MIN_INSYNC_REPLICAS = "min.insync.replicas"
+PROPAGATION_S = 0.1  # the usual time for a new topic to reach all brokers
 COMMON = {  # settings of every client, merged with those of the connection
     "log_level": 0,
     "client.id": "headworks",
@@ -91,7 +91,7 @@ class ClusterClient:
         self.connection, self.patience_s, self._is_address = connection, patience_s, is_address
         self.id, self.node_ids = "", tuple[int, ...]()
         self._reports = Reports()
-        self._made: AdminClient | None = None
+        self._admin_client: AdminClient | None = None
         self._nodes = tuple[str, ...]()  # HOST:PORT, as advertised by the cluster
         self._fetcher, self._follower = (
             Fetcher(self, slow_link=is_address or connection.is_from_edge),
@@ -113,7 +113,7 @@ class ClusterClient:
     def close(self) -> None:
         self._fetcher.close()
         self._follower.close()
-        self._made, self._writer, self._nodes = None, None, ()
+        self._admin_client, self._writer, self._nodes = None, None, ()
 
     def persist(self, work: Callable[[], T]) -> T:
         """Retry `work` without reconnecting, since librdkafka manages its own connections."""
@@ -127,11 +127,11 @@ class ClusterClient:
 
     @property
     def _admin(self) -> AdminClient:
-        if self._made is None:
+        if self._admin_client is None:
             self._reports = Reports()
             servers = ",".join(dict.fromkeys((*self.connection.servers, *self._nodes)))  # the seeds may be down
-            self._made = make(AdminClient, {**self.settings(self._reports), SERVERS: servers, "log_level": 6})
-        return self._made
+            self._admin_client = make(AdminClient, {**self.settings(self._reports), SERVERS: servers, "log_level": 6})
+        return self._admin_client
 
     def _result(self, future: Future[Any], action: str) -> Any:
         """Wait for a response, failing fast if no broker is reachable. `action` completes "cannot …"."""
@@ -175,15 +175,15 @@ class ClusterClient:
     def topics(self, names: Iterable[str] | None = None) -> dict[str, Metadata.Response.Topic]:
         self.reach()
         if names is None:
-            return self._described(self._all_topics(), must_exist=False)
+            return self._describe_topics(self._all_topics(), must_exist=False)
         requested = sorted(set(names))
         try:
-            return self._described(requested, must_exist=True)
+            return self._describe_topics(requested, must_exist=True)
         except NotFound:  # a new topic may not have reached this broker yet
-            time.sleep(NEWS_S)
-            return self._described(requested, must_exist=True)
+            time.sleep(PROPAGATION_S)
+            return self._describe_topics(requested, must_exist=True)
 
-    def _described(self, names: list[str], *, must_exist: bool) -> dict[str, Metadata.Response.Topic]:
+    def _describe_topics(self, names: list[str], *, must_exist: bool) -> dict[str, Metadata.Response.Topic]:
         if not names:
             return {}
         topics = {}
@@ -196,7 +196,7 @@ class ClusterClient:
                     raise
         return topics
 
-    def _when_known(self, names: Iterable[str], work: Callable[[], T]) -> T:
+    def _retry_until_propagated(self, names: Iterable[str], work: Callable[[], T]) -> T:
         """Return the result of `work`, retrying while these topics exist but have not reached every broker."""
 
         def attempt() -> T:
@@ -230,7 +230,7 @@ class ClusterClient:
 
     def topic_configs(self, name: str) -> dict[str, str]:
         topic_source = ConfigSource.DYNAMIC_TOPIC_CONFIG.value
-        entries = self._when_known([name], lambda: self._configs(name))
+        entries = self._retry_until_propagated([name], lambda: self._configs(name))
         return {
             entry.name: entry.value or ""
             for entry in entries
@@ -247,13 +247,15 @@ class ClusterClient:
         """Describe a shortage of in-sync replicas, if any, which librdkafka reports only as a timeout."""
         try:
             parts = self.topics([name])[name].partitions
-            needed = next(int(entry.value or 1) for entry in self._configs(name) if entry.name == MIN_COPIES)
+            needed = next(int(entry.value or 1) for entry in self._configs(name) if entry.name == MIN_INSYNC_REPLICAS)
         except (Error, StopIteration):
             return ""
         in_sync = min(len(part.in_sync) for part in parts)
         noun = "replica" if in_sync == 1 else "replicas"
         return (
-            f"the topic has {in_sync} in-sync {noun} but requires {needed} ({MIN_COPIES})" if in_sync < needed else ""
+            f"the topic has {in_sync} in-sync {noun} but requires {needed} ({MIN_INSYNC_REPLICAS})"
+            if in_sync < needed
+            else ""
         )
 
     def change_configs(self, name: str, configs: Mapping[str, str | None]) -> None:
@@ -287,7 +289,7 @@ class ClusterClient:
         """Look up all offsets with one request per broker."""
         if not places:
             return {}
-        return self._when_known({topic for topic, _ in places}, lambda: self._offsets(places, time_ms))
+        return self._retry_until_propagated({topic for topic, _ in places}, lambda: self._offsets(places, time_ms))
 
     def offsets_and_damage(
         self, places: Sequence[TopicPartition], time_ms: int
@@ -369,24 +371,24 @@ class ClusterClient:
     def list_members(self, group: str) -> list[tuple[str, str]]:
 
         def attempt() -> list[tuple[str, str]]:
-            future = self._admin.describe_consumer_groups([group], request_timeout=NEVER_S)[group]
+            future = self._admin.describe_consumer_groups([group], request_timeout=TIMEOUT_S_MAX)[group]
             return [
                 (member.client_id, member.host) for member in self._result(future, f"describe group {group}").members
             ]
 
-        return self._ask_coordinators(attempt)
+        return self._query_coordinators(attempt)
 
     def count_all_members(self, names: Sequence[str]) -> dict[str, int]:
 
         def attempt() -> dict[str, int]:
-            futures = self._admin.describe_consumer_groups(list(names), request_timeout=NEVER_S) if names else {}
+            futures = self._admin.describe_consumer_groups(list(names), request_timeout=TIMEOUT_S_MAX) if names else {}
             return {
                 name: len(self._result(future, f"describe group {name}").members) for name, future in futures.items()
             }
 
-        return self._ask_coordinators(attempt)
+        return self._query_coordinators(attempt)
 
-    def _ask_coordinators(self, work: Callable[[], T]) -> T:
+    def _query_coordinators(self, work: Callable[[], T]) -> T:
         """Like `persist`, but replace the admin client after a failure.
 
         The old one would keep addressing a former coordinator, and could send abandoned requests at any later time.
@@ -397,7 +399,7 @@ class ClusterClient:
                 return work()
             except (Denied, Unavailable) as error:
                 if error.code != f"kafka_{error_codes.UNSTABLE_OFFSETS}":
-                    self._made = None
+                    self._admin_client = None
                 raise
 
         return self.persist(attempt)
@@ -407,7 +409,7 @@ class ClusterClient:
 
         Must precede every offset request, because a NOT_COORDINATOR response to one crashes librdkafka 2.16.
         """
-        futures = self._admin.describe_consumer_groups(list(names), request_timeout=NEVER_S) if names else {}
+        futures = self._admin.describe_consumer_groups(list(names), request_timeout=TIMEOUT_S_MAX) if names else {}
         for name, future in futures.items():
             with suppress(NotFound, Denied):  # the actual request reports these
                 self._result(future, f"fetch the offsets of {name}")
@@ -419,7 +421,7 @@ class ClusterClient:
             self._reach_coordinators(names)
             futures = {
                 name: self._admin.list_consumer_group_offsets(
-                    [ConsumerGroupTopicPartitions(name)], request_timeout=NEVER_S
+                    [ConsumerGroupTopicPartitions(name)], request_timeout=TIMEOUT_S_MAX
                 )[name]
                 for name in names
             }
@@ -433,7 +435,7 @@ class ClusterClient:
                 for name, response in responses.items()
             }
 
-        return self._ask_coordinators(attempt)
+        return self._query_coordinators(attempt)
 
     def offsets_and_lost(
         self, group: str, places: Sequence[TopicPartition] | None = None
@@ -451,7 +453,7 @@ class ClusterClient:
             self._reach_coordinators([group])
             requests = [ConsumerGroupTopicPartitions(group, named)]
             futures = self._admin.list_consumer_group_offsets(
-                requests, require_stable=places is not None, request_timeout=NEVER_S
+                requests, require_stable=places is not None, request_timeout=TIMEOUT_S_MAX
             )
             future = futures[group]
             entries = self._result(future, f"fetch the offsets of {group}").topic_partitions
@@ -468,7 +470,7 @@ class ClusterClient:
                 for entry in with_offset
             }
 
-        return self._ask_coordinators(attempt)
+        return self._query_coordinators(attempt)
 
     def commit_offsets(self, group: str, places: Mapping[TopicPartition, int], metadata: str = "") -> None:
 
@@ -477,7 +479,7 @@ class ClusterClient:
             request = ConsumerGroupTopicPartitions(
                 group, [KafkaPartition(*partition, offset, metadata) for partition, offset in places.items()]
             )
-            future = self._admin.alter_consumer_group_offsets([request], request_timeout=NEVER_S)[group]
+            future = self._admin.alter_consumer_group_offsets([request], request_timeout=TIMEOUT_S_MAX)[group]
             try:
                 for entry in self._result(future, f"commit the offsets of group {group}").topic_partitions:
                     if entry.error is not None:
@@ -490,7 +492,7 @@ class ClusterClient:
                 )
                 raise
 
-        self._ask_coordinators(commit)
+        self._query_coordinators(commit)
 
 
 def _metadata(committed: KafkaPartition) -> str:

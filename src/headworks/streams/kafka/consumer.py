@@ -47,17 +47,17 @@ class ClusterConsumer:
         self.kept_s = SESSION_MS / 1000 if instance else 0.0
         self._consumer: Consumer | None = None
         self.places: dict[TopicPartition, int] = {}
-        self._done: dict[TopicPartition, int] = {}  # the committed offsets
+        self._committed: dict[TopicPartition, int] = {}  # the committed offsets
         self._waiting: deque[Message] = deque()  # not yet returned to the caller
-        self._shares = 0  # incremented whenever the assignment changes
-        self._read_share = 0  # its value at the last `read`
+        self._assignment_epoch = 0  # incremented whenever the assignment changes
+        self._read_epoch = 0  # its value at the last `read`
         self._membership: Any = None  # the group metadata of the current generation, for transactions
         self._is_reading = False  # the caller has processed everything it received
         self._lock = threading.RLock()
         self._read_at = time.monotonic()
         self._is_paused = False
-        self._ousted: Conflict | None = None  # fenced by another member with the same instance id
-        self._over = threading.Event()
+        self._fenced_error: Conflict | None = None  # fenced by another member with the same instance id
+        self._closed = threading.Event()
         self._thread: threading.Thread | None = None
 
     def __enter__(self) -> Self:
@@ -72,8 +72,8 @@ class ClusterConsumer:
         if commit:
             self.commit()
         with self._lock:
-            if self._ousted is not None:  # rejoining would fence the other member
-                raise self._ousted
+            if self._fenced_error is not None:  # rejoining would fence the other member
+                raise self._fenced_error
             self._is_reading = True
             try:
                 self._fill(self._joined(), wait_ms / 1000)
@@ -83,10 +83,10 @@ class ClusterConsumer:
             finally:
                 self._is_reading = False
                 self._read_at = time.monotonic()
-            assignment_version = self._read_share = self._shares
+            assignment_version = self._read_epoch = self._assignment_epoch
         while True:
             with self._lock:  # the background thread may revoke the rest
-                if not self._waiting or assignment_version != self._shares:
+                if not self._waiting or assignment_version != self._assignment_epoch:
                     return
                 message = self._waiting.popleft()
             partition, offset = (str(message.topic()), int(message.partition() or 0)), int(message.offset() or 0)
@@ -96,7 +96,7 @@ class ClusterConsumer:
                 yield ConsumerRecord(*partition, record_of(message))
                 offset += 1
             with self._lock:
-                if assignment_version == self._shares:
+                if assignment_version == self._assignment_epoch:
                     self.places[partition] = offset  # decreases if the topic was recreated
 
     def _fill(self, consumer: Consumer, wait_s: float) -> None:
@@ -172,7 +172,7 @@ class ClusterConsumer:
                 self._topics, on_assign=self._assigned, on_revoke=self._revoked, on_lost=self._revoked
             )
         if self._thread is None:
-            self._thread = threading.Thread(target=self._attend, name=f"group {self._group}", daemon=True)
+            self._thread = threading.Thread(target=self._keep_alive, name=f"group {self._group}", daemon=True)
             self._thread.start()
         return self._consumer
 
@@ -183,10 +183,10 @@ class ClusterConsumer:
         committed = self._client.offsets_and_lost(self._group, assigned)[0]
         fresh = [partition for partition in assigned if partition not in committed]
         begins = self._client.persist(lambda: self._client.offsets(fresh, self._first))
-        self._done = {partition: committed[partition] for partition in assigned if partition in committed}
-        self.places = {**self._done, **begins}
+        self._committed = {partition: committed[partition] for partition in assigned if partition in committed}
+        self.places = {**self._committed, **begins}
         self._waiting.clear()
-        self._shares += 1
+        self._assignment_epoch += 1
         positions = [KafkaPartition(*partition, offset) for partition, offset in self.places.items()]
         consumer.assign(positions)
         if not self._is_paused:  # in librdkafka, a pause outlives its assignment
@@ -195,9 +195,9 @@ class ClusterConsumer:
     def _revoked(self, _: Consumer, __: list[KafkaPartition]) -> None:
         if self._is_reading:
             self._commit()  # best effort: uncommitted records are redelivered
-        self.places, self._done = {}, {}
+        self.places, self._committed = {}, {}
         self._waiting.clear()
-        self._shares += 1
+        self._assignment_epoch += 1
 
     def commit(self) -> bool:
         with self._lock:
@@ -205,7 +205,7 @@ class ClusterConsumer:
 
     def _commit(self) -> bool:
         changed = {
-            partition: offset for partition, offset in self.places.items() if self._done.get(partition) != offset
+            partition: offset for partition, offset in self.places.items() if self._committed.get(partition) != offset
         }
         if not changed or self._consumer is None:
             return not changed
@@ -227,12 +227,12 @@ class ClusterConsumer:
 
         if not self._client.persist(commit):
             return False
-        self._done |= changed
+        self._committed |= changed
         return True
 
     def commit_with(self, writer: Transactions) -> bool:
         with self._lock:
-            if self._consumer is None or self._read_share != self._shares:
+            if self._consumer is None or self._read_epoch != self._assignment_epoch:
                 writer.abort()
                 return False
             positions = dict(self.places)
@@ -243,14 +243,14 @@ class ClusterConsumer:
                     raise
                 writer.abort()
                 self._leave()  # the next `read` rejoins and resumes from the committed offsets
-                self.places, self._done = {}, {}
+                self.places, self._committed = {}, {}
                 return False
-            self._done |= positions
+            self._committed |= positions
             return True
 
-    def _attend(self) -> None:
+    def _keep_alive(self) -> None:
         """Keep the membership alive while processing is slow. Runs in its own thread."""
-        while not self._over.wait(LOOK_S):
+        while not self._closed.wait(LOOK_S):
             if time.monotonic() - self._read_at < AWAY_S:
                 continue
             with self._lock:
@@ -261,7 +261,7 @@ class ClusterConsumer:
                     self._is_paused = True
                     self._poll(self._consumer, 0)
                 except (Error, KafkaException) as error:
-                    self._ousted = error if isinstance(error, Conflict) else None
+                    self._fenced_error = error if isinstance(error, Conflict) else None
                     self._leave()  # `read` rejoins, and raises the error if it persists
 
     def _leave(self) -> None:
@@ -271,7 +271,7 @@ class ClusterConsumer:
 
     def close(self) -> None:
         """Leave the group. A static member keeps its partitions for `SESSION_MS`, to allow for a restart."""
-        self._over.set()
+        self._closed.set()
         with self._lock:
             self._leave()
         if self._thread is not None:

@@ -15,14 +15,14 @@ from headworks.errors import Conflict, Denied, Error, NotFound, Refused, Unavail
 from headworks.streams.client import errors
 from headworks.streams.protocol import error_codes
 
-_LATER = {
+_RETRIABLE = {
     KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN, KafkaError._TIMED_OUT, KafkaError._MSG_TIMED_OUT,
     KafkaError._TIMED_OUT_QUEUE, KafkaError._RESOLVE, KafkaError._RETRY, KafkaError._IN_PROGRESS,
     KafkaError._WAIT_COORD, KafkaError._WAIT_CACHE, KafkaError._NOENT, KafkaError._PURGE_QUEUE,
     KafkaError._PURGE_INFLIGHT,
 }  # fmt: skip
 _KINDS: list[tuple[set[int], type[Error]]] = [
-    (_LATER, Unavailable),
+    (_RETRIABLE, Unavailable),
     ({KafkaError._UNKNOWN_TOPIC, KafkaError._UNKNOWN_PARTITION}, NotFound),
     ({KafkaError._AUTHENTICATION}, Denied),
 ]
@@ -30,16 +30,16 @@ _CONNECTION = {
     KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN, KafkaError._TIMED_OUT, KafkaError._MSG_TIMED_OUT,
     KafkaError._RESOLVE,
 }  # fmt: skip
-_LACKING = "the Kafka user lacks an ACL permission for the {0}"
+_MISSING_ACL = "the Kafka user lacks an ACL permission for the {0}"
 _PERMISSIONS = {
-    error_codes.TOPIC_AUTHORIZATION_FAILED: _LACKING.format("topic"),
-    error_codes.GROUP_AUTHORIZATION_FAILED: _LACKING.format("group"),
-    error_codes.CLUSTER_AUTHORIZATION_FAILED: _LACKING.format("cluster"),
-    error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: _LACKING.format("transactional id"),
+    error_codes.TOPIC_AUTHORIZATION_FAILED: _MISSING_ACL.format("topic"),
+    error_codes.GROUP_AUTHORIZATION_FAILED: _MISSING_ACL.format("group"),
+    error_codes.CLUSTER_AUTHORIZATION_FAILED: _MISSING_ACL.format("cluster"),
+    error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: _MISSING_ACL.format("transactional id"),
 }
-_BY_GROUPS = (error_codes.GROUP_AUTHORIZATION_FAILED, error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-_PASSING = ("Local: ", "Disconnected")  # transient: a broker went down during authentication
-_DOORS = {  # librdkafka's log lines for an immediate disconnect, with the likely cause
+_GROUP_ACL_ERRORS = (error_codes.GROUP_AUTHORIZATION_FAILED, error_codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+_TRANSIENT = ("Local: ", "Disconnected")  # transient: a broker went down during authentication
+_DISCONNECT_CAUSES = {  # librdkafka's log lines for an immediate disconnect, with the likely cause
     re.compile(r"^(?!\w*ssl://).*Disconnected.* in state APIVERSION_QUERY"): "may require TLS ({0.tls}) or be down",
     re.compile(r"^(?!sasl).*Disconnected.*after \d{1,3}ms in state UP"): "may require a password ({0.sasl})",
 }
@@ -69,7 +69,7 @@ def translate_error(error: KafkaError, action: str, away: str = "") -> Error:
         try:
             errors.check(code, action, _broker_message(error))
         except Error as translated:
-            if code in _BY_GROUPS:
+            if code in _GROUP_ACL_ERRORS:
                 translated.hint = "on a Headworks broker, add it to the user's `groups:` under `broker.users`"
             return translated
     if away and code in _CONNECTION:
@@ -114,7 +114,10 @@ class Reports:
     def log(self, *words: object) -> None:
         """Act as a `logging.Logger`, because librdkafka reports disconnects only in its log."""
         _, __, text = str(words[-1]).partition("]: ")
-        match, reason = _NODE.match(text), next((why for sign, why in _DOORS.items() if sign.match(text)), "")
+        match, reason = (
+            _NODE.match(text),
+            next((cause for pattern, cause in _DISCONNECT_CAUSES.items() if pattern.match(text)), ""),
+        )
         if match is not None and reason:
             self._hung_up = f"{match['node']}: it closed the connection and {reason.format(self.names)}"
 
@@ -138,7 +141,7 @@ class Reports:
         if self._last is None:
             return
         code, text = self._last.code(), self._last.str()
-        is_denied = code == KafkaError._AUTHENTICATION and not any(word in text for word in _PASSING)
+        is_denied = code == KafkaError._AUTHENTICATION and not any(word in text for word in _TRANSIENT)
         if is_denied or (code == KafkaError._SSL and "verif" in text):
             hint = f"check the user, password and CA certificate in {self.names.place}"
             raise Denied(self.away, hint=hint, code="broker_denied")

@@ -37,12 +37,12 @@ READING = {
     "queued.max.messages.kbytes": 8192,  # the prefetch buffer
     "fetch.queue.backoff.ms": 50,  # the pause while that buffer is full; the default is a second
 }
-SLOW_ANSWER_S = 300.0  # librdkafka's maximum: enough for a batch of 1 MB at 30 kbit/s
+SLOW_RESPONSE_TIMEOUT_S = 300.0  # librdkafka's maximum: enough for a batch of 1 MB at 30 kbit/s
 SLOW_LINK = {
     "fetch.max.bytes": 512 * 1024,  # a larger first batch is still returned whole
     "message.max.bytes": 512 * 1024,  # librdkafka rejects a value above `fetch.max.bytes`
     "receive.message.max.bytes": 100_000_000,
-    "socket.timeout.ms": int(SLOW_ANSWER_S * 1000),
+    "socket.timeout.ms": int(SLOW_RESPONSE_TIMEOUT_S * 1000),
 }
 LONG_POLL = {"fetch.wait.max.ms": 5000}  # a broker responds as soon as it has a record
 
@@ -73,30 +73,30 @@ class Fetcher:
         self._settings = {**(SLOW_LINK if slow_link else {}), **(settings or {})}
         self._consumer: Consumer | None = None
         self._next: dict[TopicPartition, int] = {}  # the next offset to return
-        self._unheard: set[TopicPartition] = set()  # partitions whose end has not been reached yet
+        self._awaiting_eof: set[TopicPartition] = set()  # partitions whose end has not been reached yet
 
     def close(self) -> None:
         """Close the connections and forget the positions."""
         if self._consumer is not None:
             close(self._consumer)
-        self._consumer, self._next, self._unheard = None, {}, set()
+        self._consumer, self._next, self._awaiting_eof = None, {}, set()
 
     def fetch(self, places: Mapping[TopicPartition, int], wait_ms: int) -> list[ClusterBatch]:
         """Return the available batches. The result is empty only if no partition had records for `wait_ms`."""
-        consumer = self._at(places)
+        consumer = self._consumer_at(places)
         now = time.monotonic()
         until, deadline = now + wait_ms / 1000, now + ANSWER_S
-        extended_until = now + SLOW_ANSWER_S if self._slow_link else 0.0
+        extended_until = now + SLOW_RESPONSE_TIMEOUT_S if self._slow_link else 0.0
         batches: dict[TopicPartition, ClusterBatch] = {}
         while not batches:
             now = time.monotonic()
-            left_s = TICK_S if self._unheard else max(0.0, until - now)
+            left_s = TICK_S if self._awaiting_eof else max(0.0, until - now)
             message = consumer.poll(min(TICK_S, left_s))  # even a zero timeout may return prefetched records
             self._reports.check()
             if message is not None:
                 for polled in (message, *consumer.consume(TOGETHER, 0)):
                     self._take(polled, batches)
-            elif not self._unheard and now >= until:
+            elif not self._awaiting_eof and now >= until:
                 break
             elif deadline < now < extended_until and self._is_reachable():
                 deadline = now + ANSWER_S
@@ -118,7 +118,7 @@ class Fetcher:
         """Return the batches that have arrived, waiting briefly only for those already in transit."""
         if self._next != places:  # a change would take effect only after the pending long poll
             self.close()
-        consumer, until = self._at(places), time.monotonic() + TICK_S
+        consumer, until = self._consumer_at(places), time.monotonic() + TICK_S
         batches: dict[TopicPartition, ClusterBatch] = {}
         while not batches:
             left_s = until - time.monotonic() if self._is_behind(consumer) else 0.0
@@ -141,7 +141,7 @@ class Fetcher:
         ends = (consumer.get_watermark_offsets(KafkaPartition(*partition), cached=True)[1] for partition in self._next)
         return any(end > offset for end, offset in zip(ends, self._next.values(), strict=True))
 
-    def _at(self, positions: Mapping[TopicPartition, int]) -> Consumer:
+    def _consumer_at(self, positions: Mapping[TopicPartition, int]) -> Consumer:
         """Return the consumer, positioned at these offsets."""
         if self._consumer is None:
             self._reports = Reports()
@@ -158,7 +158,7 @@ class Fetcher:
                 [KafkaPartition(*partition, positions[partition]) for partition in sorted(moved)]
             )
         self._next = dict(positions)
-        self._unheard = self._unheard - unassigned | moved
+        self._awaiting_eof = self._awaiting_eof - unassigned | moved
         return self._consumer
 
     def _take(self, message: Message, batches: dict[TopicPartition, ClusterBatch]) -> None:
@@ -170,9 +170,9 @@ class Fetcher:
             self._fail(error, partition)
             return
         if error is not None:  # the end of the partition
-            self._unheard.discard(partition)
+            self._awaiting_eof.discard(partition)
         else:
-            self._unheard.add(partition)
+            self._awaiting_eof.add(partition)
             batch = batches.setdefault(partition, ClusterBatch(*partition, [], 0))
             batch.records.append(record_of(message))
             offset += 1
@@ -203,7 +203,7 @@ def record_of(message: Message) -> Record:
     return Record(message.key(), message.value(), headers, at_ms if kind else 0, int(message.offset() or 0))
 
 
-def as_batches(place: TopicPartition, records: Sequence[Record]) -> Iterator[StoredBatch]:
+def as_batches(partition: TopicPartition, records: Sequence[Record]) -> Iterator[StoredBatch]:
     """Pack records into batches of consecutive offsets. Pure."""
     start = 0
     for index in range(1, len(records) + 1):
@@ -212,5 +212,5 @@ def as_batches(place: TopicPartition, records: Sequence[Record]) -> Iterator[Sto
             data = seal(pack(run), run[0].offset)
             header = read_header(data)
             assert header is not None
-            yield StoredBatch(*place, header, data, True)
+            yield StoredBatch(*partition, header, data, True)
             start = index

@@ -35,12 +35,12 @@ OFFSETS_S = 15.0  # covers two sequential requests to different brokers
 OVERDUE_S = 5.0
 CAUSE_S = 1.0  # the wait for the cause of a fatal error, which is reported after the error itself
 _FENCED = {KafkaError._FENCED, error_codes.PRODUCER_FENCED, error_codes.INVALID_PRODUCER_EPOCH}
-PATIENCE_S_MIN = 5.0  # allows for the first connection
+TIMEOUT_S_MIN = 5.0  # allows for the first connection
 PORTION_BYTES_MIN = 8 * 1024
 PORTION_SHARE = 0.25  # the target transfer time of a portion, as a fraction of the message timeout
 PORTION_GROWTH_MAX = 8
 RECORD_BYTES = 10  # overhead beyond key, value and headers
-_FOLLOWING = {  # the secondary errors of valid records after another has failed
+_SECONDARY_ERRORS = {  # the secondary errors of valid records after another has failed
     KafkaError._STATE, KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT, KafkaError._INVALID_DIFFERENT_RECORD,
 }  # fmt: skip
 
@@ -55,18 +55,18 @@ class ClusterProducer:
             self._settings |= {"compression.type": client.compression, "linger.ms": 100}
         if client.compression == "gzip":
             self._settings["compression.level"] = GZIP_LEVEL
-        self._made: Producer | None = None
+        self._cached_producer: Producer | None = None
         self._fatal: KafkaError | None = None  # the error that made the producer unusable
 
     def _patience_ms(self) -> int:
-        return round(1000 * max(self._client.patience_s, PATIENCE_S_MIN))
+        return round(1000 * max(self._client.patience_s, TIMEOUT_S_MIN))
 
     @property
     def _producer(self) -> Producer:
-        if self._made is None:
+        if self._cached_producer is None:
             self._reports, self._fatal = Reports(), None
-            self._made = make(OurProducer, {**self._client.settings(self._reports), **self._settings})
-        return self._made
+            self._cached_producer = make(OurProducer, {**self._client.settings(self._reports), **self._settings})
+        return self._cached_producer
 
     def append(self, topic: str, records: Sequence[Record], partition: int | None = None) -> dict[int, int]:
         firsts: dict[int, int] = {}
@@ -84,15 +84,17 @@ class ClusterProducer:
             for record in records:
                 self._produce(topic, record, -1 if partition is None else partition, on_report)
         except KafkaException as error:
-            if error.args[0].code() not in _FOLLOWING:
-                raise self._ours(error.args[0], action) from error
+            if error.args[0].code() not in _SECONDARY_ERRORS:
+                raise self._translate_error(error.args[0], action) from error
             problems.append(error.args[0])
         try:
             self._wait(action, topic)
         except KafkaException as error:
-            raise self._ours(error.args[0], action) from error
+            raise self._translate_error(error.args[0], action) from error
         if problems:
-            raise self._ours(min(problems, key=lambda problem: problem.code() in _FOLLOWING), action, topic)
+            raise self._translate_error(
+                min(problems, key=lambda problem: problem.code() in _SECONDARY_ERRORS), action, topic
+            )
         self._reports.clear()
         return firsts
 
@@ -115,7 +117,7 @@ class ClusterProducer:
             try:
                 self._reports.check()
             except Error:
-                self._made = None
+                self._cached_producer = None
                 raise
             if not is_reported and time.monotonic() - began_at > SILENT_S:
                 is_reported = True
@@ -137,14 +139,14 @@ class ClusterProducer:
                 self._fatal = exception.args[0]
         return self._fatal or error
 
-    def _ours(self, error: KafkaError, action: str, topic: str = "") -> Error:
+    def _translate_error(self, error: KafkaError, action: str, topic: str = "") -> Error:
         """Translate an error. After a fatal one, discard the producer so that the next append creates another."""
         error = self._cause(error)
         if topic and error.code() == KafkaError._MSG_TIMED_OUT and not self._reports.away:
             reason = self._client.missing_copies(topic)
             return Unavailable(f"cannot {action}: {reason}") if reason else translate_error(error, action)
         if error.fatal() or error.code() == KafkaError._FATAL:
-            self._made = None
+            self._cached_producer = None
         return translate_error(error, action, self._reports.away)
 
 
@@ -156,8 +158,8 @@ class ClusterTransactions(ClusterProducer):
         self._settings["message.timeout.ms"] = min(self._patience_ms(), TRANSACTION_MS)
         self._is_open = self._is_stuck = False
         self._portion_bytes = PORTION_BYTES_MIN
-        self._outside = dict[str, Any]()  # by group
-        self._do("initialize transactions", self._producer.init_transactions, client.patience_s)
+        self._group_metadata = dict[str, Any]()  # by group
+        self._call_with_retry("initialize transactions", self._producer.init_transactions, client.patience_s)
 
     def append(self, topic: str, records: Sequence[Record], partition: int | None = None) -> dict[int, int]:
         """Append records in portions that the network link can carry within the message timeout.
@@ -184,18 +186,18 @@ class ClusterTransactions(ClusterProducer):
 
     def _begin(self) -> None:
         if not self._is_open:
-            self._do("begin a transaction", lambda _: self._producer.begin_transaction(), 0.0)
+            self._call_with_retry("begin a transaction", lambda _: self._producer.begin_transaction(), 0.0)
             self._is_open = True
 
     def _non_member_metadata(self, group: str) -> Any:
         """The cached group metadata of a consumer that never subscribes, for committing as a non-member."""
-        if group not in self._outside:
+        if group not in self._group_metadata:
             outside = make(OurConsumer, {**self._client.settings(Reports()), "group.id": group})
             try:
-                self._outside[group] = outside.consumer_group_metadata()
+                self._group_metadata[group] = outside.consumer_group_metadata()
             finally:
                 close(outside)
-        return self._outside[group]
+        return self._group_metadata[group]
 
     def commit(
         self,
@@ -204,37 +206,37 @@ class ClusterTransactions(ClusterProducer):
         member: Any = None,
         metadata: Mapping[TopicPartition, str] | None = None,
     ) -> None:
-        self._move(Move(group, places, metadata or {}), member)
+        self._send_offsets(Move(group, places, metadata or {}), member)
         self._commit()
 
     def commit_moves(self, moves: Sequence[Move]) -> None:
         for move in moves:
-            self._move(move, None)
+            self._send_offsets(move, None)
         self._commit()
 
-    def _move(self, move: Move, member: Any) -> None:
+    def _send_offsets(self, move: Move, member: Any) -> None:
         group, positions, metadata = move
         moved = [
             KafkaPartition(*partition, offset, metadata.get(partition, "")) for partition, offset in positions.items()
         ]
         member = self._non_member_metadata(group) if member is None else member
         self._begin()
-        self._do(
+        self._call_with_retry(
             f"commit the offsets of group {group}",
             partial(self._producer.send_offsets_to_transaction, moved, member),
             OFFSETS_S,
         )
 
     def _commit(self) -> None:
-        self._do("end a transaction", self._producer.commit_transaction, self._client.patience_s)
+        self._call_with_retry("end a transaction", self._producer.commit_transaction, self._client.patience_s)
         self._is_open = False
 
     def abort(self) -> None:
         if self._is_open:
-            self._do("end a transaction", self._producer.abort_transaction, self._client.patience_s)
+            self._call_with_retry("end a transaction", self._producer.abort_transaction, self._client.patience_s)
             self._is_open = False
 
-    def _do(self, action: str, work: Callable[[float], object], timeout_s: float) -> None:
+    def _call_with_retry(self, action: str, work: Callable[[float], object], timeout_s: float) -> None:
         """Run one transactional call, retrying retriable errors. `work` receives its timeout.
 
         After a broker failure, librdkafka sometimes blocks forever despite the timeout. The producer is then abandoned.
@@ -249,8 +251,8 @@ class ClusterTransactions(ClusterProducer):
                 if kafka_error.retriable():
                     raise Unavailable(self._reports.away or f"cannot {action}: {kafka_error.str()}") from error
                 if kafka_error.txn_requires_abort():
-                    return self._ours(kafka_error, action)
-                raise self._ours(kafka_error, action) from error
+                    return self._translate_error(kafka_error, action)
+                raise self._translate_error(kafka_error, action) from error
             return None
 
         if (failure := self._client.persist(step)) is not None:
@@ -258,7 +260,7 @@ class ClusterTransactions(ClusterProducer):
         if self._is_stuck:
             raise Unavailable(f"cannot {action}: the request timed out", code="broker_away")
 
-    def _ours(self, error: KafkaError, action: str, topic: str = "") -> Error:
+    def _translate_error(self, error: KafkaError, action: str, topic: str = "") -> Error:
         """Translate an error. Never recreate the producer, since that would fence a successor with the same id."""
         error = self._cause(error)
         if error.code() in _FENCED:

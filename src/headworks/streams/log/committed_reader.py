@@ -27,9 +27,9 @@ from headworks.streams.log.transaction_marker import read_end_marker
 class CommittedReader:
     """Reads one partition. Not thread-safe."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self._reader = Reader(folder)
+    def __init__(self, directory: Path) -> None:
+        self.folder = directory
+        self._reader = Reader(directory)
 
     def __enter__(self) -> CommittedReader:
         return self

@@ -57,8 +57,8 @@ class CompactionJob:
         partition.cleaning = False
         if partition.closed:
             return 0
-        still_there = all(base in partition.segments.bases for merged in cleaning.merged for base in merged.bases)
-        if not cleaning.done or not still_there:
+        sources_exist = all(base in partition.segments.bases for merged in cleaning.merged for base in merged.bases)
+        if not cleaning.done or not sources_exist:
             cleaning.discard()
             return 0
         state, segments = partition.state, partition.segments

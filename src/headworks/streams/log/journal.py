@@ -67,18 +67,18 @@ class Keep(Struct, frozen=True):
 class Journal:
     """The writer of a partition. Thread-safe."""
 
-    def __init__(self, folder: Path, keep: Keep) -> None:
+    def __init__(self, directory: Path, keep: Keep) -> None:
         """Use `Journal.open`."""
-        self.folder = folder
+        self.folder = directory
         self.keep = keep
         self._lock = threading.Lock()  # order: _sync_lock before _lock
         self._sync_lock = threading.Lock()
         self._read_lock = threading.Lock()
-        self._reader = JournalReader(folder)
+        self._reader = JournalReader(directory)
         self._broken = ""
         self._new_names = True  # files were created since the directory was last synced
         self._counts = {"appends": 0, "records": 0, "bytes": 0, "syncs": 0}
-        self._point_fd = self._take_folder()
+        self._point_fd = self._lock_directory()
         try:
             self._active = self._open_tail()
         except BaseException:
@@ -96,7 +96,7 @@ class Journal:
         except OSError as error:
             raise Unavailable(f"cannot open the journal {folder}: {error.strerror}", file=str(folder)) from error
 
-    def _take_folder(self) -> int:
+    def _lock_directory(self) -> int:
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         fd = os.open(self.folder / POINT_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
         try:
@@ -192,7 +192,7 @@ class Journal:
                 self._new_names = True
                 raise
             except OSError as error:
-                self._break(error)
+                self._mark_broken(error)
             finally:
                 os.close(fd)
             with self._lock:
@@ -213,7 +213,7 @@ class Journal:
                 f"cannot write to the journal {self.folder}: {self._broken}", hint="reopen the journal", code="broken"
             )
 
-    def _break(self, error: OSError) -> NoReturn:
+    def _mark_broken(self, error: OSError) -> NoReturn:
         self._broken = f"fsync failed ({error.strerror})"
         raise Unavailable(
             f"cannot sync the journal {self.folder}: {error.strerror}", hint="reopen the journal", code="broken"
@@ -235,7 +235,7 @@ class Journal:
         try:
             old.finish()
         except OSError as error:
-            self._break(error)
+            self._mark_broken(error)
         self._active = begin_segment(self.folder, old.next_offset)
         self._new_names = True
         self._synced, self._synced_offset = 0, old.next_offset

@@ -33,10 +33,10 @@ class JournalPartition:
     number = 0
     descriptors = 1  # the file that was read last
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.folder = directory
         self.in_use = True  # see `open_files.py`
-        self._reader = JournalReader(folder)
+        self._reader = JournalReader(directory)
         self._waiting = WaitingCalls()
         self._seen: tuple[int, int] = (-1, -1)
         self.high_watermark = 0  # until `Log.partition` first calls `refresh`

@@ -55,15 +55,15 @@ class JournalReader(Reader):
         try:
             batches, next_position = super()._take(base, position, offset, bytes_max)
         except Corrupt:
-            return self._take_carefully(base, offset)
+            return self._take_or_placeholder(base, offset)
         expected = offset
         for index, batch in enumerate(batches):
             if batch.header.base_offset > expected:  # journals have no gaps: this batch is damaged
-                return (batches[:index], batch.position) if index else self._take_carefully(base, offset)
+                return (batches[:index], batch.position) if index else self._take_or_placeholder(base, offset)
             expected = batch.header.last_offset + 1
         return batches, next_position
 
-    def _take_carefully(self, base: int, offset: int) -> tuple[list[ScannedBatch], int]:
+    def _take_or_placeholder(self, base: int, offset: int) -> tuple[list[ScannedBatch], int]:
         """Return the batch that contains `offset`, or its placeholder, and the position after it."""
         fd = self._file(base)
         for piece in self._walk(fd, base):

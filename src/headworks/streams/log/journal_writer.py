@@ -20,7 +20,7 @@ TOGETHER_MAX = 1000  # items in one write
 RETRY_S = 1.0
 
 
-def _nothing(_: Any) -> None:
+def _ignore(_: Any) -> None:
     """Ignore the result."""
 
 
@@ -37,14 +37,20 @@ class JournalWriter(Generic[T]):
         *,
         late_s: float = 0.0,
         waiting_max: int = sys.maxsize,
-        then: Callable[[list[T]], None] = _nothing,
-        log: Callable[[str], None] = _nothing,
+        then: Callable[[list[T]], None] = _ignore,
+        log: Callable[[str], None] = _ignore,
     ) -> None:
-        self._write, self._late_s, self._waiting_max, self._then, self._log = write, late_s, waiting_max, then, log
+        self._write, self._late_s, self._waiting_max, self._on_written, self._log = (
+            write,
+            late_s,
+            waiting_max,
+            then,
+            log,
+        )
         self._waiting: deque[T] = deque()
         self._put = self._written = 0  # cumulative item counts
         self._wake = asyncio.Event()
-        self._tried = asyncio.Event()  # replaced after each attempt
+        self._attempted = asyncio.Event()  # replaced after each attempt
         self.trouble = False  # writes are currently failing
         self.executor: Executor | None = None  # None: the shared pool, where each write wakes several threads
         self.writing = threading.Lock()  # a cancelled write may still be running when the final flush starts
@@ -65,7 +71,7 @@ class JournalWriter(Generic[T]):
         """Wait until everything queued so far is written or, with `or_trouble`, until writes are failing."""
         put = self._put
         while self._written < put and not (or_trouble and self.trouble):
-            await self._tried.wait()
+            await self._attempted.wait()
 
     async def run(self) -> None:
         """Write queued items until cancelled."""
@@ -74,32 +80,32 @@ class JournalWriter(Generic[T]):
                 await self._wake.wait()
                 await asyncio.sleep(self._late_s)
                 self._wake.clear()
-                await self._try()
+                await self._attempt_write()
         finally:
             self._end_attempt(trouble=True)
 
-    async def _try(self) -> None:
+    async def _attempt_write(self) -> None:
         put = self._put
         written: list[T] = []
         try:
             await asyncio.get_running_loop().run_in_executor(self.executor, self._flush_into, written)
         except Unavailable as error:
             if written:
-                self._then(written)
+                self._on_written(written)
             if not self.trouble:
                 self._log(f"{error}; retrying")
             self._end_attempt(trouble=True)
             self._wake.set()
             await asyncio.sleep(RETRY_S)
         else:
-            self._then(written)
+            self._on_written(written)
             self._written = put
             self._end_attempt(trouble=False)
 
     def _end_attempt(self, *, trouble: bool) -> None:
         self.trouble = trouble
-        self._tried.set()
-        self._tried = asyncio.Event()
+        self._attempted.set()
+        self._attempted = asyncio.Event()
 
     def flush(self) -> list[T]:
         """Write the queued items now. May be called from any thread."""

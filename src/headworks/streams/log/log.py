@@ -56,7 +56,7 @@ from headworks.streams.log.topic_settings import SEGMENT_BYTES_MIN, TopicSetting
 Call = Callable[[], None]
 Guard = Callable[[str, bool], bool]  # (topic name, written by the platform) -> whether access is allowed
 IDS_NAME = "producer-ids"
-CARED_AT_ONCE = 50  # partitions per call of `maintain`
+MAINTENANCE_BATCH = 50  # partitions per call of `maintain`
 SEGMENTS_PER_LOW_SPACE = 4  # with the default retention, so that a small disk can be trimmed in time
 PRODUCER_IDS = 1000  # reserved per block
 
@@ -91,7 +91,7 @@ class Log:
         self._adopt()
         self.redo = RedoLog(home)
         self._sync_threads = SyncThreads(wake, self.redo)
-        self._soon = soon
+        self._call_soon = soon
         self._unsynced: list[Partition] = []
 
     @classmethod
@@ -117,11 +117,11 @@ class Log:
 
     def _request_sync(self, partition: Partition) -> None:
         """Request a sync. With `soon`, defer it so that writes that arrived together share it."""
-        if self._soon is None:
+        if self._call_soon is None:
             self._sync_threads.request_sync([partition])
             return
         if not self._unsynced:
-            self._soon(self._sync)
+            self._call_soon(self._sync)
         self._unsynced.append(partition)
 
     def _sync(self) -> None:
@@ -133,7 +133,7 @@ class Log:
         """Apply finished syncs: raise high watermarks and run callbacks. Raise `Unavailable` if a sync failed."""
         for partition, written, error in self._sync_threads.take():
             if error:
-                self._break(error)
+                self._mark_broken(error)
             elif partition and written and not partition.broken:
                 self._advance_partition(partition, written)
 
@@ -152,10 +152,10 @@ class Log:
                 try:
                     self._advance_partition(partition, partition.sync())
                 except OSError as error:
-                    self._break(error)
+                    self._mark_broken(error)
         self.advance()
 
-    def _break(self, error: OSError) -> None:
+    def _mark_broken(self, error: OSError) -> None:
         self._broken = f"fsync failed ({error.strerror})"
         for partition in self._partitions.values():
             partition.broken = self._broken
@@ -259,7 +259,7 @@ class Log:
         """Save the metadata, and create the `new` partitions' directories so that a later removal is detected."""
         try:
             for number in new:
-                self._folder(topic.name, number).mkdir(exist_ok=True)
+                self._directory(topic.name, number).mkdir(exist_ok=True)
             if new:
                 sync_folder(self._data)
             topic_metadata.save(self._metadata, topic)
@@ -321,16 +321,18 @@ class Log:
             raise Refused(f"cannot change {name!r}: it is managed by the platform", code="read_only")
         return topic
 
-    def mount(self, name: str, *folders: Path) -> Topic:
+    def mount(self, name: str, *directories: Path) -> Topic:
         """Expose other processes' journals as a read-only topic. Mounts are not persistent."""
-        topic_metadata.check(name, len(folders), {})
+        topic_metadata.check(name, len(directories), {})
         if name in self._topics and name not in self._mounted:
             raise Conflict(
                 f"cannot mount {name!r}: a topic with that name already exists", code="topic_exists", topic=name
             )
-        topic = Topic(name, uuid5(NAMESPACE_URL, f"mounted:{name}"), len(folders), internal=True, read_only=True)
+        topic = Topic(name, uuid5(NAMESPACE_URL, f"mounted:{name}"), len(directories), internal=True, read_only=True)
         known = {mounted.folder: mounted for mounted in self._mounted.get(name, [])}
-        self._mounted[name] = [known.pop(folder) if folder in known else JournalPartition(folder) for folder in folders]
+        self._mounted[name] = [
+            known.pop(directory) if directory in known else JournalPartition(directory) for directory in directories
+        ]
         for mounted in known.values():
             self._close(mounted)
         self._topics = dict(sorted({**self._topics, name: topic}.items()))
@@ -377,17 +379,17 @@ class Log:
             raise Unavailable(f"cannot open {name}-{number}: {self._broken}", hint="restart the broker")
         if (name, number) in self._damaged:
             raise self._damaged[name, number].with_traceback(None)
-        folder = self._folder(name, number)
+        directory = self._directory(name, number)
         try:
-            self.redo.forget(folder.name)
+            self.redo.forget(directory.name)
         except OSError as error:
             self._sync_threads.report(error)
-            self._break(error)
-        removal_error = None if folder.exists() else topic_metadata.folder_removed(folder)
+            self._mark_broken(error)
+        removal_error = None if directory.exists() else topic_metadata.folder_removed(directory)
         try:
             if removal_error and not topic.internal:
                 raise removal_error  # an empty replacement would reuse offsets
-            partition = Partition(folder, self._settings(topic), self._request_sync, internal=topic.internal)
+            partition = Partition(directory, self._settings(topic), self._request_sync, internal=topic.internal)
             partition.damage |= {-1: removal_error} if removal_error else {}
         except OSError as error:
             if is_exhausted(error):
@@ -426,9 +428,9 @@ class Log:
             self._due = [(topic.name, number) for topic in topics for number in range(topic.partitions)]
             self.shortage = ""
             self._refresh_redo()
-        turn, self._due = self._due[:CARED_AT_ONCE], self._due[CARED_AT_ONCE:]
+        batch, self._due = self._due[:MAINTENANCE_BATCH], self._due[MAINTENANCE_BATCH:]
         jobs: list[MaintenanceJob] = []
-        for key in turn:
+        for key in batch:
             self._damaged.pop(key, None)  # it may have been repaired
             try:
                 job = self._maintain_partition(*key, now_ms, now)
@@ -453,7 +455,7 @@ class Log:
             self._sync_threads.report(error)
 
     def _maintain_partition(self, name: str, number: int, now_ms: int, now: Moment) -> MaintenanceJob | None:
-        directory = self._folder(name, number)
+        directory = self._directory(name, number)
         unused = directory.exists() and not any(directory.iterdir())
         if name not in self._topics or unused:
             return None
@@ -477,11 +479,11 @@ class Log:
                     partition = self._partitions.get((topic.name, number))
                     if partition:
                         partition.sync()  # unsynced data would count as a write in progress
-                    with Reader(self._folder(topic.name, number)) as reader:
+                    with Reader(self._directory(topic.name, number)) as reader:
                         damaged += reader.verify(gaps=topic.settings.compact)
         return damaged
 
-    def _folder(self, name: str, number: int) -> Path:
+    def _directory(self, name: str, number: int) -> Path:
         return self._data / f"{name}-{number}"
 
     def _remove_directories(self, name: str, marker: Path) -> None:

@@ -70,7 +70,7 @@ class LogCleaner(Struct):
         With `gently`, a small compaction sleeps most of the time to yield the GIL. A large one must catch up instead.
         """
         self.rests = gently and sum(part.size for part in self.parts) <= SMALL_BYTES
-        self._learn()
+        self._build_offset_map()
         cleaner = BatchCleaner(self.rules)
         for group in self._groups():
             self._rewrite(group, cleaner)
@@ -90,7 +90,7 @@ class LogCleaner(Struct):
                     time.sleep(REST_S)
                     rest_at = time.perf_counter() + WORK_S
 
-    def _learn(self) -> None:
+    def _build_offset_map(self) -> None:
         """Build the offset map. Once it is full, leave the remaining segments for the next compaction."""
         for number, part in enumerate(self.parts):
             if part.base < self.cleaned_to:
@@ -129,10 +129,10 @@ class LogCleaner(Struct):
 
         written_ns = max(path_of(self.folder, part.base).stat().st_mtime_ns for part in group)
         size, records = write_replacement(self.folder, group[0].base, cleaned_batches())
-        os.utime(_fresh(self.folder, group[0].base, LOG), ns=(written_ns, written_ns))  # retention uses the mtime
+        os.utime(_merged_path(self.folder, group[0].base, LOG), ns=(written_ns, written_ns))  # retention uses the mtime
         if not changed:
             for suffix in (LOG, INDEX, TIMES):
-                _fresh(self.folder, group[0].base, suffix).unlink()
+                _merged_path(self.folder, group[0].base, suffix).unlink()
             return
         self.removed_bytes += sum(part.size for part in group) - size
         self.merged.append(MergedSegments(tuple(part.base for part in group), records))
@@ -147,11 +147,11 @@ class LogCleaner(Struct):
             path.unlink(missing_ok=True)
 
 
-def write_replacement(folder: Path, base: int, batches: Iterable[bytes]) -> tuple[int, int]:
+def write_replacement(directory: Path, base: int, batches: Iterable[bytes]) -> tuple[int, int]:
     """Write a segment's replacement next to it. Return its size and its record count, excluding markers."""
     indexer, entries, times = index.Indexer(base), bytearray(), bytearray()
     position = records = 0
-    with _new_file(_fresh(folder, base, LOG)) as out:
+    with _new_file(_merged_path(directory, base, LOG)) as out:
         for data in batches:
             header = read_header(data)
             if header is None:
@@ -164,7 +164,7 @@ def write_replacement(folder: Path, base: int, batches: Iterable[bytes]) -> tupl
             records += 0 if header.attributes & CONTROL else header.records
         _sync(out)
     for suffix, data in ((INDEX, bytes(entries)), (TIMES, bytes(times) + indexer.finish())):
-        with _new_file(_fresh(folder, base, suffix)) as out:
+        with _new_file(_merged_path(directory, base, suffix)) as out:
             out.write(data)
             _sync(out)
     return position, records
@@ -175,14 +175,14 @@ def _new_file(path: Path) -> IO[bytes]:
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640), "wb")
 
 
-def replace_segments(folder: Path, groups: Sequence[Sequence[int]]) -> None:
+def replace_segments(directory: Path, groups: Sequence[Sequence[int]]) -> None:
     """Install the replacement files. Each group of segments is replaced by one with the first base offset."""
-    replace(folder / PLAN_NAME, json.dumps(groups).encode(), durable=True)
-    finish_replacement(folder)
+    replace(directory / PLAN_NAME, json.dumps(groups).encode(), durable=True)
+    finish_replacement(directory)
 
 
-def _fresh(folder: Path, base: int, suffix: str) -> Path:
-    return path_of(folder, base, suffix + MERGED)
+def _merged_path(directory: Path, base: int, suffix: str) -> Path:
+    return path_of(directory, base, suffix + MERGED)
 
 
 def _sync(file: IO[bytes]) -> None:
@@ -190,23 +190,23 @@ def _sync(file: IO[bytes]) -> None:
     os.fdatasync(file.fileno())
 
 
-def finish_replacement(folder: Path) -> None:
+def finish_replacement(directory: Path) -> None:
     """Complete a planned replacement from wherever it stopped. Without a plan, remove leftover files."""
-    plan = folder / PLAN_NAME
+    plan = directory / PLAN_NAME
     if plan.exists():
         try:
             groups = [[int(base) for base in group] for group in json.loads(plan.read_text())]
         except (ValueError, TypeError) as error:
             raise Refused(f"cannot read {plan}: {error}", hint="restore it from a backup", file=str(plan)) from error
-        (folder / STATE_NAME).unlink(missing_ok=True)  # it describes segments and markers that are being removed
+        (directory / STATE_NAME).unlink(missing_ok=True)  # it describes segments and markers that are being removed
         for base, *_ in groups:
             for suffix in (INDEX, TIMES, LOG):
-                if _fresh(folder, base, suffix).exists():
-                    _fresh(folder, base, suffix).replace(path_of(folder, base, suffix))
-        sync_folder(folder)
+                if _merged_path(directory, base, suffix).exists():
+                    _merged_path(directory, base, suffix).replace(path_of(directory, base, suffix))
+        sync_folder(directory)
         for _, *obsolete in groups:
             for base in obsolete:
-                remove_segment(folder, base)
+                remove_segment(directory, base)
         plan.unlink()
-    for path in folder.glob(f"*{MERGED}"):
+    for path in directory.glob(f"*{MERGED}"):
         path.unlink(missing_ok=True)

@@ -50,10 +50,10 @@ class Partition:
     read_only = False
 
     def __init__(
-        self, folder: Path, settings: TopicSettings, request_sync: Callable[[Partition], None], *, internal: bool
+        self, directory: Path, settings: TopicSettings, request_sync: Callable[[Partition], None], *, internal: bool
     ) -> None:
-        self.folder, self.settings, self.internal = folder, settings, internal
-        self.number = int(folder.name.rpartition("-")[2])
+        self.folder, self.settings, self.internal = directory, settings, internal
+        self.number = int(directory.name.rpartition("-")[2])
         self.broken = ""
         self.refusal = ""  # why producers must wait: see `broker/disk_pressure.py`
         self.closed = False
@@ -63,11 +63,11 @@ class Partition:
         self.in_use = True  # see `open_files.py`
         self._request_sync = request_sync
         self._waiting, self._waiting_for_disk = WaitingCalls(), WaitingCalls()
-        self.disk = PartitionSync(folder, lambda: self._written)
+        self.disk = PartitionSync(directory, lambda: self._written)
         try:
-            finish_replacement(folder)
-            inventory = Inventory(folder)
-            self.segments = LogSegments(folder, inventory)
+            finish_replacement(directory)
+            inventory = Inventory(directory)
+            self.segments = LogSegments(directory, inventory)
         except BaseException:
             self.disk.close()
             raise
@@ -293,7 +293,7 @@ class Partition:
         try:
             self.disk.rolled(self.segments.roll())
         except OSError as error:
-            raise self._disk(error) from error
+            raise self._disk_error(error) from error
         self.rolled = True
         self._written = LogEnd(self._written.end, self.segments.end_place, self.segments.active)
         self.snapshot()
@@ -307,13 +307,13 @@ class Partition:
         try:
             self.segments.active.extend(data, headers)
         except OSError as error:
-            raise self._disk(error) from error
+            raise self._disk_error(error) from error
         if after:
             prerequisites = {other.disk: other.end for other in after}
             self.disk.conditional.append(ConditionalBatch(self.segments.active, self._written.place, prerequisites))
         self._written = LogEnd(headers[-1].last_offset + 1, self.segments.end_place, self.segments.active)
 
-    def _disk(self, error: OSError, action: str = "write to") -> Unavailable:
+    def _disk_error(self, error: OSError, action: str = "write to") -> Unavailable:
         if is_exhausted(error):
             return exhausted(f"{action} {self.folder.name}", error)
         if error.errno in CHANGED:
@@ -442,7 +442,7 @@ class Partition:
         try:
             data, following = self.segments.fetch(offset, limit, end, bytes_max)
         except OSError as error:
-            raise self._disk(error, "read") from error
+            raise self._disk_error(error, "read") from error
         aborted: list[tuple[int, int]] = []
         if isolation and self.state.producers.aborted:
             aborted = self.state.producers.aborted_in(offset, following)
@@ -503,7 +503,7 @@ class Partition:
                 self.flush()  # a segment is removed only after its successor is durable
                 self.drop_unused_segments()
         except OSError as error:
-            raise self._disk(error, "delete records of") from error
+            raise self._disk_error(error, "delete records of") from error
         return self.log_start
 
     def drop_unused_segments(self) -> None:

@@ -35,8 +35,8 @@ BATCHES_PER_ENTRY = 4  # a state with many producers, aborted transactions or se
 class PartitionState:
     """The state of one partition, updated after each written batch."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.folder = directory
         self.producers = ProducerStates()
         self.counts: dict[int, int] = {}  # records of each segment, without markers
         self.log_start = 0
@@ -47,9 +47,9 @@ class PartitionState:
         self._batches = 0  # since either was taken
 
     @classmethod
-    def load(cls, folder: Path, segments: LogSegments, inventory: Inventory) -> PartitionState:
+    def load(cls, directory: Path, segments: LogSegments, inventory: Inventory) -> PartitionState:
         """Restore the last snapshot and replay the batches after it."""
-        self = cls(folder)
+        self = cls(directory)
         self.log_start = inventory.log_start
         offset = self._restore(segments, inventory.state)
         self.replayed = offset < segments.active.next_offset

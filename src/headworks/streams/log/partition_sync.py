@@ -52,11 +52,11 @@ class ConditionalBatch(NamedTuple):
 class PartitionSync:
     """The syncs of one `Partition`."""
 
-    def __init__(self, folder: Path, written: Callable[[], LogEnd]) -> None:
-        self.folder, self.name = folder, folder.name
+    def __init__(self, directory: Path, written: Callable[[], LogEnd]) -> None:
+        self.folder, self.name = directory, directory.name
         self.lock = threading.Lock()
         self.closed = False
-        self.new_names = not base_offsets(folder)  # files were created since the directory was last synced
+        self.new_names = not base_offsets(directory)  # files were created since the directory was last synced
         self.point_base = -1  # the segment of the recovery point; neither it nor later ones may be rewritten
         self.written = written
         self.synced: LogEnd | None = None
@@ -64,7 +64,7 @@ class PartitionSync:
         self.conditional: deque[ConditionalBatch] = deque()  # added before `written()` includes them
         self._failure: OSError | None = None
         self._rolled: deque[ActiveSegment] = deque()
-        folder.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(parents=True, exist_ok=True)
         self._point_fd = self._open_point()
 
     def _open_point(self) -> int:

@@ -9,12 +9,12 @@ def murmur2(data: bytes) -> int:
     """Kafka's hash of keys: 32 bits, unsigned."""
     length, m, mask = len(data), 0x5BD1E995, 0xFFFFFFFF
     h = 0x9747B28C ^ length
-    whole = length & ~3
-    for (word,) in struct.iter_unpack("<I", data[:whole]):
+    aligned_length = length & ~3
+    for (word,) in struct.iter_unpack("<I", data[:aligned_length]):
         k = word * m & mask
         h = h * m & mask ^ ((k ^ k >> 24) * m & mask)
-    if whole < length:
-        h = (h ^ int.from_bytes(data[whole:], "little")) * m & mask
+    if aligned_length < length:
+        h = (h ^ int.from_bytes(data[aligned_length:], "little")) * m & mask
     h = (h ^ h >> 13) * m & mask
     return h ^ h >> 15
 

@@ -36,8 +36,8 @@ BLOCK_BYTES = 64 * 1024  # the read size when scanning backward
 class Reader:
     """Reads one partition. Cheap to create, and not thread-safe."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.folder = directory
         self._fd = -1
         self._fd_base = -1
         self._next: tuple[int, int, int] | None = None  # (offset, segment, position): where the last read ended
@@ -151,7 +151,7 @@ class Reader:
         return min((other for other in bases if other > base), default=None)
 
     def _check_segment(
-        self, base: int, following: int | None, gaps: bool, enough: Callable[[], bool]
+        self, base: int, following: int | None, gaps: bool, should_stop: Callable[[], bool]
     ) -> tuple[int, DamagedBatch | None, range | None]:
         inventory = Inventory(self.folder)
         segments = inventory.expected()
@@ -175,7 +175,7 @@ class Reader:
                 )
             expected = header.last_offset + 1
             position += header.size
-            if enough():
+            if should_stop():
                 return position, None, None
         if position < promised:
             return position, DamagedBatch(position, f"truncated from {promised} bytes"), range(expected, end)
@@ -222,7 +222,7 @@ class Reader:
         for batch in scan(lambda position, size: os.pread(fd, min(size, end - position), position), start, base):
             if isinstance(batch, DamagedBatch):
                 if not newest or not self._is_being_written(base, batch):
-                    self._look_again(fd, base, batch)  # if valid now, it was written after this scan began
+                    self._recheck_batch(fd, base, batch)  # if valid now, it was written after this scan began
                 break
             batches.append(batch)
         return batches
@@ -282,7 +282,7 @@ class Reader:
             if isinstance(batch, DamagedBatch):
                 if batches or (base == base_offsets(self.folder)[-1] and self._is_being_written(base, batch)):
                     break
-                self._look_again(self._file(base), base, batch)
+                self._recheck_batch(self._file(base), base, batch)
                 return self._take(base, batch.position, offset, bytes_max)
             position = batch.position + batch.header.size
             if batch.header.last_offset >= offset:
@@ -292,7 +292,7 @@ class Reader:
                     break
         return batches, position
 
-    def _look_again(self, fd: int, base: int, bad: DamagedBatch) -> None:
+    def _recheck_batch(self, fd: int, base: int, bad: DamagedBatch) -> None:
         """Reread a bad batch and raise `Corrupt`, unless it is now valid because its write has completed."""
         batch = next(scan(reading(fd), bad.position, base), bad)
         if isinstance(batch, DamagedBatch):

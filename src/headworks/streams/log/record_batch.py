@@ -31,7 +31,7 @@ CRC_FROM = 21  # the CRC covers everything from the attributes on
 BATCH_BYTES_MAX = 128 * 1024 * 1024
 RECORDS_BYTES_MAX = 256 * 1024 * 1024  # of one batch after decompression
 _HEADER = struct.Struct(">qiibIhiqqqhii")
-_LOOKED_AT = struct.Struct(">qiibIhi")
+_HEADER_PREFIX = struct.Struct(">qiibIhi")
 _AFTER_CRC = struct.Struct(">hiqqqhii")
 _BEFORE_CRC = struct.Struct(">qiibI")
 _LENGTH_FROM = 12  # the length counts what follows it
@@ -181,14 +181,14 @@ def pack_at(records: Sequence[Record], base_offset: int, base_ms: int) -> bytes:
     return b"".join(parts)
 
 
-def pack_alike(values: Sequence[bytes], like: Record, last: Record) -> PackedRecords:
+def pack_alike(values: Sequence[bytes], template: Record, last: Record) -> PackedRecords:
     """Encode a batch whose records, except the last, differ only in value. Twice as fast as `pack`.
 
-    Key, headers and timestamp come from `like`. `last` follows the values and must have the same timestamp.
+    Key, headers and timestamp come from `template`. `last` follows the values and must have the same timestamp.
     """
     start = b"\x00\x00"  # attributes, and a timestamp delta of 0
-    key = _field(like.key)
-    end = _headers(like.headers)
+    key = _field(template.key)
+    end = _headers(template.headers)
     fixed = len(start) + len(key) + len(end)
     numbers = _VARINTS
     parts: list[bytes] = []
@@ -199,7 +199,7 @@ def pack_alike(values: Sequence[bytes], like: Record, last: Record) -> PackedRec
     count = len(values)
     final = b"".join((start, varint(count), _field(last.key), _field(last.value), _headers(last.headers)))
     parts += (varint(len(final)), final)
-    return PackedRecords(b"".join(parts), count + 1, like.timestamp_ms, like.timestamp_ms)
+    return PackedRecords(b"".join(parts), count + 1, template.timestamp_ms, template.timestamp_ms)
 
 
 def seal(
@@ -244,7 +244,7 @@ def valid_bytes(data: bytes, following: int, end_offset: int) -> tuple[int, int]
     at, size, view = 0, len(data), memoryview(data)
     before = at, following
     while size - at >= HEADER_SIZE:
-        base, length, epoch, magic, crc, _, delta = _LOOKED_AT.unpack_from(data, at)
+        base, length, epoch, magic, crc, _, delta = _HEADER_PREFIX.unpack_from(data, at)
         if base < following:
             return before
         end = at + _LENGTH_FROM + length
@@ -446,7 +446,7 @@ def decompress(codec: int, body: bytes, size_bytes_max: int) -> bytes:
     if codec == GZIP:
         plain = _gunzip(body, size_bytes_max)
     elif codec in CODECS:
-        plain = _other(codec, body, size_bytes_max)
+        plain = _decompress_with_cramjam(codec, body, size_bytes_max)
     else:
         raise Refused(
             f"cannot read a batch compressed with codec {codec}", hint="use gzip, snappy, lz4 or zstd", code="codec"
@@ -467,7 +467,7 @@ def _gunzip(body: bytes, size_bytes_max: int) -> bytes:
     return plain
 
 
-def _other(codec: int, body: bytes, size_bytes_max: int) -> bytes:
+def _decompress_with_cramjam(codec: int, body: bytes, size_bytes_max: int) -> bytes:
     try:
         import cramjam
     except ImportError:

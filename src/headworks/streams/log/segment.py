@@ -29,29 +29,29 @@ _SYNC_FILE_RANGE_WRITE = 2  # the waiting flags would consume errors that the ne
 Result = TypeVar("Result")
 
 
-def path_of(folder: Path, base_offset: int, suffix: str = LOG) -> Path:
-    return folder / f"{base_offset:0{_DIGITS}}{suffix}"
+def path_of(directory: Path, base_offset: int, suffix: str = LOG) -> Path:
+    return directory / f"{base_offset:0{_DIGITS}}{suffix}"
 
 
-def remove_segment(folder: Path, base_offset: int) -> None:
+def remove_segment(directory: Path, base_offset: int) -> None:
     """Delete whichever of a segment's three files exist."""
     for suffix in (LOG, INDEX, TIMES):
-        path_of(folder, base_offset, suffix).unlink(missing_ok=True)
+        path_of(directory, base_offset, suffix).unlink(missing_ok=True)
 
 
-def begin_segment(folder: Path, base_offset: int) -> ActiveSegment:
+def begin_segment(directory: Path, base_offset: int) -> ActiveSegment:
     """Create a segment. After an OSError none of its files remain, since they would look like a successor."""
     try:
-        return ActiveSegment(folder, base_offset)
+        return ActiveSegment(directory, base_offset)
     except OSError:
-        remove_segment(folder, base_offset)
+        remove_segment(directory, base_offset)
         raise
 
 
-def base_offsets(folder: Path) -> list[int]:
-    """The first offsets of the segments in `folder`, in order."""
+def base_offsets(directory: Path) -> list[int]:
+    """The first offsets of the segments in `directory`, in order."""
     try:
-        names = os.listdir(folder)
+        names = os.listdir(directory)
     except FileNotFoundError:
         return []
     return sorted(
@@ -61,12 +61,12 @@ def base_offsets(folder: Path) -> list[int]:
     )
 
 
-def size_of(folder: Path) -> int:
-    """The total size of the `.log` files in `folder`. Tolerates concurrent deletion by the writer."""
+def size_of(directory: Path) -> int:
+    """The total size of the `.log` files in `directory`. Tolerates concurrent deletion by the writer."""
     size = 0
-    for base in base_offsets(folder):
+    for base in base_offsets(directory):
         with suppress(FileNotFoundError):
-            size += path_of(folder, base).stat().st_size
+            size += path_of(directory, base).stat().st_size
     return size
 
 
@@ -88,9 +88,9 @@ def write_all(fd: int, data: Buffer, position: int) -> None:
         raise
 
 
-def sync_folder(folder: Path) -> None:
+def sync_folder(directory: Path) -> None:
     """Sync a directory, making its new entries durable. Raise `Unavailable` if descriptors are exhausted."""
-    fd = open_file(folder, os.O_RDONLY | os.O_DIRECTORY)
+    fd = open_file(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(fd)
     finally:
@@ -121,13 +121,13 @@ class ActiveSegment:
     Its files may be closed for a while (`release`); each access reopens them.
     """
 
-    def __init__(self, folder: Path, base_offset: int, trusted_bytes: int = 0, end_offset: int = -1) -> None:
+    def __init__(self, directory: Path, base_offset: int, trusted_bytes: int = 0, end_offset: int = -1) -> None:
         """Open and recover the segment.
 
         The first `trusted_bytes` must be intact, with offsets below `end_offset` if that is known. Corruption there is
         listed in `bad`, and then nothing may be appended.
         """
-        self.folder, self.base_offset = folder, base_offset
+        self.folder, self.base_offset = directory, base_offset
         self.size = 0
         self.next_offset = base_offset
         self.first_timestamp_ms = -1
@@ -196,7 +196,7 @@ class ActiveSegment:
         else:
             start = self._resume(min(trusted_bytes, on_disk), end_offset)
             for batch in scan_past_damage(self._read_to(trusted_bytes), start, self.base_offset, end_offset):
-                self._recall(batch, start)
+                self._apply_scanned(batch, start)
             tail_start = max(start, trusted_bytes)
             for batch in scan(self._read_to(on_disk), tail_start, max(self.next_offset, end_offset)):
                 if isinstance(batch, DamagedBatch):
@@ -204,14 +204,14 @@ class ActiveSegment:
                     path = str(path_of(self.folder, self.base_offset))
                     self.truncation = Truncation(path, batch.position, on_disk - batch.position, batch.reason)
                 else:
-                    self._recall(batch, start)
+                    self._apply_scanned(batch, start)
         if on_disk < trusted_bytes:
             self.bad.append(DamagedBatch(on_disk, f"truncated from {trusted_bytes} bytes"))
 
     def _read_to(self, end: int) -> Read:
         return lambda position, size: os.pread(self.fd, max(0, min(size, end - position)), position)
 
-    def _recall(self, batch: ScannedBatch | DamagedBatch, start: int) -> None:
+    def _apply_scanned(self, batch: ScannedBatch | DamagedBatch, start: int) -> None:
         """Apply one result of the recovery scan that began at `start`."""
         if isinstance(batch, DamagedBatch):
             self.bad.append(batch)
@@ -352,9 +352,9 @@ class ActiveSegment:
         self.release()
 
 
-def rebuild_indexes(folder: Path, base_offset: int) -> bool:
+def rebuild_indexes(directory: Path, base_offset: int) -> bool:
     """Rebuild a finished segment's indexes if they are missing or implausible. Return whether they were."""
-    log, entries, times = (path_of(folder, base_offset, suffix) for suffix in (LOG, INDEX, TIMES))
+    log, entries, times = (path_of(directory, base_offset, suffix) for suffix in (LOG, INDEX, TIMES))
     try:
         if index.is_plausible(entries.read_bytes(), times.read_bytes(), log.stat().st_size):
             return False

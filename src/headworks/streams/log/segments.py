@@ -41,7 +41,7 @@ from headworks.streams.log.segment import (
 
 WALK_BYTES = 64 * 1024
 FILES_OPEN_MAX = 8
-PLACES_MAX = 64
+POSITIONS_MAX = 64
 ANY = 2**63 - 1  # any offset
 STRAY = ".stray"
 _LENGTH = struct.Struct(">i")
@@ -65,17 +65,17 @@ class Piece(NamedTuple):
 class LogSegments:
     """The segment files of a partition. Used only by the partition's owner thread."""
 
-    def __init__(self, folder: Path, inventory: Inventory) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, inventory: Inventory) -> None:
+        self.folder = directory
         self.truncation: Truncation | None = None
         self.lost = inventory.lost()
         self.bad: set[LogPosition] = set()  # batches known to be corrupt
         self._sizes: dict[int, int] = {}  # the expected sizes of finished segments
         self._sealed: dict[int, FinishedSegment] = {}
-        self._places: dict[int, LogPosition] = {}
+        self._positions: dict[int, LogPosition] = {}
         for stray in inventory.renamed_files():
             self._set_aside(stray)
-        self.bases = sorted({*base_offsets(folder), *self.lost}) or [inventory.end_offset]
+        self.bases = sorted({*base_offsets(directory), *self.lost}) or [inventory.end_offset]
         self.on_open: Callable[[], None] = lambda: None  # called after files are opened
         self.active = self._recover(inventory)
         self.active.on_open = self._opened
@@ -87,7 +87,7 @@ class LogSegments:
         first = min(point.base_offset if point else max(expected, default=0), self.bases[-1])
         for base in self.bases:
             if base < first and not self._is_gone(base):
-                self._need_indexes(base)
+                self._ensure_indexes(base)
         unverified = [base for base in self.bases if base >= first]
         for number, base in enumerate(unverified):
             later = unverified[number + 1 :]
@@ -95,7 +95,7 @@ class LogSegments:
             active = None if self._is_gone(base) else self._examine(base, promised, end)
             following = max(end, active.next_offset if active else base)
             self.truncation = (active.truncation if active else None) or (
-                self._hole(following, later) if point and later else None
+                self._detect_gap(following, later) if point and later else None
             )
             if self.truncation:
                 for later_base in later:
@@ -126,7 +126,7 @@ class LogSegments:
         finally:
             active.close()
 
-    def _hole(self, end_offset: int, later: list[int]) -> Truncation | None:
+    def _detect_gap(self, end_offset: int, later: list[int]) -> Truncation | None:
         """Detect a gap before the next segment. A power failure can lose a segment's tail but keep its successor."""
         if end_offset == later[0]:
             return None
@@ -166,7 +166,7 @@ class LogSegments:
 
     def forget(self, base: int) -> None:
         """Drop everything cached about a segment whose files were replaced or removed."""
-        self._places = {offset: position for offset, position in self._places.items() if position.base != base}
+        self._positions = {offset: position for offset, position in self._positions.items() if position.base != base}
         self.bad = {position for position in self.bad if position.base != base}
         self._sizes.pop(base, None)
         self.lost.pop(base, None)
@@ -203,7 +203,7 @@ class LogSegments:
 
     def locate(self, offset: int, passing: int = -1) -> LogPosition:
         """The position of the batch that contains `offset`, or of the next batch. For `passing`, see `headers`."""
-        cached = self._places.get(offset)
+        cached = self._positions.get(offset)
         if cached:
             return cached
         base = self.bases[max(0, bisect_right(self.bases, offset) - 1)]
@@ -282,7 +282,7 @@ class LogSegments:
 
         Many clients ignore checksums, so the broker checks them. Raises `Corrupt` if the first batch is invalid.
         """
-        first = offset if offset in self._places else -1
+        first = offset if offset in self._positions else -1
         data, (base, position) = self.read(self.locate(offset), limit, bytes_max)
         size, following = valid_bytes(data, first, end_offset)
         position += size - len(data)
@@ -291,9 +291,9 @@ class LogSegments:
                 path_of(self.folder, base), DamagedBatch(position, "the data changed after it was written")
             )
         if following > offset:  # the consumer will probably fetch this offset next
-            if len(self._places) >= PLACES_MAX and following not in self._places:
-                del self._places[next(iter(self._places))]
-            self._places[following] = LogPosition(base, position)
+            if len(self._positions) >= POSITIONS_MAX and following not in self._positions:
+                del self._positions[next(iter(self._positions))]
+            self._positions[following] = LogPosition(base, position)
         return data if size == len(data) else data[:size], following
 
     def read(self, place: LogPosition, limit: LogPosition, bytes_max: int) -> Piece:
@@ -369,7 +369,7 @@ class LogSegments:
                     self.folder
                 ) from None
             try:
-                self._need_indexes(base)
+                self._ensure_indexes(base)
                 sealed = self._sealed[base] = FinishedSegment(fd, size, path_of(self.folder, base, INDEX).read_bytes())
             except BaseException:
                 os.close(fd)
@@ -377,7 +377,7 @@ class LogSegments:
             self._opened()
         return sealed
 
-    def _need_indexes(self, base: int) -> None:
+    def _ensure_indexes(self, base: int) -> None:
         if not all(path_of(self.folder, base, suffix).exists() for suffix in (INDEX, TIMES)):
             rebuild_indexes(self.folder, base)
 

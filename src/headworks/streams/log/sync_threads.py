@@ -27,7 +27,7 @@ from headworks.streams.log.redo_log import RedoLog
 
 THREADS = 4
 QUICK_S = 0.002  # the longest that an inline sync may block the owner
-AGAIN_S = 0.1  # between attempts to reopen closed files
+RETRY_DELAY_S = 0.1  # between attempts to reopen closed files
 
 
 class SyncResult(NamedTuple):
@@ -48,7 +48,7 @@ class SyncThreads:
         self._commit_took_s = QUICK_S
         self._woken = False
         self._took_s = QUICK_S  # the duration of the last sync
-        self._ending = threading.Event()
+        self._stopping = threading.Event()
         self._done: deque[SyncResult] = deque()
         self._requested: SimpleQueue[Callable[[], bool] | None] = SimpleQueue()
         self._threads = [threading.Thread(target=self._run, name="syncing", daemon=True) for _ in range(THREADS)]
@@ -128,7 +128,7 @@ class SyncThreads:
 
     def _run(self) -> None:
         while (attempt := self._requested.get()) is not None:
-            while not attempt() and not self._ending.wait(AGAIN_S):
+            while not attempt() and not self._stopping.wait(RETRY_DELAY_S):
                 pass
             if not self._woken:
                 self._woken = True
@@ -152,7 +152,7 @@ class SyncThreads:
 
     def close(self) -> None:
         """Finish the queued syncs and stop the threads."""
-        self._ending.set()
+        self._stopping.set()
         for _ in self._threads:
             self._requested.put(None)
         for thread in self._threads:

@@ -26,7 +26,7 @@ from headworks.streams.log.topic_settings import TopicSettings, settings_of
 SCHEMA = "hw.topic/1"
 PARTITIONS_MAX = 10_000
 PARTITION_FILES, PARTITION_BYTES = 7, 8 * 1024  # inodes and memory per active partition
-MEMORY_PART = 4  # partitions may use a quarter of the machine's memory
+MEMORY_DIVISOR = 4  # partitions may use a quarter of the machine's memory
 DELETED = ".gone"  # short, because a topic name may have 249 characters and a file name 255
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,249}")
 
@@ -69,31 +69,31 @@ def check(name: str, partitions: int, configs: Mapping[str, str]) -> TopicSettin
 
 def partitions_max() -> int:
     """The number of partitions that this machine's memory can support."""
-    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // MEMORY_PART // PARTITION_BYTES
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // MEMORY_DIVISOR // PARTITION_BYTES
 
 
-def check_room(data: Path, there: int, more: int) -> None:
-    """Raises Refused when the machine cannot serve `more` partitions in addition to the existing `there`."""
+def check_room(data: Path, count: int, more: int) -> None:
+    """Raises Refused when the machine cannot serve `more` partitions in addition to the `count` that exist."""
     disk = os.statvfs(data)
-    for room, resource in (
-        (partitions_max() - there, "memory"),
+    for limit, resource in (
+        (partitions_max() - count, "memory"),
         (disk.f_favail // PARTITION_FILES if disk.f_files else more, f"the number of free inodes for {data}"),
     ):
-        if more > room:
+        if more > limit:
             raise Refused(
-                f"cannot add {more} partitions to the existing {there}: this machine has capacity for {max(0, room)} "
+                f"cannot add {more} partitions to the existing {count}: this machine has capacity for {max(0, limit)} "
                 "more",
                 hint=f"delete unused topics or create fewer partitions; the limiting factor is {resource}",
                 code="invalid_partitions",
             )
 
 
-def path_of_topic(folder: Path, name: str) -> Path:
+def path_of_topic(directory: Path, name: str) -> Path:
     """The path of a topic's metadata file."""
-    return folder / f"{name}.json"
+    return directory / f"{name}.json"
 
 
-def save(folder: Path, topic: Topic) -> None:
+def save(directory: Path, topic: Topic) -> None:
     """Write a topic's metadata durably."""
     data = {
         "schema": SCHEMA,
@@ -104,20 +104,20 @@ def save(folder: Path, topic: Topic) -> None:
         "internal": topic.internal,
         "created_ms": topic.created_ms,
     }
-    disk_reserve.replace(path_of_topic(folder, topic.name), json.dumps(data, indent=1).encode(), durable=True)
+    disk_reserve.replace(path_of_topic(directory, topic.name), json.dumps(data, indent=1).encode(), durable=True)
 
 
-def mark_deleted(folder: Path, name: str) -> Path:
+def mark_deleted(directory: Path, name: str) -> Path:
     """Commit a deletion by renaming the metadata file. Return this marker, which stays until the data is removed."""
-    marker = folder / f"{name}{DELETED}"
-    path_of_topic(folder, name).replace(marker)
-    sync_folder(folder)
+    marker = directory / f"{name}{DELETED}"
+    path_of_topic(directory, name).replace(marker)
+    sync_folder(directory)
     return marker
 
 
-def unfinished_deletions(folder: Path) -> dict[str, Path]:
+def unfinished_deletions(directory: Path) -> dict[str, Path]:
     """The markers of interrupted deletions, by topic name."""
-    markers = {path.name.removesuffix(DELETED): path for path in folder.glob(f"*{DELETED}")}
+    markers = {path.name.removesuffix(DELETED): path for path in directory.glob(f"*{DELETED}")}
     return {name: path for name, path in markers.items() if _NAME.fullmatch(name)}  # not the redo log
 
 
@@ -127,23 +127,23 @@ def folders_of(data: Path, name: str) -> list[Path]:
     return sorted(directories, key=lambda directory: int(directory.name.rpartition("-")[2]))
 
 
-def folder_removed(folder: Path) -> Corrupt:
+def folder_removed(directory: Path) -> Corrupt:
     """Build the error for a partition whose directory is missing."""
     return Corrupt(
-        f"cannot use {folder.name}: the directory {folder}, which held all its records, is missing",
+        f"cannot use {directory.name}: the directory {directory}, which held all its records, is missing",
         hint="restore the directory, or start with an empty partition: "
-        f"hw topic repair {folder.name.rpartition('-')[0]}",
+        f"hw topic repair {directory.name.rpartition('-')[0]}",
         code="damaged_topic",
-        file=str(path_of(folder, 0)),
+        file=str(path_of(directory, 0)),
         position=0,
     )
 
 
-def load(folder: Path) -> tuple[dict[str, Topic], dict[str, Corrupt]]:
+def load(directory: Path) -> tuple[dict[str, Topic], dict[str, Corrupt]]:
     """Return all topics by name, and an error for each topic whose metadata is corrupt."""
     topics: dict[str, Topic] = {}
     damaged: dict[str, Corrupt] = {}
-    for path in sorted(folder.glob("*.json")):
+    for path in sorted(directory.glob("*.json")):
         try:
             text = path.read_text(errors="replace")
         except FileNotFoundError:  # deleted concurrently
@@ -177,9 +177,9 @@ def _read(name: str, data: dict[str, Any]) -> Topic:
     )
 
 
-def recreated(name: str, folders: Sequence[Path]) -> Topic:
+def recreated(name: str, directories: Sequence[Path]) -> Topic:
     """Build replacement metadata for a topic. Its former retention is unknown, so it keeps everything."""
     internal = name.startswith("__")
     configs = {"cleanup.policy": "compact"} if internal else {"retention.ms": "-1"}
-    partitions = int(folders[-1].name.rpartition("-")[2]) + 1
+    partitions = int(directories[-1].name.rpartition("-")[2]) + 1
     return Topic(name, uuid4(), partitions, configs, settings_of(configs), internal)

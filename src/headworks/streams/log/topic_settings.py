@@ -63,11 +63,11 @@ class SettingInfo(NamedTuple):
     doc: str
 
 
-def _integer(field: str, least: int, most: int) -> Callable[[str], dict[str, Any]]:
+def _integer(field: str, minimum: int, maximum: int) -> Callable[[str], dict[str, Any]]:
     def read(text: str) -> dict[str, Any]:
         number = int(text)
-        if not least <= number <= most:
-            raise ValueError(f"it must be between {least} and {most}")
+        if not minimum <= number <= maximum:
+            raise ValueError(f"it must be between {minimum} and {maximum}")
         return {field: number}
 
     return read

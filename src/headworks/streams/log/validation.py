@@ -25,7 +25,7 @@ LEADER_EPOCH = 0  # leadership never changes, and the leader never loses exposed
 _LOG_APPEND_TIME = 0x08
 _CODEC_MAX = 4
 FAULTS_MAX = 1000  # invalid records reported per batch
-_PLACE = struct.Struct(">q")
+_INT64 = struct.Struct(">q")
 _EPOCH = struct.Struct(">i")
 _CRC = struct.Struct(">I")
 _ATTRIBUTES = struct.Struct(">h")
@@ -117,12 +117,12 @@ def _version(validator: RecordSchema, record: Record) -> str:
 
 def set_offset(data: memoryview, position: int, header: BatchHeader, offset: int, append_time_ms: int) -> BatchHeader:
     """Patch the offset and, unless it is -1, the append time of the batch at `position`. Return its new header."""
-    _PLACE.pack_into(data, position, offset)
+    _INT64.pack_into(data, position, offset)
     _EPOCH.pack_into(data, position + 12, LEADER_EPOCH)
     if append_time_ms < 0:
         return BatchHeader(offset, header[1], LEADER_EPOCH, *header[3:])
     _ATTRIBUTES.pack_into(data, position + CRC_FROM, header.attributes | _LOG_APPEND_TIME)
-    _PLACE.pack_into(data, position + 35, append_time_ms)
+    _INT64.pack_into(data, position + 35, append_time_ms)
     crc = google_crc32c.value(data[position + CRC_FROM : position + header.size].tobytes())
     _CRC.pack_into(data, position + 17, crc)
     patched = read_header(data, position)

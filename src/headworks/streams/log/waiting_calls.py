@@ -9,17 +9,17 @@ from collections.abc import Callable
 Call = Callable[[], None]
 
 
-def countdown(count: int, then: Call) -> Call:
-    """Return a function that runs `then` on its `count`th call. If `count` is 0, run `then` immediately."""
+def countdown(count: int, callback: Call) -> Call:
+    """Return a function that runs `callback` on its `count`th call. If `count` is 0, run `callback` immediately."""
     left = count
     if not left:
-        then()
+        callback()
 
     def call() -> None:
         nonlocal left
         left -= 1
         if left == 0:
-            then()
+            callback()
 
     return call
 
@@ -29,20 +29,20 @@ class WaitingCalls:
 
     def __init__(self) -> None:
         self._tickets = itertools.count()
-        self._at: list[tuple[int, int, Call]] = []  # a heap, by offset
+        self._heap: list[tuple[int, int, Call]] = []  # a heap, by offset
         self._on_change: dict[int, Call] = {}
 
     def __bool__(self) -> bool:
         """Whether any callback is waiting."""
-        return bool(self._at or self._on_change)
+        return bool(self._heap or self._on_change)
 
     def __len__(self) -> int:
         """The number of callbacks that wait for an offset."""
-        return len(self._at)
+        return len(self._heap)
 
     def at(self, offset: int, call: Call) -> None:
         """Run `call` once all records below `offset` are visible."""
-        heapq.heappush(self._at, (offset, next(self._tickets), call))
+        heapq.heappush(self._heap, (offset, next(self._tickets), call))
 
     def on_change(self, call: Call) -> Call:
         """Run `call` at the next change. Return a function that cancels it."""
@@ -52,8 +52,8 @@ class WaitingCalls:
 
     def reached(self, end: int) -> None:
         """Run the callbacks that wait for offsets up to `end`."""
-        while self._at and self._at[0][0] <= end:
-            heapq.heappop(self._at)[2]()
+        while self._heap and self._heap[0][0] <= end:
+            heapq.heappop(self._heap)[2]()
 
     def changed(self) -> None:
         """Run the callbacks that wait for a change."""
@@ -63,6 +63,6 @@ class WaitingCalls:
 
     def take_all(self) -> list[Call]:
         """Remove and return all callbacks without running them, for a partition that is closing."""
-        calls = [call for _, _, call in sorted(self._at)] + list(self._on_change.values())
-        self._at, self._on_change = [], {}
+        calls = [call for _, _, call in sorted(self._heap)] + list(self._on_change.values())
+        self._heap, self._on_change = [], {}
         return calls

@@ -30,7 +30,7 @@ _INT = struct.Struct(">i")
 # partition, [leader epoch], offset, [last epoch, skipped], [log start, skipped], max bytes
 _PARTITIONS = {4: struct.Struct(">iqi"), 5: struct.Struct(">iq8xi"), 9: struct.Struct(">iiq8xi")}
 _PARTITIONS[12] = struct.Struct(">iiq12xix")  # the last byte is the number of tagged fields
-_FOUND = struct.Struct(">ihqq")
+_PARTITION_RESPONSE = struct.Struct(">ihqq")
 _EMPTY = struct.Struct(">ihqqqBiBx")  # a whole flexible partition without records
 _LONG = struct.Struct(">q")
 _ABORTED = struct.Struct(">qq")
@@ -180,7 +180,7 @@ def _write_flexible(response: FetchResponse) -> Chunks:
             if not records and not aborted:
                 out += _EMPTY.pack(number, error, high_watermark, stable, log_start, aborted is not None, -1, 1)
                 continue
-            out += _FOUND.pack(number, error, high_watermark, stable)
+            out += _PARTITION_RESPONSE.pack(number, error, high_watermark, stable)
             out += _LONG.pack(log_start)
             write_uvarint(out, 0 if fetched.aborted is None else len(fetched.aborted) + 1)
             for pair in fetched.aborted or ():
@@ -208,7 +208,7 @@ def _write_plain(response: FetchResponse, version: int) -> Chunks:
         encoded = topic.encode()
         out += _SHORT.pack(len(encoded)) + encoded + _INT.pack(len(partitions))
         for fetched in partitions:
-            out += _FOUND.pack(fetched.number, fetched.error, fetched.high_watermark, fetched.stable)
+            out += _PARTITION_RESPONSE.pack(fetched.number, fetched.error, fetched.high_watermark, fetched.stable)
             if version >= 5:
                 out += _LONG.pack(fetched.log_start)
             out += _INT.pack(-1 if fetched.aborted is None else len(fetched.aborted))

@@ -25,7 +25,7 @@ FRAME_BYTES_MAX = 100 * 1024 * 1024
 BUFFER_BYTES_MIN = 16 * 1024
 _LENGTH = struct.Struct(">i")
 _HEADER = struct.Struct(">hhih")
-_ANSWER = struct.Struct(">ii")
+_RESPONSE_HEADER = struct.Struct(">ii")
 
 
 class RequestHeader(NamedTuple):
@@ -118,4 +118,4 @@ def response_frame(kind: type[Api], version: int, correlation: int, body: Chunks
     """Prefix a response body with its length and header."""
     tags = b"\x00" if version >= kind.flexible and kind is not ApiVersions else b""
     size = 4 + len(tags) + sum([len(chunk) for chunk in body])
-    return [_ANSWER.pack(size, correlation) + tags, *body]
+    return [_RESPONSE_HEADER.pack(size, correlation) + tags, *body]

@@ -22,8 +22,8 @@ _SHORT = struct.Struct(">h")
 _INT = struct.Struct(">i")
 _PLAIN_START = struct.Struct(">hii")  # acks, timeout, topics
 _PLAIN_BATCH = struct.Struct(">ii")  # number of the partition, size of the records
-_DONE = struct.Struct(">ihqqq")
-_GOOD = b"\x01\x00\x00"  # no faults, no message, no tags
+_PARTITION_RESPONSE = struct.Struct(">ihqqq")
+_NO_ERRORS = b"\x01\x00\x00"  # no faults, no message, no tags
 _END = b"\x00\x00\x00\x00\x00"  # throttle time, tags
 
 TopicPartition = tuple[str, int]  # a topic and the number of a partition
@@ -74,7 +74,7 @@ def _by_topic(response: ProduceResponse) -> list[tuple[str, ProduceResponse]]:
     return [(topic, list(outcomes)) for topic, outcomes in groupby(response, key=lambda outcome: outcome.place[0])]
 
 
-def _piece(frame: memoryview, at: int, size: int) -> tuple[memoryview, int]:
+def _read_slice(frame: memoryview, at: int, size: int) -> tuple[memoryview, int]:
     end = at + max(size, 0)
     if end > len(frame):
         raise malformed("a value is longer than the message")
@@ -83,20 +83,20 @@ def _piece(frame: memoryview, at: int, size: int) -> tuple[memoryview, int]:
 
 def _read_flexible(frame: memoryview, at: int) -> ProduceRequest:
     size, at = read_uvarint(frame, at)
-    name, at = _piece(frame, at, size - 1)
+    name, at = _read_slice(frame, at, size - 1)
     transaction = str(name, "utf-8") if size else None
     acks = _SHORT.unpack_from(frame, at)[0]
     topics, at = read_uvarint(frame, at + 6)
     batches: list[tuple[TopicPartition, memoryview]] = []
     for _ in range(topics - 1):
         size, at = read_uvarint(frame, at)
-        name, at = _piece(frame, at, size - 1)
+        name, at = _read_slice(frame, at, size - 1)
         topic = str(name, "utf-8")
         partitions, at = read_uvarint(frame, at)
         for _ in range(partitions - 1):
             number = _INT.unpack_from(frame, at)[0]
             size, at = read_uvarint(frame, at + 4)
-            records, at = _piece(frame, at, size - 1)
+            records, at = _read_slice(frame, at, size - 1)
             batches.append(((topic, number), records))
             at = _skip_tags(frame, at)
         at = _skip_tags(frame, at)
@@ -118,19 +118,19 @@ def _read_plain(frame: memoryview, at: int, version: int) -> ProduceRequest:
     transaction = None
     if version >= FIRST_USABLE:
         size = _SHORT.unpack_from(frame, at)[0]
-        name, at = _piece(frame, at + 2, size)
+        name, at = _read_slice(frame, at + 2, size)
         transaction = None if size < 0 else str(name, "utf-8")
     acks, _, topics = _PLAIN_START.unpack_from(frame, at)
     at += _PLAIN_START.size
     batches: list[tuple[TopicPartition, memoryview]] = []
     for _ in range(topics):
-        name, at = _piece(frame, at + 2, _SHORT.unpack_from(frame, at)[0])
+        name, at = _read_slice(frame, at + 2, _SHORT.unpack_from(frame, at)[0])
         topic = str(name, "utf-8")
         partitions = _INT.unpack_from(frame, at)[0]
         at += 4
         for _ in range(partitions):
             number, size = _PLAIN_BATCH.unpack_from(frame, at)
-            records, at = _piece(frame, at + 8, size)
+            records, at = _read_slice(frame, at + 8, size)
             batches.append(((topic, number), records))
     return ProduceRequest(transaction, acks, batches)
 
@@ -142,9 +142,9 @@ def _write_flexible(topics: list[tuple[str, ProduceResponse]]) -> bytearray:
         _write_text(out, name)
         write_uvarint(out, len(partitions) + 1)
         for (_, number), error, offset, append_time_ms, log_start, message, faults in partitions:
-            out += _DONE.pack(number, error, offset, append_time_ms, log_start)
+            out += _PARTITION_RESPONSE.pack(number, error, offset, append_time_ms, log_start)
             if not error:
-                out += _GOOD
+                out += _NO_ERRORS
                 continue
             write_uvarint(out, len(faults) + 1)
             for index, fault in faults:
@@ -177,7 +177,7 @@ def _write_plain(topics: list[tuple[str, ProduceResponse]], version: int) -> byt
     for name, partitions in topics:
         out += _plain_text(name) + _INT.pack(len(partitions))
         for (_, number), error, offset, append_time_ms, log_start, message, faults in partitions:
-            packed = _DONE.pack(number, error, offset, append_time_ms, log_start)
+            packed = _PARTITION_RESPONSE.pack(number, error, offset, append_time_ms, log_start)
             out += packed if version >= 5 else packed[:22] if version >= 2 else packed[:14]
             if version >= 8:
                 out += _INT.pack(len(faults))

@@ -110,8 +110,8 @@ class ConsumerGroup(Struct):
         responses, self._answers = self._answers, []
         return responses
 
-    def _happened(self, happened: GroupEvent) -> None:
-        self.state = next_state(self.state, happened)
+    def _transition(self, event: GroupEvent) -> None:
+        self.state = next_state(self.state, event)
 
     # --- joining ----------------------------------------------------------------------------------------------------
 
@@ -123,7 +123,7 @@ class ConsumerGroup(Struct):
             return
         if not error and not member_id and caller.asks_twice and request.instance is None:
             error, member_id = error_codes.MEMBER_ID_REQUIRED, caller.new_id
-            self._give_up(caller.connection)
+            self._discard_pending_ids(caller.connection)
             self.expected[member_id], self.awaited[member_id] = now_ms + request.session_timeout_ms, caller.connection
         if error:
             self._answers.append((ticket, JoinGroup.Response(error=error, member=member_id)))
@@ -146,7 +146,7 @@ class ConsumerGroup(Struct):
         self.awaited.pop(member_id, None)
         return self.expected.pop(member_id, None) is not None
 
-    def _give_up(self, connection: Any) -> None:
+    def _discard_pending_ids(self, connection: Any) -> None:
         """Stop waiting for the ids issued to a client that has disconnected or requested another."""
         self.awaited = {
             member_id: issued_on for member_id, issued_on in self.awaited.items() if issued_on is not connection
@@ -154,7 +154,7 @@ class ConsumerGroup(Struct):
 
     def disconnected(self, connection: Any, now_ms: int) -> None:
         """Stop waiting for the members and ids of a closed connection."""
-        self._give_up(connection)
+        self._discard_pending_ids(connection)
         for member in self.members.values():
             if member.connection is not connection:
                 continue
@@ -163,7 +163,7 @@ class ConsumerGroup(Struct):
                 member.joining, member.gone, member.deadline_ms = None, True, now_ms + member.session_ms
             elif self.state is GroupState.COMPLETING and not member.synced:
                 member.deadline_ms = min(member.deadline_ms, now_ms + RETURN_MS)
-        self._gather(now_ms)
+        self._try_complete_join(now_ms)
 
     def _may_join(self, request: JoinGroup.Request) -> int:
         if not SESSION_MS_MIN <= request.session_timeout_ms <= SESSION_MS_MAX:
@@ -177,13 +177,13 @@ class ConsumerGroup(Struct):
         if others and not {protocol.name for protocol in request.protocols} & self._supported_by_all(others):
             return error_codes.INCONSISTENT_PROTOCOL
         if request.member:
-            error = self._known(request.member, request.instance)
+            error = self._validate_member(request.member, request.instance)
             return (
                 error_codes.NONE if error == error_codes.UNKNOWN_MEMBER and request.member in self.expected else error
             )
         return error_codes.GROUP_FULL if len(self.members) >= MEMBERS_MAX else error_codes.NONE
 
-    def _known(self, member_id: str, instance: str | None) -> int:
+    def _validate_member(self, member_id: str, instance: str | None) -> int:
         """Return an error code unless a member has this id and instance."""
         if instance is not None:
             if instance not in self.instances:
@@ -228,11 +228,11 @@ class ConsumerGroup(Struct):
 
     def _wait(self, member: GroupMember, ticket: Any) -> None:
         if member.joining is not None:  # a retry: the first request took too long
-            self._answers.append((member.joining, self._refusal(member, error_codes.REBALANCE_IN_PROGRESS)))
+            self._answers.append((member.joining, self._join_error(member, error_codes.REBALANCE_IN_PROGRESS)))
         member.joining = ticket
 
     @staticmethod
-    def _refusal(member: GroupMember, error: int) -> JoinGroup.Response:
+    def _join_error(member: GroupMember, error: int) -> JoinGroup.Response:
         return JoinGroup.Response(error=error, member=member.id)
 
     def _rejoin_static(self, request: JoinGroup.Request, caller: JoiningClient, ticket: Any, now_ms: int) -> None:
@@ -240,7 +240,7 @@ class ConsumerGroup(Struct):
         assert request.instance is not None
         old_id = self.instances[request.instance]
         member = self.members.pop(old_id)
-        self._dismiss(member, error_codes.FENCED_INSTANCE)
+        self._fail_pending(member, error_codes.FENCED_INSTANCE)
         member.id, member.client, member.host = caller.new_id, caller.client, caller.host
         member.connection, member.gone = caller.connection, False
         self.members[member.id] = member
@@ -250,7 +250,7 @@ class ConsumerGroup(Struct):
             self.leader = member.id
         self._update(member, request)
         member.deadline_ms = now_ms + member.session_ms
-        if self.state is not GroupState.STABLE or self._choose() != self.protocol:
+        if self.state is not GroupState.STABLE or self._select_protocol() != self.protocol:
             self._wait(member, ticket)
             self._rebalance(now_ms)
             return
@@ -261,10 +261,10 @@ class ConsumerGroup(Struct):
             response.leader = old_leader  # so that it does not recompute the unchanged assignment
         self._answers.append((ticket, response))
 
-    def _dismiss(self, member: GroupMember, error: int) -> None:
+    def _fail_pending(self, member: GroupMember, error: int) -> None:
         """Fail the pending requests of a removed or fenced member."""
         if member.joining is not None:
-            self._answers.append((member.joining, self._refusal(member, error)))
+            self._answers.append((member.joining, self._join_error(member, error)))
         if member.syncing is not None:
             self._answers.append((member.syncing, SyncGroup.Response(error=error)))
         member.joining = member.syncing = None
@@ -284,10 +284,10 @@ class ConsumerGroup(Struct):
             self._gather_from_ms = now_ms + self.settle_ms if self.state is GroupState.EMPTY else 0
         elif new and now_ms < self._gather_from_ms:
             self._gather_from_ms = min(now_ms + self.settle_ms, self._gather_until_ms)
-        self._happened(GroupEvent.CHANGED)
-        self._gather(now_ms)
+        self._transition(GroupEvent.CHANGED)
+        self._try_complete_join(now_ms)
 
-    def _gather(self, now_ms: int) -> None:
+    def _try_complete_join(self, now_ms: int) -> None:
         """Start the next generation once all members have joined or the rebalance has timed out."""
         if self.state is not GroupState.PREPARING or now_ms < self._gather_from_ms:
             return
@@ -301,7 +301,7 @@ class ConsumerGroup(Struct):
             if member.joining is None and member.instance is None:
                 self._drop(member, error_codes.UNKNOWN_MEMBER)
         if not self.members:
-            self._member_gone(now_ms)
+            self._become_empty(now_ms)
             return
         joined = [member for member in self.members.values() if member.joining is not None]
         if not joined:  # only absent static members: wait until one joins or their sessions expire
@@ -313,8 +313,8 @@ class ConsumerGroup(Struct):
 
     def _begin(self, joined: list[GroupMember], now_ms: int) -> None:
         self.generation += 1
-        self.protocol = self._choose()
-        self._happened(GroupEvent.GATHERED)
+        self.protocol = self._select_protocol()
+        self._transition(GroupEvent.GATHERED)
         self._gather_until_ms = now_ms + max(member.rebalance_ms for member in self.members.values())
         for member in self.members.values():
             member.synced = False
@@ -327,7 +327,7 @@ class ConsumerGroup(Struct):
         """The protocols that all these members support."""
         return set.intersection(*({name for name, _ in member.protocols} for member in members))
 
-    def _choose(self) -> str:
+    def _select_protocol(self) -> str:
         """Among the protocols that all members support, choose the one that most prefer."""
         common = self._supported_by_all(self.members.values())
         votes = dict.fromkeys((name for name, _ in next(iter(self.members.values())).protocols if name in common), 0)
@@ -370,7 +370,7 @@ class ConsumerGroup(Struct):
             self._assign({entry.member: entry.assignment for entry in request.assignments}, now_ms)
 
     def _may_sync(self, request: SyncGroup.Request) -> int:
-        error = self._known(request.member, request.instance)
+        error = self._validate_member(request.member, request.instance)
         if error:
             return error
         if request.generation != self.generation:
@@ -380,7 +380,7 @@ class ConsumerGroup(Struct):
         return error_codes.REBALANCE_IN_PROGRESS if self.state is GroupState.PREPARING else error_codes.NONE
 
     def _assign(self, assignments: dict[str, bytes], now_ms: int) -> None:
-        self._happened(GroupEvent.ASSIGNED)
+        self._transition(GroupEvent.ASSIGNED)
         self.changed = True
         for member in self.members.values():
             member.assignment = assignments.get(member.id, b"")
@@ -398,7 +398,7 @@ class ConsumerGroup(Struct):
 
     def heartbeat(self, member_id: str, instance: str | None, generation: int, now_ms: int) -> int:
         """Extend a member's session, and report whether it must rejoin."""
-        error = self._known(member_id, instance)
+        error = self._validate_member(member_id, instance)
         if error:
             return error
         if generation != self.generation:
@@ -411,7 +411,7 @@ class ConsumerGroup(Struct):
         """Validate the sender of an offset commit. Generation -1 denotes a non-member."""
         if generation < 0 and not member_id and instance is None:
             return error_codes.NONE if not self.members else error_codes.UNKNOWN_MEMBER
-        error = self._known(member_id, instance)
+        error = self._validate_member(member_id, instance)
         if error:
             return error
         if generation != self.generation:
@@ -429,30 +429,30 @@ class ConsumerGroup(Struct):
         else:
             member_id = leaving.member
         if not self._discard_expected(member_id):
-            error = self._known(member_id, leaving.instance)
+            error = self._validate_member(member_id, leaving.instance)
             if error:
                 return error
             self._remove(self.members[member_id], now_ms)
-        self._gather(now_ms)
+        self._try_complete_join(now_ms)
         return error_codes.NONE
 
     def _remove(self, member: GroupMember, now_ms: int) -> None:
         self._drop(member, error_codes.UNKNOWN_MEMBER)
         if not self.members:
-            self._member_gone(now_ms)
+            self._become_empty(now_ms)
         elif self.state is GroupState.PREPARING:
-            self._gather(now_ms)
+            self._try_complete_join(now_ms)
         else:
             self._rebalance(now_ms)
 
     def _drop(self, member: GroupMember, error: int) -> None:
-        self._dismiss(member, error)
+        self._fail_pending(member, error)
         del self.members[member.id]
         if member.instance is not None:
             self.instances.pop(member.instance, None)
 
-    def _member_gone(self, now_ms: int) -> None:
-        self._happened(GroupEvent.DESERTED)
+    def _become_empty(self, now_ms: int) -> None:
+        self._transition(GroupEvent.DESERTED)
         self.generation += 1
         self.leader, self.protocol, self.changed, self.empty_since_ms = "", None, True, now_ms
 
@@ -466,7 +466,7 @@ class ConsumerGroup(Struct):
         """Delete the group, unless it has members."""
         if self.members or self.expected:
             return error_codes.NON_EMPTY_GROUP
-        self._happened(GroupEvent.DELETED)
+        self._transition(GroupEvent.DELETED)
         return error_codes.NONE
 
     # --- time -------------------------------------------------------------------------------------------------------
@@ -482,7 +482,7 @@ class ConsumerGroup(Struct):
                 (not waits and member.deadline_ms <= now_ms) or (late and not member.synced)
             ):
                 self._remove(member, now_ms)
-        self._gather(now_ms)
+        self._try_complete_join(now_ms)
 
     def due_ms(self) -> int | None:
         """The time of the next `tick`, possibly in the past, or None if none is needed."""

@@ -50,8 +50,8 @@ NEXT: dict[GroupState, dict[GroupEvent, GroupState | None]] = {
 assert set(NEXT) == set(GroupState), "every state needs a row in the transition table"
 
 
-def next_state(state: GroupState, happened: GroupEvent) -> GroupState:
+def next_state(state: GroupState, event: GroupEvent) -> GroupState:
     """The state that follows an event."""
-    new = NEXT[state][happened]
-    assert new is not None, f"{happened.name} in the state {state.name}"
+    new = NEXT[state][event]
+    assert new is not None, f"{event.name} in the state {state.name}"
     return new

@@ -124,10 +124,10 @@ class Transaction(Struct):
         is_open = self.stage is TransactionState.ONGOING
         return self.may_add(producer_id, epoch) or (error_codes.INVALID_TXN_STATE if is_open else error_codes.NONE)
 
-    def has_committed(self, place: tuple[str, int], epoch: int, first_offset: int) -> bool:
+    def has_committed(self, partition: tuple[str, int], epoch: int, first_offset: int) -> bool:
         """Whether an open transaction in a partition that the current one does not include was committed."""
         is_last = self.stage is TransactionState.COMPLETE_COMMIT and epoch == self.epoch
-        return is_last or self.firsts.get(place) == first_offset
+        return is_last or self.firsts.get(partition) == first_offset
 
     def begin(self, now_ms: int) -> None:
         """Record activity, and begin the transaction unless it is ongoing."""

@@ -1,6 +1,6 @@
 """A client connection: parses requests, and sends responses in request order.
 
-All buffers are bounded. Reading stops, and received requests are held back, while OWED_BYTES_MAX of responses are
+All buffers are bounded. Reading stops, and received requests are held back, while UNSENT_BYTES_MAX of responses are
 unsent, REQUESTS_MAX requests are pending, or a Fetch is waiting for records. A Fetch is handled alone because its
 response may be large.
 
@@ -26,7 +26,7 @@ from headworks.streams.protocol.api import ApiVersions
 from headworks.streams.protocol.frames import FrameBuffer, read_request_header
 from headworks.streams.protocol.registry import ACCEPTED, APIS
 
-OWED_BYTES_MAX = 1024 * 1024
+UNSENT_BYTES_MAX = 1024 * 1024
 REQUESTS_MAX = 1000
 CLIENT_ID_CHARS_MAX = 64  # in reports
 JOINED_BYTES_MAX = 64 * 1024  # smaller responses are concatenated before sending
@@ -127,12 +127,12 @@ class SocketConnection:
             raise error
         if isinstance(error, Error):
             if self.login is not None or not self.secure:  # or unauthenticated clients could fill the disk
-                self._complain(str(error))
+                self._log_close(str(error))
         elif not isinstance(error, OSError):
-            self._complain("".join(traceback.format_exception(error)))
+            self._log_close("".join(traceback.format_exception(error)))
         self.close()
 
-    def _complain(self, reason: str) -> None:
+    def _log_close(self, reason: str) -> None:
         print(f"connection from {self.host} closed: {reason}", file=sys.stderr, flush=True)
 
     def _receive(self) -> None:
@@ -152,7 +152,7 @@ class SocketConnection:
     @property
     def _full(self) -> bool:
         is_waiting = self._alone is not None or self._pauses > 0
-        return is_waiting or self._owed >= OWED_BYTES_MAX or len(self._pending) >= REQUESTS_MAX
+        return is_waiting or self._owed >= UNSENT_BYTES_MAX or len(self._pending) >= REQUESTS_MAX
 
     def _handle(self, frame: memoryview) -> None:
         if self.closed:

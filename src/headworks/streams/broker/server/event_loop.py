@@ -50,11 +50,11 @@ class EventLoop:
         self._tickets = itertools.count()
         self._soon: list[Call] = []
         self._last: deque[Call] = deque()
-        self._called: deque[Call] = deque()  # by other threads
-        self._bell = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._threadsafe_calls: deque[Call] = deque()  # by other threads
+        self._wakeup_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self.on_wake: list[Call] = []
         self.stopping = False
-        self.watch(self._bell, READ, self._on_wakeup)
+        self.watch(self._wakeup_fd, READ, self._on_wakeup)
 
     @staticmethod
     def now_ms() -> int:
@@ -90,11 +90,11 @@ class EventLoop:
         self._last.append(call)
 
     def wake(self) -> None:
-        os.eventfd_write(self._bell, 1)
+        os.eventfd_write(self._wakeup_fd, 1)
 
     def call(self, call: Call) -> None:
         """Schedule a callback in the loop's thread. Thread-safe."""
-        self._called.append(call)
+        self._threadsafe_calls.append(call)
         self.wake()
 
     def stop(self) -> None:
@@ -103,9 +103,9 @@ class EventLoop:
         self.wake()
 
     def _on_wakeup(self, _events: int) -> None:
-        os.eventfd_read(self._bell)
-        while self._called:
-            self._called.popleft()()
+        os.eventfd_read(self._wakeup_fd)
+        while self._threadsafe_calls:
+            self._threadsafe_calls.popleft()()
         for call in self.on_wake:
             call()
 
@@ -116,7 +116,7 @@ class EventLoop:
 
     def turn(self) -> None:
         """Poll for events, blocking only if no callback is queued, and run all that are due."""
-        for fd, events in self._epoll.poll(self._patience_s(), EVENTS_MAX):
+        for fd, events in self._epoll.poll(self._poll_timeout_s(), EVENTS_MAX):
             call = self._calls.get(fd)  # an earlier call may have closed it
             if call:
                 call(events)
@@ -133,7 +133,7 @@ class EventLoop:
         self.soon(lambda: None)
         self.turn()
 
-    def _patience_s(self) -> float | None:
+    def _poll_timeout_s(self) -> float | None:
         if self._soon or self._last:
             return 0
         while self._timers and self._timers[0][2].call is None:
@@ -149,4 +149,4 @@ class EventLoop:
 
     def close(self) -> None:
         self._epoll.close()
-        os.close(self._bell)
+        os.close(self._wakeup_fd)

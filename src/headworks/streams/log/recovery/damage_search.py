@@ -22,7 +22,7 @@ from headworks.streams.log.recovery.inventory import STATE_NAME, lost_segments
 from headworks.streams.log.segment import base_offsets, path_of
 from headworks.streams.log.topic_metadata import Topic, folder_removed, folders_of, load, path_of_topic
 
-PATIENCE_S = 5.0  # time budget for locating corruption for an error message
+TIME_BUDGET_S = 5.0  # time budget for locating corruption for an error message
 
 
 class CheckedTopics(NamedTuple):
@@ -40,19 +40,19 @@ class _Segment(NamedTuple):
     base: int
 
 
-def check_topics(home: Path, enough: Callable[[], bool]) -> CheckedTopics:
-    """Verify a home's topics until `enough()`. Return one error per corrupt or missing segment."""
+def check_topics(home: Path, should_stop: Callable[[], bool]) -> CheckedTopics:
+    """Verify a home's topics until `should_stop()`. Return one error per corrupt or missing segment."""
     entries = sorted((home / Layout.TOPICS).glob("*-*"))
     directories = [directory for directory in entries if directory.name.rpartition("-")[2].isdigit()]
     segments = [segment for directory in directories for segment in _segments(directory)]
     topics, undescribed = load(home / Layout.TOPIC_SETTINGS)
     damaged, read = [*undescribed.values()], 0
     damaged += [error for topic in topics.values() for error in _removed(home, topic).values()]
-    damaged += [error for directory in directories for error in _gone(directory)]
+    damaged += [error for directory in directories for error in _missing_segment_errors(directory)]
     for segment in sorted(segments, reverse=True):
-        if enough():
+        if should_stop():
             break
-        size, error = _check_segment(home, segment, enough)
+        size, error = _check_segment(home, segment, should_stop)
         read += (
             size if error is None else segment.size
         )  # the rest of a corrupt segment is never read, so it counts as checked
@@ -67,7 +67,7 @@ def damage_of(home: Path, topic: str) -> dict[int, list[Corrupt]]:
         number: [error] for number, error in _removed(home, load(home / Layout.TOPIC_SETTINGS)[0][topic]).items()
     }
     for directory in folders_of(home / Layout.TOPICS, topic):
-        errors = _gone(directory)
+        errors = _missing_segment_errors(directory)
         for segment in _segments(directory):
             _, error = _check_segment(home, segment, lambda: False)
             errors += [error] if error is not None else []
@@ -77,9 +77,9 @@ def damage_of(home: Path, topic: str) -> dict[int, list[Corrupt]]:
 
 def find_damage(home: Path, topic: str, partition: int, offset: int | None = None) -> Corrupt | None:
     """Return the corruption that covers `offset`, or else any in the partition. None if none is found in time."""
-    until = time.monotonic() + PATIENCE_S
+    until = time.monotonic() + TIME_BUDGET_S
     directory = home / Layout.TOPICS / f"{topic}-{partition}"
-    errors = _gone(directory)
+    errors = _missing_segment_errors(directory)
     for segment in reversed(_segments(directory)):
         _, error = _check_segment(home, segment, lambda: time.monotonic() > until)
         errors += [error] if error is not None else []
@@ -96,32 +96,34 @@ def _removed(home: Path, topic: Topic) -> dict[int, Corrupt]:
     return {} if is_deleted else missing
 
 
-def _gone(folder: Path) -> list[Corrupt]:
-    return [lost.error(folder) for lost in lost_segments(folder).values() if lost.found < 0]
+def _missing_segment_errors(directory: Path) -> list[Corrupt]:
+    return [lost.error(directory) for lost in lost_segments(directory).values() if lost.found < 0]
 
 
-def _segments(folder: Path) -> list[_Segment]:
+def _segments(directory: Path) -> list[_Segment]:
     segments = []
-    for base in base_offsets(folder):
+    for base in base_offsets(directory):
         try:
-            stat = path_of(folder, base).stat()
+            stat = path_of(directory, base).stat()
         except FileNotFoundError:  # raced with retention
             continue
-        segments.append(_Segment(stat.st_mtime_ns, stat.st_size, folder, base))
+        segments.append(_Segment(stat.st_mtime_ns, stat.st_size, directory, base))
     return segments
 
 
-def _check_segment(home: Path, segment: _Segment, enough: Callable[[], bool]) -> tuple[int, Corrupt | None]:
+def _check_segment(home: Path, segment: _Segment, should_stop: Callable[[], bool]) -> tuple[int, Corrupt | None]:
     with Reader(segment.folder) as reader:
-        return reader.check_segment(segment.base, gaps=_may_have_gaps(home, segment.folder), enough=enough)
+        return reader.check_segment(segment.base, gaps=_may_have_gaps(home, segment.folder), enough=should_stop)
 
 
-def _may_have_gaps(home: Path, folder: Path) -> bool:
+def _may_have_gaps(home: Path, directory: Path) -> bool:
     """Whether compaction may have left gaps in the offsets, under current or former settings."""
     try:
-        metadata = json.loads(path_of_topic(home / Layout.TOPIC_SETTINGS, folder.name.rpartition("-")[0]).read_text())
+        metadata = json.loads(
+            path_of_topic(home / Layout.TOPIC_SETTINGS, directory.name.rpartition("-")[0]).read_text()
+        )
         if "compact" in str(metadata["configs"].get("cleanup.policy")):
             return True
-        return int(json.loads((folder / STATE_NAME).read_text())["cleaned_to"]) > 0
+        return int(json.loads((directory / STATE_NAME).read_text())["cleaned_to"]) > 0
     except (OSError, ValueError, KeyError, TypeError, AttributeError):
         return True  # unknown

@@ -42,11 +42,11 @@ class LostSegment(NamedTuple):
     end_offset: int
     found: int
 
-    def error(self, folder: Path) -> Corrupt:
+    def error(self, directory: Path) -> Corrupt:
         """Build the user-facing error."""
-        file = path_of(folder, self.base)
+        file = path_of(directory, self.base)
         offsets = (
-            f"{offsets_text(range(self.base, self.end_offset))} of {folder.name}"
+            f"{offsets_text(range(self.base, self.end_offset))} of {directory.name}"
             if self.end_offset > self.base
             else "the segment's records"
         )
@@ -68,11 +68,11 @@ class LostSegment(NamedTuple):
 class Inventory:
     """The contents of a partition's `state.json`, `recovery-point` and `log-start`."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.point = _point(folder)
-        self.state = _state(folder)
-        self.log_start = _start(folder)  # read last, so that it covers any concurrent deletion
+    def __init__(self, directory: Path) -> None:
+        self.folder = directory
+        self.point = _point(directory)
+        self.state = _state(directory)
+        self.log_start = _start(directory)  # read last, so that it covers any concurrent deletion
 
     @property
     def end_offset(self) -> int:
@@ -114,44 +114,47 @@ class Inventory:
         return {base for base in base_offsets(self.folder) if base < self.state["offset"] and base not in known}
 
 
-def current_segments(folder: Path) -> list[int]:
-    """The base offsets of the segments in `folder`, in order.
+def current_segments(directory: Path) -> list[int]:
+    """The base offsets of the segments in `directory`, in order.
 
     Excludes old segments whose merged replacement is installed, as during a compaction or after a crash in one.
     """
     try:
-        groups = json.loads((folder / PLAN_NAME).read_text())
+        groups = json.loads((directory / PLAN_NAME).read_text())
     except (FileNotFoundError, ValueError):  # without a plan nothing is replaced
         groups = []
     replaced = {
-        int(base) for first, *others in groups if not path_of(folder, first, LOG + MERGED).exists() for base in others
+        int(base)
+        for first, *others in groups
+        if not path_of(directory, first, LOG + MERGED).exists()
+        for base in others
     }
-    return [base for base in base_offsets(folder) if base not in replaced]
+    return [base for base in base_offsets(directory) if base not in replaced]
 
 
-def lost_segments(folder: Path) -> dict[int, LostSegment]:
+def lost_segments(directory: Path) -> dict[int, LostSegment]:
     """The missing or truncated segments. Checks twice, because a running broker may be replacing files."""
-    first = Inventory(folder).lost()
-    return {base: lost for base, lost in Inventory(folder).lost().items() if base in first} if first else {}
+    first = Inventory(directory).lost()
+    return {base: lost for base, lost in Inventory(directory).lost().items() if base in first} if first else {}
 
 
-def _point(folder: Path) -> RecoveryPoint | None:
+def _point(directory: Path) -> RecoveryPoint | None:
     try:
-        return decode_point((folder / POINT_NAME).read_bytes())
+        return decode_point((directory / POINT_NAME).read_bytes())
     except FileNotFoundError:
         return None
 
 
-def _start(folder: Path) -> int:
+def _start(directory: Path) -> int:
     try:
-        return int((folder / START_NAME).read_text())
+        return int((directory / START_NAME).read_text())
     except (FileNotFoundError, ValueError):
         return 0
 
 
-def _state(folder: Path) -> dict[str, Any] | None:
+def _state(directory: Path) -> dict[str, Any] | None:
     try:
-        data = json.loads((folder / STATE_NAME).read_text())
+        data = json.loads((directory / STATE_NAME).read_text())
         return data if data["schema"] == SCHEMA and data["offset"] >= 0 and data["sizes"] is not None else None
     except (ValueError, KeyError, TypeError):
         return None

@@ -28,8 +28,8 @@ def damaged_segments(segments: LogSegments, inventory: Inventory) -> dict[int, C
             {*known, *segments.lost, *(position.base for position in segments.bad)} & set(segments.bases)
         ):
             lost = segments.lost.get(base)
-            gone = lost is not None and lost.found < 0
-            error = lost.error(segments.folder) if lost and gone else reader.check_segment(base, gaps=True)[1]
+            is_missing = lost is not None and lost.found < 0
+            error = lost.error(segments.folder) if lost and is_missing else reader.check_segment(base, gaps=True)[1]
             if error is not None:
                 errors[base] = error
                 segments.bad.add(LogPosition(base, error.detail["position"]))

@@ -98,12 +98,12 @@ def _end_of(damaged: bytes, offset: int) -> int:
     return header.last_offset + 1 if header is not None and is_plausible and header.records > 0 else offset + 1
 
 
-def valid_size(folder: Path, base: int, trusted_bytes: int) -> int:
+def valid_size(directory: Path, base: int, trusted_bytes: int) -> int:
     """The size up to which the newest segment must not be truncated.
 
     A torn write can only be last in a file, so invalid bytes that precede valid batches are corruption instead.
     """
-    path = path_of(folder, base)
+    path = path_of(directory, base)
     if not path.exists() or path.stat().st_size <= trusted_bytes:
         return trusted_bytes
     seen_damage, end = False, trusted_bytes
@@ -116,20 +116,20 @@ def valid_size(folder: Path, base: int, trusted_bytes: int) -> int:
     return end
 
 
-def quarantine_damage(folder: Path, end_offset: int) -> None:
+def quarantine_damage(directory: Path, end_offset: int) -> None:
     """Replace the corrupt ranges of the newest segment or, on request, of all segments.
 
     The caller is the journal's writer. All offsets below `end_offset` were written; it is -1 if unknown.
     """
-    request, bases = folder / REQUEST_NAME, base_offsets(folder)
+    request, bases = directory / REQUEST_NAME, base_offsets(directory)
     for base, end in zip(bases, [*bases[1:], end_offset], strict=True):
         if base == bases[-1] or request.exists():
-            _heal(folder, base, end)
+            _repair_segment(directory, base, end)
     request.unlink(missing_ok=True)
 
 
-def _heal(folder: Path, base: int, end_offset: int) -> None:
-    path = path_of(folder, base)
+def _repair_segment(directory: Path, base: int, end_offset: int) -> None:
+    path = path_of(directory, base)
     with path.open("rb", buffering=0) as old:
         read = reading(old.fileno())
         if not any(isinstance(piece, DamagedRange) for piece in scan_journal(read, base, end_offset)):
@@ -137,20 +137,20 @@ def _heal(folder: Path, base: int, end_offset: int) -> None:
         with replacing(path, durable=True, mode=0o640) as new:
             for piece in scan_journal(read, base, end_offset):
                 if isinstance(piece, DamagedRange):
-                    _keep(folder, piece, old.fileno())
+                    _save_damaged_bytes(directory, piece, old.fileno())
                 if isinstance(piece, ScannedBatch) or piece.offsets:
                     new.write(piece.data if isinstance(piece, ScannedBatch) else piece.batch().data)
             new.flush()
             for suffix in (INDEX, TIMES):  # first, or a reader would apply the old index to the new file
-                path_of(folder, base, suffix).unlink(missing_ok=True)
+                path_of(directory, base, suffix).unlink(missing_ok=True)
 
 
-def _keep(folder: Path, hole: DamagedRange, fd: int) -> None:
+def _save_damaged_bytes(directory: Path, hole: DamagedRange, fd: int) -> None:
     end = os.fstat(fd).st_size if hole.end == TO_THE_END else hole.end
-    if sum(saved.file.stat().st_size for saved in quarantined_files(folder)) > KEPT_BYTES_MAX:
+    if sum(saved.file.stat().st_size for saved in quarantined_files(directory)) > KEPT_BYTES_MAX:
         end = hole.position  # the name still records what is lost
     position = hole.position
-    with os.fdopen(_create(folder / f"{hole.offsets.start:020d}+{len(hole.offsets)}{SUFFIX}"), "wb") as out:
+    with os.fdopen(_create(directory / f"{hole.offsets.start:020d}+{len(hole.offsets)}{SUFFIX}"), "wb") as out:
         while position < end and (data := os.pread(fd, min(CHUNK_BYTES, end - position), position)):
             out.write(data)
             position += len(data)
@@ -162,11 +162,11 @@ def _create(path: Path) -> int:
     return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
 
 
-def quarantined_files(folder: Path) -> list[QuarantinedFile]:
+def quarantined_files(directory: Path) -> list[QuarantinedFile]:
     """The quarantine files in a journal's directory, oldest records first."""
     try:
-        names = sorted(name for name in os.listdir(folder) if name.endswith(SUFFIX))
+        names = sorted(name for name in os.listdir(directory) if name.endswith(SUFFIX))
     except OSError:
         return []
     counts = [(name, name.removesuffix(SUFFIX).partition("+")[2]) for name in names]
-    return [QuarantinedFile(folder / name, int(count)) for name, count in counts if count.isdigit()]
+    return [QuarantinedFile(directory / name, int(count)) for name, count in counts if count.isdigit()]

@@ -131,18 +131,18 @@ def _restore_all(home: Path, content: RedoContent) -> None:
             _restore(home / Layout.TOPICS / name, extents)
 
 
-def _restore(folder: Path, extents: Sequence[Extent]) -> None:
+def _restore(directory: Path, extents: Sequence[Extent]) -> None:
     """Only the newest segment can be incomplete, since a roll syncs its predecessor.
 
     The recovery point then covers all extents. So if a damaged frame has left a gap, the partition reports the missing
     offsets as corrupt and does not assign them again.
     """
-    last, point = extents[-1], Inventory(folder).point
+    last, point = extents[-1], Inventory(directory).point
     base, synced = last.base_offset, (point.base_offset, point.synced) if point else (-1, 0)
     missing = [extent for extent in extents if extent.base_offset == base and (base, extent.end_position) > synced]
     if not missing:
         return
-    with path_of(folder, base).open("r+b") as segment:
+    with path_of(directory, base).open("r+b") as segment:
         if any(_conflicts(segment.fileno(), extent) for extent in missing):
             return
         for extent in missing:  # also those that look complete: after a failed sync, only the page cache has them
@@ -151,7 +151,7 @@ def _restore(folder: Path, extents: Sequence[Extent]) -> None:
         segment.flush()
         os.fdatasync(segment.fileno())
     restored = RecoveryPoint(base, last.end_position, last.end_position, boot_id(), last.end_offset)
-    with (folder / POINT_NAME).open("r+b") as file:
+    with (directory / POINT_NAME).open("r+b") as file:
         file.write(restored.encode())
 
 
