@@ -64,26 +64,26 @@ def judge(
                 raised.append(Alert(problem, now.wall - (now.steady - since), now.wall, now.wall))
         elif not alert.is_acknowledged(problem) and _remind_in_s(alert, settings, now) <= 0:
             repeated.append(problem)
-    for about, reason in findings.well.items():
-        if now.steady - memory.well.setdefault(about, now.steady) >= settings.after_s:
-            memory.wrong.pop(about, None)
-            del memory.well[about]
-            if about in alerts:
-                solved[about] = reason
+    for subject, reason in findings.well.items():
+        if now.steady - memory.well.setdefault(subject, now.steady) >= settings.after_s:
+            memory.wrong.pop(subject, None)
+            del memory.well[subject]
+            if subject in alerts:
+                solved[subject] = reason
     return AlertsSeen(tuple(raised), tuple(repeated), solved) if raised or repeated or solved else None
 
 
 def next_look_s(alerts: Mapping[str, Alert], memory: Memory, settings: AlertSettings, now: Now) -> float | None:
     """Seconds until `judge` may return a new result for unchanged findings, or None. Past deadlines are ignored."""
     due = [at + settings.after_s - now.steady for at in memory.well.values()]
-    pending = ((about, at) for about, at in memory.wrong.items() if about not in alerts)
-    due += [at + _wait_s(about, memory, settings) - now.steady for about, at in pending]
+    pending = ((subject, at) for subject, at in memory.wrong.items() if subject not in alerts)
+    due += [at + _wait_s(subject, memory, settings) - now.steady for subject, at in pending]
     due += [_remind_in_s(alert, settings, now) for alert in alerts.values() if not alert.taken_by]
     return min((wait_s for wait_s in due if 0 < wait_s < inf), default=None)
 
 
-def _wait_s(about: str, memory: Memory, settings: AlertSettings) -> float:
-    return settings.failed_after_s if about in memory.final else settings.after_s
+def _wait_s(subject: str, memory: Memory, settings: AlertSettings) -> float:
+    return settings.failed_after_s if subject in memory.final else settings.after_s
 
 
 def _remind_in_s(alert: Alert, settings: AlertSettings, now: Now) -> float:
@@ -97,20 +97,22 @@ def _remind_in_s(alert: Alert, settings: AlertSettings, now: Now) -> float:
 def seen(draft: Draft, event: AlertsSeen, now: Now) -> None:
     """Store the alert changes and record their events, which trigger notification tasks."""
     for alert in event.raised:
-        if (about := alert.problem.about) not in draft.alerts:
-            _put(draft, about, alert)
-            record_event(draft, "AlertRaised", about, now, raised_text(alert.problem), **event_data(alert))
+        if (subject := alert.problem.about) not in draft.alerts:
+            _put_alert(draft, subject, alert)
+            record_event(draft, "AlertRaised", subject, now, raised_text(alert.problem), **event_data(alert))
     for problem in event.repeated:
         if (stored := draft.alerts.get(problem.about)) is not None and not stored.is_acknowledged(problem):
             stored = stored.repeated(problem, event.at or now.wall)
-            _put(draft, problem.about, stored)
+            _put_alert(draft, problem.about, stored)
             record_event(
                 draft, "AlertRepeated", problem.about, now, reminder_text(stored, now.wall), **event_data(stored)
             )
-    for about, reason in event.solved.items():
-        if (stored := draft.alerts.get(about)) is not None:
-            _put(draft, about, None)
-            record_event(draft, "AlertSolved", about, now, solved_text(stored, reason, now.wall), **event_data(stored))
+    for subject, reason in event.solved.items():
+        if (stored := draft.alerts.get(subject)) is not None:
+            _put_alert(draft, subject, None)
+            record_event(
+                draft, "AlertSolved", subject, now, resolved_text(stored, reason, now.wall), **event_data(stored)
+            )
 
 
 def taken(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
@@ -124,16 +126,16 @@ def taken(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
     else:
         updated = msgspec.structs.replace(alert, taken_by=event.by, taken_at=now.wall, note=event.note)
         text = f"acknowledged by {event.by}"
-    _put(draft, event.about, updated)
+    _put_alert(draft, event.about, updated)
     text = f"{text}: {event.note}" if event.note else text
     record_event(draft, "AlertTaken", event.about, now, text, **event_data(updated))
 
 
-def _put(draft: Draft, about: str, alert: Alert | None) -> None:
+def _put_alert(draft: Draft, subject: str, alert: Alert | None) -> None:
     if alert is None:
-        del draft.alerts[about]
+        del draft.alerts[subject]
     else:
-        draft.alerts[about] = alert
+        draft.alerts[subject] = alert
     draft.writes.add(ALERTS_KEY)
 
 
@@ -148,7 +150,7 @@ def reminder_text(alert: Alert, now: float) -> str:
     return f"unresolved for {span(max(0.0, now - alert.since_at))}: {raised_text(alert.problem)}"
 
 
-def solved_text(alert: Alert, reason: str, now: float) -> str:
+def resolved_text(alert: Alert, reason: str, now: float) -> str:
     """The text of the event `AlertSolved`."""
     return f"{reason} (alert lasted {span(max(0.0, now - alert.since_at))})"
 

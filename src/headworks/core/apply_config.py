@@ -12,7 +12,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from headworks.core.config_history import note_applied
+from headworks.core.config_history import record_applied
 from headworks.core.draft import (
     Draft,
     drop_starts,
@@ -25,10 +25,10 @@ from headworks.core.draft import (
 )
 from headworks.core.releases.deployed_apps import from_files, with_deployed
 from headworks.core.scheduling import data_triggers, pools
-from headworks.core.scheduling.fire_times import Repeating, is_resting
+from headworks.core.scheduling.fire_times import Repeating, is_relative_to_last_run
 from headworks.core.scheduling.fire_triggers import skipped
 from headworks.core.supervision import dependencies, renamed_units, rollout
-from headworks.core.supervision.operator_requests import deadline_name, forget_old, stop
+from headworks.core.supervision.operator_requests import deadline_name, prune_closed, stop
 from headworks.core.supervision.start_blockers import effect_of_pause
 from headworks.model.events import ConfigApplied
 from headworks.model.keys import PLATFORM_KEY, retired_key, spec_key, trigger_state_key
@@ -45,21 +45,21 @@ def config_applied(draft: Draft, event: ConfigApplied, now: Now) -> None:
     """Apply the configuration from platform.yaml, leaving deployed apps unchanged."""
     old = from_files(draft)
     before = old.units if old is not None else {}
-    changed = _changed(before, event.spec.units)
-    text = _difference(before, event.spec.units, len(changed))
+    changed = _changed_units(before, event.spec.units)
+    text = _diff_summary(before, event.spec.units, len(changed))
     if old is not None and (settings := _changed_settings(old, event.spec)):
         units = text.replace(": none changed", " unchanged")
         text = f"{', '.join(settings)} changed; {units}"
     if event.rolls_back:
         text = f"rolled back platform.yaml to {event.spec.digest[:8]}; {text}"
     use_spec(draft, with_deployed(draft, event.spec), now)
-    note_applied(draft, old, event, now)
+    record_applied(draft, old, event, now)
     record_event(draft, "ConfigApplied", "platform", now, f"{text}, by {event.by}", digest=event.spec.digest)
     if event.request is not None and event.request.id not in draft.requests:
         args = {**event.request.args, "changed": changed[:CHANGED_MAX]}  # for units that fail afterwards
         request = msgspec.structs.replace(event.request, status="done", result=text, ended_at=now.wall, args=args)
         put_request(draft, request)
-        forget_old(draft)
+        prune_closed(draft)
 
 
 def use_spec(draft: Draft, spec: PlatformSpec, now: Now) -> None:
@@ -133,10 +133,10 @@ def _record_claims(draft: Draft, old: Units, new: Units) -> None:
     draft.claim_holders = renamed_units.claim_holders(draft)
 
 
-def _difference(old: Units, new: Units, changed: int) -> str:
+def _diff_summary(old: Units, new: Units, changed: int) -> str:
     """Summarize the numbers of added, changed and removed units."""
     counts = {"new": len(new.keys() - old), "changed": changed, "removed": len(old.keys() - new)}
-    parts = [f"{count} {word}" for word, count in counts.items() if count]
+    parts = [f"{count} {label}" for label, count in counts.items() if count]
     return f"{len(new)} unit{'' if len(new) == 1 else 's'}: {', '.join(parts) or 'none changed'}"
 
 
@@ -152,7 +152,7 @@ def _changed_settings(old: PlatformSpec, new: PlatformSpec) -> list[str]:
     return [field.removesuffix("_bytes") for field in fields if value(old, field) != value(new, field)]
 
 
-def _changed(old: Units, new: Units) -> list[str]:
+def _changed_units(old: Units, new: Units) -> list[str]:
     """The units whose definitions differ, ignoring their position in the file."""
     both = sorted(old.keys() & new)
     return [name for name in both if msgspec.structs.replace(old[name], origin=new[name].origin) != new[name]]
@@ -174,7 +174,12 @@ def _skip_removed_schedules(
     """Record the overdue times of removed schedules as skipped, because those schedules are not checked again."""
     for number, trigger in enumerate(old.triggers):
         cursor = trigger_state.cursors.get(str(number))
-        if cursor is not None and isinstance(trigger, Repeating) and trigger not in new and not is_resting(trigger):
+        if (
+            cursor is not None
+            and isinstance(trigger, Repeating)
+            and trigger not in new
+            and not is_relative_to_last_run(trigger)
+        ):
             for covered in skipped(old, number, cursor, now.wall, "the schedule changed"):
                 record_firings(draft, covered, now)
 

@@ -55,14 +55,15 @@ def _start_run(draft: Draft, decision: a.StartRun, now: Now) -> None:
     spec = draft.unit(instance.unit)
     assert spec is not None and instance.run is None
     for name in spec.follows:  # this run starts after their latest runs
-        restart_propagation.look_again(draft, name, now)
+        restart_propagation.restart_followers(draft, name, now)
     proxy = (draft.spec_of(instance) or spec).proxy
     number, digest = instance.number + 1, draft.next_digest(instance)
     run = Run(
         f"{instance.name}#{number}", number, start.cause, digest, draft.platform_start,
         now.steady, nominal_at=start.nominal_at, request=start.request, attempt=start.attempt,
         trigger_input=start.trigger_input, one_off=start.one_off, again=start.again, arguments=start.arguments,
-        after=start.after, version=_release(draft, instance), pool=spec.pool, route=RunRoute(proxy) if proxy else None,
+        after=start.after, version=_next_run_release(draft, instance), pool=spec.pool,
+        route=RunRoute(proxy) if proxy else None,
     )  # fmt: skip
     if decision.uses_budget:
         _use_budget(draft, now)
@@ -77,8 +78,8 @@ def _start_run(draft: Draft, decision: a.StartRun, now: Now) -> None:
         changes["restarts"] = instance.restarts + 1
     change_status(draft, instance, "start", start.cause, now, **changes)
     if instance.last is not None and instance.last.platform_start == draft.platform_start:
-        _restart_followers(draft, instance, now, by_itself=start.cause.startswith(AUTOMATIC_RESTART))
-    restart_propagation.look_again(draft, instance.unit, now)
+        _restart_followers(draft, instance, now, is_automatic=start.cause.startswith(AUTOMATIC_RESTART))
+    restart_propagation.restart_followers(draft, instance.unit, now)
 
 
 def _skip_run(draft: Draft, decision: a.SkipRun, now: Now) -> None:
@@ -98,17 +99,17 @@ def _skip_run(draft: Draft, decision: a.SkipRun, now: Now) -> None:
     notify_followers(draft, instance, run.id, {"started", "ready", "completed", "succeeded"}, now)
 
 
-def _release(draft: Draft, instance: Instance) -> str:
+def _next_run_release(draft: Draft, instance: Instance) -> str:
     """The release whose directory the next run uses, and which must be kept while that run is alive."""
     spec = draft.spec_of(instance)
     return spec.version if spec is not None and spec.content else ""
 
 
-def _restart_followers(draft: Draft, instance: Instance, now: Now, *, by_itself: bool) -> None:
+def _restart_followers(draft: Draft, instance: Instance, now: Now, *, is_automatic: bool) -> None:
     """Restart the services that follow a unit with a new run.
 
-    `by_itself` marks an automatic restart, which only stops the followers that end with the unit, and only if no other
-    instance kept running.
+    `is_automatic` marks an automatic restart, which only stops the followers that end with the unit, and only if no
+    other instance kept running.
     """
     if not (followers := draft.index.restarted_with.get(instance.unit)):
         return  # avoid scanning the other instances: thousands may be starting
@@ -124,7 +125,7 @@ def _restart_followers(draft: Draft, instance: Instance, now: Now, *, by_itself:
             for follower in instances_of(draft, name)
             if follower.up and not follower.held and is_running(follower)
         ]:
-            if not by_itself:
+            if not is_automatic:
                 start = Start(cause, now.steady, replace="stop", when_settled=True)
                 put_instance(draft, other, starts=other.starts or (start,))
             elif spec is not None and spec.follows[instance.unit] == "end" and not has_survivor:
@@ -227,7 +228,7 @@ def _drop_start(draft: Draft, decision: a.DropStart, now: Now) -> None:
         cause = decision.reason.removeprefix("not restarted because ")  # the failed standby is about to be removed
         put_request(draft, msgspec.structs.replace(request, args={**request.args, restart_order.CANCELLED: cause}))
     instance = put_instance(draft, instance, starts=without(instance.starts, start))
-    if not instance.starts and instance.status in operator_requests.WAITS:
+    if not instance.starts and instance.status in operator_requests.WAITING_STATUSES:
         change_status(draft, instance, "rest", decision.reason, now, again_at=None)
     record_event(
         draft,
@@ -278,7 +279,7 @@ def _drop_premature_starts(draft: Draft, decision: a.DropPrematureStarts, now: N
     cause = "the clock was set back to before the scheduled time"
     for name, starts in decision.starts.items():
         instance = drop_starts(draft, draft.instances[name], starts, cause, now)
-        if instance.run is None and not instance.starts and instance.status in operator_requests.WAITS:
+        if instance.run is None and not instance.starts and instance.status in operator_requests.WAITING_STATUSES:
             change_status(draft, instance, "rest", cause, now, again_at=None)
     times = [start.nominal_at or 0.0 for starts in decision.starts.values() for start in starts]
     trigger_state = draft.trigger_states[decision.unit]
@@ -291,7 +292,7 @@ def _drop_premature_starts(draft: Draft, decision: a.DropPrematureStarts, now: N
     put_trigger_state(draft, msgspec.structs.replace(trigger_state, cursors=cursors, histories=histories))
 
 
-def _judge_finish(draft: Draft, decision: a.JudgeFinish, now: Now) -> None:
+def _record_finish_verdict(draft: Draft, decision: a.JudgeFinish, now: Now) -> None:
     name, trigger_state, spec = decision.unit, draft.trigger_states[decision.unit], draft.unit(decision.unit)
     if decision.at is None or spec is None or spec.finish_by is None:
         reset = {"judged_until": None, "late": "", "late_since": 0.0}
@@ -308,14 +309,16 @@ def _judge_finish(draft: Draft, decision: a.JudgeFinish, now: Now) -> None:
     put_trigger_state(draft, msgspec.structs.replace(trigger_state, **changes))
     if decision.late and spec.finish_by.stop:
         for instance in list(instances_of(draft, name)):
-            _end_late(draft, instance, f"not finished by {finish_by.clock_text(spec.finish_by, decision.at)}", now)
+            _enforce_finish_by(
+                draft, instance, f"not finished by {finish_by.clock_text(spec.finish_by, decision.at)}", now
+            )
 
 
-def _end_late(draft: Draft, instance: Instance, cause: str, now: Now) -> None:
+def _enforce_finish_by(draft: Draft, instance: Instance, cause: str, now: Now) -> None:
     """Enforce `finish_by`: stop the run, and drop the starts that no user requested."""
     dropped = tuple(start for start in instance.starts if start.request is None)
     instance = drop_starts(draft, instance, dropped, cause, now)
-    if instance.run is None and not instance.starts and instance.status in operator_requests.WAITS:
+    if instance.run is None and not instance.starts and instance.status in operator_requests.WAITING_STATUSES:
         change_status(draft, instance, "rest", cause, now, again_at=None)
     elif instance.run is not None and instance.run.stop_at is None:
         instance = put_instance(draft, instance, run=msgspec.structs.replace(instance.run, is_last_try=True))
@@ -340,10 +343,10 @@ def _reset_trigger(draft: Draft, decision: a.ResetTrigger, now: Now) -> None:
     trigger_state = draft.trigger_states[decision.unit]
     prefix = f"{decision.trigger}:"
     seen = {key: run for key, run in trigger_state.seen.items() if not key.startswith(prefix)}
-    spec, heard = draft.unit(decision.unit), trigger_state.heard
+    spec, handled_runs = draft.unit(decision.unit), trigger_state.heard
     if spec is not None and isinstance(trigger := spec.triggers[decision.trigger], After):
-        heard = {**heard, **remote_dependencies.answered(draft, spec, trigger)}
-    changes = {"platform_start": draft.platform_start, "seen": seen, "heard": heard}
+        handled_runs = {**handled_runs, **remote_dependencies.handled_runs(draft, spec, trigger)}
+    changes = {"platform_start": draft.platform_start, "seen": seen, "heard": handled_runs}
     put_trigger_state(draft, msgspec.structs.replace(trigger_state, **changes))
 
 
@@ -382,7 +385,7 @@ def _remove_instance(draft: Draft, decision: a.RemoveInstance, now: Now) -> None
         draft.writes.add(retired_key(decision.instance))
     draft.timers.drop(decision.instance)
     draft.writes.add(instance_key(decision.instance))
-    restart_propagation.look_again(draft, removed.unit, now)
+    restart_propagation.restart_followers(draft, removed.unit, now)
     touch_proxied(draft, removed.unit)
     if (spec := draft.unit(removed.unit)) is not None and spec.proxy is not None:
         keep_previous(draft, removed.unit, draft.previous.get(removed.unit, {}))
@@ -410,7 +413,7 @@ def _close_request(draft: Draft, decision: a.CloseRequest, now: Now) -> None:
             # The request was rejected or timed out, so cancel its run.
             booked = {other: at for other, at in trigger_state.booked.items() if other != request.id}
             put_trigger_state(draft, msgspec.structs.replace(trigger_state, booked=booked))
-    operator_requests.forget_old(draft)
+    operator_requests.prune_closed(draft)
 
 
 _HANDLERS: dict[type, Callable[[Draft, Any, Now], None]] = {
@@ -427,7 +430,7 @@ _HANDLERS: dict[type, Callable[[Draft, Any, Now], None]] = {
     a.DropPrematureStarts: _drop_premature_starts,
     a.RecordFirings: _record_firings,
     a.ResetTrigger: _reset_trigger,
-    a.JudgeFinish: _judge_finish,
+    a.JudgeFinish: _record_finish_verdict,
     a.ConsumeInput: _consume_input,
     a.UseAppliedConfig: _use_applied_config,
     a.AddStandby: _add_standby,
@@ -435,7 +438,7 @@ _HANDLERS: dict[type, Callable[[Draft, Any, Now], None]] = {
     a.EnterWave: apply_upgrade.enter_wave,
     a.RollBack: apply_upgrade.roll_back,
     a.PauseUpgrade: apply_upgrade.pause_upgrade,
-    a.NoteProgress: apply_upgrade.note_progress,
+    a.NoteProgress: apply_upgrade.record_progress,
     a.EndUpgrade: apply_upgrade.end_upgrade,
     a.CloseRequest: _close_request,
 }

@@ -14,10 +14,10 @@ from typing import Literal
 
 from msgspec import Struct
 
-BEGIN_SHARE, END_SHARE = 0.85, 0.7  # high and low watermarks, as fractions of the limit
-FREE_SHARE = 0.5  # below this usage, logs may grow to their configured size again
-LOOK_S_MIN, LOOK_S_MAX = 1.0, 60.0
-MEASURING_SHARE = 0.01  # maximum fraction of time spent measuring
+HIGH_WATERMARK, LOW_WATERMARK = 0.85, 0.7  # high and low watermarks, as fractions of the limit
+FREE_FRACTION = 0.5  # below this usage, logs may grow to their configured size again
+CHECK_INTERVAL_S_MIN, CHECK_INTERVAL_S_MAX = 1.0, 60.0
+MEASURING_FRACTION = 0.01  # maximum fraction of time spent measuring
 
 Kind = Literal["archive", "output", "release", "history"]
 ORDER: tuple[Kind, ...] = ("archive", "output", "release", "history")
@@ -39,7 +39,7 @@ class Removable(Struct, frozen=True):
 
 def excess_bytes(used: int, limit: int) -> int:
     """The number of bytes to free; 0 below the high watermark."""
-    return max(0, used - int(limit * END_SHARE)) if used > limit * BEGIN_SHARE else 0
+    return max(0, used - int(limit * LOW_WATERMARK)) if used > limit * HIGH_WATERMARK else 0
 
 
 def to_remove(candidates: Iterable[Removable], excess: int) -> list[Removable]:
@@ -70,6 +70,6 @@ def log_bytes_max(sizes: Iterable[int], excess: int, least: int) -> int:
 def next_look_s(used: int, before: int, passed_s: float, limit: int, took_s: float) -> float:
     """Seconds until the next measurement; fewer if the disk fills quickly. `before` is the usage `passed_s` ago."""
     per_s = (used - before) / passed_s if passed_s > 0 else 0.0
-    room = max(0, int(limit * BEGIN_SHARE) - used)
-    wait_s = room / per_s / 2 if per_s > 0 else LOOK_S_MAX
-    return max(min(wait_s, LOOK_S_MAX), LOOK_S_MIN, took_s / MEASURING_SHARE)
+    headroom = max(0, int(limit * HIGH_WATERMARK) - used)
+    wait_s = headroom / per_s / 2 if per_s > 0 else CHECK_INTERVAL_S_MAX
+    return max(min(wait_s, CHECK_INTERVAL_S_MAX), CHECK_INTERVAL_S_MIN, took_s / MEASURING_FRACTION)

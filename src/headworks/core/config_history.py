@@ -32,7 +32,7 @@ def rolled_back(state: State) -> dict[str, Release]:
     return {release.digest: release for release in applied_before(state) if release.outcome == "rolled back"}
 
 
-def note_applied(draft: Draft, old: PlatformSpec | None, event: ConfigApplied, now: Now) -> None:
+def record_applied(draft: Draft, old: PlatformSpec | None, event: ConfigApplied, now: Now) -> None:
     """Archive the previous configuration and record its replacement."""
     new = event.spec
     if not new.digest or (old is not None and old.digest == new.digest):

@@ -22,7 +22,7 @@ from headworks.model.actions import Effect, End, Signal, Spawn
 from headworks.model.state import Now, State
 
 DECISIONS_MAX = 200_000  # per turn, plus 100 per instance; more means that two rules undo each other
-LOOK_AGAIN_S = 3600.0  # maximum interval between schedule checks
+RECHECK_S_MAX = 3600.0  # maximum interval between schedule checks
 DRIFT = 1e-3  # maximum rate at which a slewed wall clock drifts from the monotonic clock
 LATE_BY_DRIFT_S = 0.01  # tolerated lateness from drift; beyond it, check early and then again
 
@@ -120,19 +120,19 @@ def _decide_triggers(draft: Draft, name: str, now: Now) -> list[a.Decision]:
         draft.touched.add(name)
         return [*verdicts]
     if (quiet_until := fire_triggers.quiet_until(spec, trigger_state, now)) is not None:
-        _look_at(draft, name, quiet_until, now)
+        _recheck_at(draft, name, quiet_until, now)
         return []
     decisions = list(fire_triggers.fire(draft, spec, trigger_state, now))
     if decisions:
         draft.touched.add(name)
     elif (due_at := fire_triggers.next_due(draft, spec, trigger_state, now)) is not None:
-        _look_at(draft, name, due_at - now.steady + now.wall, now)
+        _recheck_at(draft, name, due_at - now.steady + now.wall, now)
     else:
-        _look_at(draft, name, None, now)
+        _recheck_at(draft, name, None, now)
     return decisions
 
 
-def _look_at(draft: Draft, name: str, at: float | None, now: Now) -> None:
+def _recheck_at(draft: Draft, name: str, at: float | None, now: Now) -> None:
     """Check the triggers again at wall-clock time `at`, or at an earlier `finish_by` deadline."""
     spec, trigger_state = draft.unit(name[1:]), draft.trigger_states[name[1:]]
     finish_at = finish_by.next_at(spec, trigger_state) if spec is not None else None
@@ -144,4 +144,4 @@ def _look_at(draft: Draft, name: str, at: float | None, now: Now) -> None:
 def _wait_s(planned_s: float) -> float:
     """The monotonic delay for a wall-clock time that is `planned_s` away, allowing for drift."""
     early_s = planned_s * DRIFT
-    return min(planned_s - early_s if early_s > LATE_BY_DRIFT_S else planned_s, LOOK_AGAIN_S)
+    return min(planned_s - early_s if early_s > LATE_BY_DRIFT_S else planned_s, RECHECK_S_MAX)

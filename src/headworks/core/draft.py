@@ -15,7 +15,7 @@ from msgspec import field
 
 from headworks.core.scheduling import pools
 from headworks.core.supervision import lifecycle
-from headworks.core.supervision.dependencies import is_heard_of, outlived_by
+from headworks.core.supervision.dependencies import is_observed_remotely, outlived_by
 from headworks.model.actions import Effect, RecordFirings
 from headworks.model.events import HistoryEvent
 from headworks.model.keys import (
@@ -63,7 +63,7 @@ def put_instance(draft: Draft, instance: Instance, **changes: Any) -> Instance:
     draft.touched.add(new.name)
     touch_proxied(draft, new.unit)
     if draft.pools:
-        draft.touched.update(pools.note_change(draft, draft.copied_pools, old, new))
+        draft.touched.update(pools.update_pools(draft, draft.copied_pools, old, new))
     if any(start.replace != "no" for start in new.starts):
         draft.rolling.add(new.unit)
     if old is None or (old.status, old.run is None, old.up, old.held, len(old.starts), old.keeps) != (
@@ -157,10 +157,10 @@ def notify_followers(draft: Draft, instance: Instance, run_id: str, conditions: 
     if target is not None and instance.name == target.standby_name:
         return
     if target is not None and target.awaited:
-        _note_for_others(draft, instance, _reached(target, instance, run_id, conditions, now), conditions)
+        _queue_for_remote_triggers(draft, instance, _reached(target, instance, run_id, conditions, now), conditions)
     for unit in draft.index.followers.get(instance.unit, ()):
         spec, trigger_state = draft.unit(unit), draft.trigger_states.get(unit)
-        if spec is None or trigger_state is None or (target is not None and is_heard_of(draft, spec, target)):
+        if spec is None or trigger_state is None or (target is not None and is_observed_remotely(draft, spec, target)):
             continue
         hits = {
             f"{number}:{instance.name}": run_id
@@ -179,7 +179,7 @@ def _reached(spec: UnitSpec, instance: Instance, run_id: str, conditions: set[st
     return Reached(run_id, now.wall, spec.version, kind, f"{run_id} {text}", {"run": run_id})
 
 
-def _note_for_others(draft: Draft, instance: Instance, run: Reached, conditions: set[str]) -> None:
+def _queue_for_remote_triggers(draft: Draft, instance: Instance, run: Reached, conditions: set[str]) -> None:
     """Keep a run for the triggers of other nodes, until it is published in the cluster store."""
     trigger_state, spec = draft.trigger_states.get(instance.unit), draft.unit(instance.unit)
     awaited = sorted(conditions.intersection(spec.awaited if spec is not None else ()))
@@ -188,13 +188,13 @@ def _note_for_others(draft: Draft, instance: Instance, run: Reached, conditions:
         put_trigger_state(draft, msgspec.structs.replace(trigger_state, untold={**trigger_state.untold, **unpublished}))
 
 
-def drop_starts(draft: Draft, instance: Instance, dropped: tuple[Start, ...], why: str, now: Now) -> Instance:
+def drop_starts(draft: Draft, instance: Instance, dropped: tuple[Start, ...], reason: str, now: Now) -> Instance:
     """Drop pending starts and record an event, because each was promised to a caller."""
     if not dropped:
         return instance
     planned = [start.nominal_at for start in dropped if start.nominal_at is not None]
-    many = f"{len(dropped)} pending starts" if len(dropped) > 1 else f"pending start ({dropped[0].cause})"
-    text = f"{many} dropped: {why}"
+    count_text = f"{len(dropped)} pending starts" if len(dropped) > 1 else f"pending start ({dropped[0].cause})"
+    text = f"{count_text} dropped: {reason}"
     failed = instance.last if any(start.attempt > 1 for start in dropped) else None  # its retry is dropped
     data = {} if failed is None else {"run": failed.id, **rerun_input(failed)}
     record_event(
@@ -283,17 +283,17 @@ def put_release(draft: Draft, release: Release) -> None:
     draft.writes.add(release_key(release.id))
 
 
-def record_event(draft: Draft, kind: str, about: str, now: Now, text: str, **data: Any) -> None:
+def record_event(draft: Draft, kind: str, subject: str, now: Now, text: str, **data: Any) -> None:
     """Record an event for `hw events` and the journals."""
-    draft.events.append(HistoryEvent(kind, about, now.wall, text, data))
+    draft.events.append(HistoryEvent(kind, subject, now.wall, text, data))
 
 
 def end_event(run: Run, at: float) -> HistoryEvent:
     """The event that describes a run's exit."""
-    end, asked_for = run.exit or Exit(known=False), run.stop_at is not None and run.stop_kind == "asked"
-    kind = "RunStopped" if asked_for else "RunEnded" if run.ok else "RunFailed"
-    outcome = "stopped" if asked_for else "finished" if run.ok else "failed"
-    text = f"{run.id} {outcome}: {run.stop_cause if asked_for else end}"
+    end, was_requested = run.exit or Exit(known=False), run.stop_at is not None and run.stop_kind == "asked"
+    kind = "RunStopped" if was_requested else "RunEnded" if run.ok else "RunFailed"
+    outcome = "stopped" if was_requested else "finished" if run.ok else "failed"
+    text = f"{run.id} {outcome}: {run.stop_cause if was_requested else end}"
     data = {
         "run": run.id,
         "code": end.code,

@@ -108,10 +108,10 @@ def _stop_restored(draft: Draft, instance: Instance, run: Run, now: Now) -> None
         return
     cause = "restored from a backup taken during the run"
     run = msgspec.structs.replace(run, stop_at=now.steady, stop_kind="asked", stop_cause=cause)
-    again = restart.after_stop(spec, run, now)
-    if again is None and spec.rerun_safe and OnStart() not in spec.triggers:  # an `OnStart` task runs anyway
-        again = restart.repeated_start(run, f"rerun of {run.id} ({cause})", now)
-    put_instance(draft, instance, run=run, starts=instance.starts if again is None else (again, *instance.starts))
+    rerun = restart.after_stop(spec, run, now)
+    if rerun is None and spec.rerun_safe and OnStart() not in spec.triggers:  # an `OnStart` task runs anyway
+        rerun = restart.repeated_start(run, f"rerun of {run.id} ({cause})", now)
+    put_instance(draft, instance, run=run, starts=instance.starts if rerun is None else (rerun, *instance.starts))
 
 
 def _boot_lost(draft: Draft, event: e.BootLost, now: Now) -> None:
@@ -232,27 +232,27 @@ def _run_ended(draft: Draft, event: e.RunEnded, now: Now) -> None:
     ended_in_last_start = run.platform_start != draft.platform_start and event.exit.known
     went_down = (draft.shutting_down or ended_in_last_start or event.lease_is_over) and run.stop_at is None
     if went_down:
-        cause = leases.why_over(draft, instance.unit) if event.lease_is_over else "platform shutdown"
+        cause = leases.lease_expiry_cause(draft, instance.unit) if event.lease_is_over else "platform shutdown"
         run = msgspec.structs.replace(run, stop_at=now.steady, stop_kind="asked", stop_cause=cause)
     if run.stop_at is not None and run.stop_kind in {"timeout", "watchdog", "health"}:
         end = msgspec.structs.replace(end, cause=run.stop_kind, detail=run.stop_cause)
-    asked_for = run.stop_at is not None and run.stop_kind == "asked"
+    was_requested = run.stop_at is not None and run.stop_kind == "asked"
     ok = spec is None or restart.ended_well(spec, end)
     run = msgspec.structs.replace(run, exit=end, ended_at=now.steady, ran_s=event.ran_s, ok=ok, status="")
     # A service left over from the previous platform start has not failed: the machine lost power.
     lost_power = run.platform_start != draft.platform_start and spec is not None and spec.kind == "service"
-    changes = {} if asked_for or spec is None or lost_power else _count(spec, instance, run, now)
+    changes = {} if was_requested or spec is None or lost_power else _count_exit(spec, instance, run, now)
     if end.oom:
         changes["oom_kills"] = instance.oom_kills + 1
     interrupted = restart.is_interrupted(instance, run, went_down=went_down)
-    again = restart.after_stop(spec, run, now) if interrupted and spec is not None else None
-    if again is not None:
-        changes["starts"] = (again, *instance.starts)
-    is_over = again is None and (asked_for or spec is None or not overlap.is_retried(spec, run, instance.starts))
-    transition = "ok" if ok or asked_for else "ended"
-    reason = run.stop_cause if asked_for else str(end)
+    rerun = restart.after_stop(spec, run, now) if interrupted and spec is not None else None
+    if rerun is not None:
+        changes["starts"] = (rerun, *instance.starts)
+    is_over = rerun is None and (was_requested or spec is None or not overlap.is_retried(spec, run, instance.starts))
+    transition = "ok" if ok or was_requested else "ended"
+    reason = run.stop_cause if was_requested else str(end)
     instance = change_status(draft, instance, transition, reason, now, run=None, last=run, again_at=None, **changes)
-    if asked_for:
+    if was_requested:
         change_status(draft, instance, "rest", reason, now)
     request = draft.requests.get(run.request or "")
     if request is not None and request.status == "open":  # closed requests are not updated
@@ -265,11 +265,11 @@ def _run_ended(draft: Draft, event: e.RunEnded, now: Now) -> None:
         history_event.data["kind"] = spec.kind
     if is_over:
         history_event.data.update(rerun_input(run))
-    elif not asked_for:
+    elif not was_requested:
         history_event.data["retried"] = True
     draft.events.append(history_event)
     finished = interrupted and ok and spec is not None and spec.kind == "task"  # it succeeded, so notify its followers
-    if finished or (is_over and not asked_for):
+    if finished or (is_over and not was_requested):
         conditions = {"completed", "succeeded" if ok else "failed"}
         notify_followers(draft, draft.instances[instance.name], run.id, conditions, now)
 
@@ -280,7 +280,7 @@ def _without_relay(event: e.RunEnded) -> e.RunEnded:
     return msgspec.structs.replace(event, exit=end, survivors_killed=max(0, event.survivors_killed - 1))
 
 
-def _count(spec: UnitSpec, instance: Instance, run: Run, now: Now) -> dict[str, Any]:
+def _count_exit(spec: UnitSpec, instance: Instance, run: Run, now: Now) -> dict[str, Any]:
     """Count consecutive exits and recent failures for the restart policy. A successful task resets both."""
     if run.ok and spec.kind == "task":
         return {"failures": 0, "recent": ()}
@@ -329,11 +329,11 @@ def _unit_leased(draft: Draft, event: e.UnitLeased, now: Now) -> None:
 
 
 def _escalated(draft: Draft, event: e.StopEscalated, now: Now) -> None:
-    about = instance_of(event.run)
+    instance_name = instance_of(event.run)
     record_event(
         draft,
         "StopEscalated",
-        about,
+        instance_name,
         now,
         f"{event.run} was killed because it did not exit within the grace period",
         run=event.run,
@@ -435,7 +435,7 @@ _HANDLERS: dict[type, Callable[[Draft, Any, Now], None]] = {
     e.UnitLeased: _unit_leased,
     e.LeaseLost: leases.lease_lost,
     e.StartWithheld: leases.start_withheld,
-    e.RemoteUnitsSeen: remote_dependencies.others_seen,
+    e.RemoteUnitsSeen: remote_dependencies.remote_units_seen,
     e.ReplicaChanged: replicas.replica_changed,
     e.RemoteClientsSeen: remote_bindings.remote_clients_seen,
     e.ReachedPublished: remote_dependencies.reached_stored,

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping, Sequence
 
-from headworks.core.alerts import raised_text, reminder_text, solved_text
+from headworks.core.alerts import raised_text, reminder_text, resolved_text
 from headworks.model.alerts import Alert
 from headworks.model.notifications import Notice, Outbox, PeerOutbox, Receipt
 
@@ -27,7 +27,7 @@ def enqueue(outbox: Outbox, alerts: Mapping[str, Alert], resolution: Callable[[A
     for id, alert in before.items():
         if id not in alerts and (reason := resolution(alert)):
             del outbox.announced[id]
-            _append(outbox, Notice("AlertSolved", alert, solved_text(alert, reason, now), now))
+            _append(outbox, Notice("AlertSolved", alert, resolved_text(alert, reason, now), now))
     for id, alert in alerts.items():
         outbox.announced[id] = alert
         if id not in before:

@@ -41,8 +41,8 @@ def instance_names(units: Units) -> list[str]:
     """The instances of these units, without the app's name."""
     return [
         f"{unit}.{number}" if number else unit
-        for unit, here in units.items()
-        for number in ((0,) if here is None else here)
+        for unit, numbers in units.items()
+        for number in ((0,) if numbers is None else numbers)
     ]
 
 

@@ -20,7 +20,7 @@ from itertools import islice
 import msgspec
 from msgspec.structs import replace
 
-from headworks.model.merged_response import on_the_node
+from headworks.model.merged_response import with_node_suffix
 from headworks.names import app_of, on_node
 
 FAULTS = "faults"  # a health group, and the prefix of some IDs: `faults:nginx`
@@ -88,7 +88,7 @@ class Condition(msgspec.Struct, frozen=True):
     def on(self, node: str) -> Condition:
         """A condition of another node, as this node lists it."""
         id = on_node(self.id.replace(f"@{node}", ""), node)  # a node's response already marks the names of units
-        text = self.text if f"@{node}" in self.text else on_the_node(self.text, node, "")
+        text = self.text if f"@{node}" in self.text else with_node_suffix(self.text, node, "")
         return replace(self, id=id, text=text, node=node)
 
     def reported_by(self, node: str) -> Condition:
@@ -170,13 +170,13 @@ def of_kind(conditions: Iterable[Condition], *kinds: Kind) -> list[Condition]:
     return [condition for condition in conditions if condition.kind in kinds and not condition.node]
 
 
-def merge_conditions(by_node: Mapping[str, Iterable[Condition]], here: str) -> list[Condition]:
+def merge_conditions(by_node: Mapping[str, Iterable[Condition]], local_node: str) -> list[Condition]:
     """Combine the lists of several nodes. A node's own response replaces what it has reported to the others."""
     merged: dict[str, Condition] = {}
     for node, conditions in by_node.items():
         for condition in conditions:
             if condition.node not in by_node:
-                is_named = node == here or condition.cluster_wide or condition.node
+                is_named = node == local_node or condition.cluster_wide or condition.node
                 listed = condition if is_named else condition.on(node)
                 merged.setdefault(listed.id, listed)
     return list(merged.values())

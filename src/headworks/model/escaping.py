@@ -52,13 +52,13 @@ def with_valid_text(value: T) -> T:
 
 def _escape_strings(value: Any) -> Any:
     if isinstance(value, str):
-        return _SURROGATE.sub(_shown, value)
+        return _SURROGATE.sub(_escape_surrogate, value)
     if isinstance(value, dict):
         return {_escape_strings(name): _escape_strings(inner) for name, inner in value.items()}
     return [_escape_strings(inner) for inner in value] if isinstance(value, list | tuple) else value
 
 
-def _shown(match: re.Match[str]) -> str:
+def _escape_surrogate(match: re.Match[str]) -> str:
     """Escape an undecodable byte as in file names, and any other surrogate by its code point."""
     code_point = ord(match[0])
     return f"\\x{code_point & 0xFF:02x}" if 0xDC80 <= code_point <= 0xDCFF else f"\\u{code_point:04x}"

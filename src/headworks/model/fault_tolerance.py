@@ -77,38 +77,43 @@ def unit_copies(units: Iterable[UnitSpec], node: str) -> Iterator[SingleCopy]:
             yield from (SingleCopy("volume", short(volume.name), node) for volume in unit.volumes if not volume.unit)
 
 
-def assess(responses: Mapping[str, Redundancy | None], here: str, query: Mapping[str, str]) -> FaultTolerance | None:
+def assess(
+    responses: Mapping[str, Redundancy | None], local_node: str, query: Mapping[str, str]
+) -> FaultTolerance | None:
     """Returns None unless a server has asked all nodes. Nodes with an older version contribute None."""
-    own, nodes = responses.get(here), {node: facts for node, facts in responses.items() if facts is not None}
-    if own is None or not own.servers or query.get("node") != EVERY:
+    local_facts, nodes = (
+        responses.get(local_node),
+        {node: facts for node, facts in responses.items() if facts is not None},
+    )
+    if local_facts is None or not local_facts.servers or query.get("node") != EVERY:
         return None
-    servers = {node: facts for node, facts in nodes.items() if node in own.servers}
-    services, unknown = list(_services(servers)), sorted(set(own.servers) - servers.keys())
+    servers = {node: facts for node, facts in nodes.items() if node in local_facts.servers}
+    services, unknown = list(_services(servers)), sorted(set(local_facts.servers) - servers.keys())
     essential = sorted({copy for facts in servers.values() for copy in facts.essential})
     risks = [f"only {copy.node} has {copy.label}" for copy in essential]
     risks += [_describe(service) for service in services if len(service.synced) <= service.required]
     if cut_off := sorted(node for node, facts in servers.items() if facts.store_unreachable):
-        risks.append(f"the cluster store is unreachable from {_some(cut_off)}")
-    if len(responses.keys() & own.servers) == 1:
-        risks.append(f"{here} is the only reachable server")
+        risks.append(f"the cluster store is unreachable from {_join_truncated(cut_off)}")
+    if len(responses.keys() & local_facts.servers) == 1:
+        risks.append(f"{local_node} is the only reachable server")
     apps = _apps_at_risk([item for facts in nodes.values() for item in facts.dependencies], services)
-    risks += [f"app {app} depends on {_some(causes)}" for app, causes in apps.items()]
+    risks += [f"app {app} depends on {_join_truncated(causes)}" for app, causes in apps.items()]
     copies = {*essential, *(copy for facts in nodes.values() for copy in facts.single_copy)}
     copies |= {SingleCopy("data", item.name, item.members[0].node) for item in services if len(item.members) == 1}
     summary = "does not survive the loss of a node" if risks else "survives the loss of any one node"
-    if own.unverified and not risks:
-        summary += f", assuming that {' and '.join(own.unverified)} can tolerate it"
+    if local_facts.unverified and not risks:
+        summary += f", assuming that {' and '.join(local_facts.unverified)} can tolerate it"
     details = [*risks, *(_describe(service) for service in services if len(service.synced) > service.required)]
     holders = defaultdict[str, list[str]](list)
     for copy in sorted(copies.difference(essential)):
         holders[copy.label] += filter(None, [copy.node])
     if holders:
-        labels = [f"{label} on {_some(names)}" if names else label for label, names in holders.items()]
-        details.append(f"only one copy: {_some(labels, '; ')}")
+        labels = [f"{label} on {_join_truncated(names)}" if names else label for label, names in holders.items()]
+        details.append(f"only one copy: {_join_truncated(labels, '; ')}")
     if unknown:
-        details.append(f"the data on {_some(unknown)} was not checked")
+        details.append(f"the data on {_join_truncated(unknown)} was not checked")
     return FaultTolerance(
-        not risks, summary, details, risks, services, sorted(copies), own.unverified, unknown, [*apps]
+        not risks, summary, details, risks, services, sorted(copies), local_facts.unverified, unknown, [*apps]
     )
 
 
@@ -145,5 +150,5 @@ def _services(servers: Mapping[str, Redundancy]) -> Iterator[ServiceHealth]:
             yield replace(service, members=members, leaving=[])
 
 
-def _some(names: list[str], separator: str = ", ") -> str:
+def _join_truncated(names: list[str], separator: str = ", ") -> str:
     return separator.join(names[:NAMED_MAX]) + (f" and {len(names) - NAMED_MAX} more" if names[NAMED_MAX:] else "")

@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.model.conditions import FAULT_KINDS, FAULTS, Condition, of_kind
-from headworks.model.merged_response import on_the_node
+from headworks.model.merged_response import with_node_suffix
 
 
 class Fault(msgspec.Struct, frozen=True):
@@ -37,7 +37,7 @@ def fault_id(condition: Condition) -> str:
     return condition.id.removeprefix(f"{FAULTS}:")
 
 
-def merge_faults(by_node: Mapping[str, Iterable[Fault]], here: str) -> list[Fault]:
+def merge_faults(by_node: Mapping[str, Iterable[Fault]], local_node: str) -> list[Fault]:
     """Combine the faults of several nodes. Cluster-wide faults are listed once; remote ones name their node."""
     merged: dict[tuple[str, str], Fault] = {}
     for node, faults in by_node.items():
@@ -45,5 +45,5 @@ def merge_faults(by_node: Mapping[str, Iterable[Fault]], here: str) -> list[Faul
             if fault.cluster_wide:
                 merged.setdefault(("", fault.id), fault)
             else:
-                merged[node, fault.id] = replace(fault, text=on_the_node(fault.text, node, here))
+                merged[node, fault.id] = replace(fault, text=with_node_suffix(fault.text, node, local_node))
     return list(merged.values())

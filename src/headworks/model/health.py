@@ -14,7 +14,7 @@ from enum import StrEnum
 
 import msgspec
 
-from headworks.model.merged_response import MergedResponse, on_the_node
+from headworks.model.merged_response import MergedResponse, with_node_suffix
 from headworks.names import on_node
 
 SEPARATOR = ":"  # between the names in an id: `storage:/var:space`
@@ -69,14 +69,14 @@ def part(
     return HealthPart(name, f"{above}{SEPARATOR}{name}", state, reason, values=rounded, counted=counted)
 
 
-def group(above: str, name: str, parts: Iterable[HealthPart], fine: str, /, **values: float) -> HealthPart:
-    """Create a part with the worst state of its children. `fine` is its reason if all are healthy."""
+def group(above: str, name: str, parts: Iterable[HealthPart], ok_reason: str, /, **values: float) -> HealthPart:
+    """Create a part with the worst state of its children. `ok_reason` is its reason if all are healthy."""
     children = worst_first(parts)
     measured = [child for child in children if child.counted]
     worst = next(iter(measured or children), None)
     state = worst.state if worst is not None else HealthState.OK
     problems = sum(child.state is not HealthState.OK for child in measured)
-    reason = fine if worst is None or state is HealthState.OK else worst.reason
+    reason = ok_reason if worst is None or state is HealthState.OK else worst.reason
     if problems > 1:
         reason += f"; and {problems - 1} more problem{'s' if problems > 2 else ''}"
     id = f"{above}{SEPARATOR}{name}" if above else name
@@ -139,7 +139,7 @@ class HealthReport(MergedResponse, frozen=True):
         return msgspec.structs.replace(
             measured[worst],
             platform=next(iter(answers.values())).platform,
-            reason=on_the_node(measured[worst].reason, worst, here),
+            reason=with_node_suffix(measured[worst].reason, worst, here),
             counts=dict(counts),
             parts=worst_first(groups),
         )

@@ -33,7 +33,7 @@ EXTENDED_FIELDS = (
     "resources", "container", "volumes", "proxy", "bindings", "provides", "program_dirs", "data", "on_apply",
     "more_ports", "peer_ports", "replica_of", "access",
 )  # fmt: skip
-IN_PIECES = 2  # the first format with chunked entries of any size
+CHUNKED_FORMAT = 2  # the first format with chunked entries of any size
 NEW_WORDS = {  # field values that versions with a lower format reject
     2: frozenset({"Probe.kind log"}),
     3: frozenset({"Probe.kind sql", "Probe.kind jmx"}),

@@ -96,9 +96,9 @@ def request_key(request_id: str) -> str:
     return f"/request/{request_id}"
 
 
-def outbox_key(turn: int, place: int) -> str:
+def outbox_key(turn: int, index: int) -> str:
     """The key under which part of a turn's history waits to be written to its journal."""
-    return f"{OUTBOX}/{turn:016d}/{place:04d}"
+    return f"{OUTBOX}/{turn:016d}/{index:04d}"
 
 
 def turn_in(key: str) -> int:
@@ -122,9 +122,9 @@ def split_app_key(key: str) -> tuple[str, str]:
     return (parts[3], f"{parts[2]}/{parts[4]}") if len(parts) == 5 and parts[1] == "app" else ("", "")
 
 
-def names_in(keys: Iterable[str], *folders: str) -> set[str]:
+def names_in(keys: Iterable[str], *prefixes: str) -> set[str]:
     """The full names in those keys that belong to these sections of an app."""
-    return {name for section, name in map(split_app_key, keys) if section in folders}
+    return {name for section, name in map(split_app_key, keys) if section in prefixes}
 
 
 def request_in(key: str) -> str:

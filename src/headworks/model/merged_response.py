@@ -40,15 +40,15 @@ class MergedResponse(NodeResponse, frozen=True, kw_only=True):
         return {}
 
 
-def on_the_node(text: str, node: str, here: str) -> str:
+def with_node_suffix(text: str, node: str, local_node: str) -> str:
     """Append the node's name to a message, unless it is this node."""
-    return text if node == here else f"{text} (on {node})"
+    return text if node == local_node else f"{text} (on {node})"
 
 
-def joined_trouble(answers: Mapping[str, Any], here: str) -> str:
+def merged_errors(responses: Mapping[str, Any], local_node: str) -> str:
     """Join the `trouble` fields of the responses, which explain why a node's store is not writable."""
     return "; ".join(
-        on_the_node(response.trouble, node, here) for node, response in answers.items() if response.trouble
+        with_node_suffix(response.trouble, node, local_node) for node, response in responses.items() if response.trouble
     )
 
 

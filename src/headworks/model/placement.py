@@ -88,7 +88,7 @@ class Node(msgspec.Struct, frozen=True):
         return not self.draining and self.gone_at is None
 
     @property
-    def takes_more(self) -> bool:
+    def accepts_units(self) -> bool:
         """Whether it accepts additional units."""
         return self.is_open and self.stuck_with is None
 

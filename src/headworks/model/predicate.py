@@ -39,7 +39,7 @@ _TOKEN = regex(
     re.VERBOSE | re.ASCII,
 )
 _CONSTANTS = {"true": True, "false": False, "null": None}
-_WORDS = ("and", "or", "not", "in", "contains")
+_KEYWORDS = ("and", "or", "not", "in", "contains")
 
 
 @lru_cache(maxsize=1000)
@@ -61,8 +61,8 @@ def _tokens(text: str) -> list[tuple[str, str]]:
         match = _TOKEN.match(text, position)
         if match is None:
             raise ValueError(f"syntax error at `{text[position:].strip()[:20]}`")
-        kind, word = str(match.lastgroup), match[str(match.lastgroup)]
-        tokens.append(("sign" if word in _WORDS else kind, word))
+        kind, token = str(match.lastgroup), match[str(match.lastgroup)]
+        tokens.append(("sign" if token in _KEYWORDS else kind, token))
         position = match.end()
     return tokens
 
@@ -76,22 +76,22 @@ class _Parser:
     def either(self, depth: int) -> Test:
         if depth > DEPTH_MAX:
             raise ValueError("brackets are nested too deeply")
-        tests = [self._both(depth)]
+        tests = [self._conjunction(depth)]
         while self._take("or"):
-            tests.append(self._both(depth))
+            tests.append(self._conjunction(depth))
         return tests[0] if len(tests) == 1 else lambda facts: any(test(facts) for test in tests)
 
-    def _both(self, depth: int) -> Test:
-        tests = [self._single(depth)]
+    def _conjunction(self, depth: int) -> Test:
+        tests = [self._factor(depth)]
         while self._take("and"):
-            tests.append(self._single(depth))
+            tests.append(self._factor(depth))
         return tests[0] if len(tests) == 1 else lambda facts: all(test(facts) for test in tests)
 
-    def _single(self, depth: int) -> Test:
+    def _factor(self, depth: int) -> Test:
         if self._take("not"):
             if depth > DEPTH_MAX:
                 raise ValueError("too many consecutive `not` operators")
-            inner = self._single(depth + 1)
+            inner = self._factor(depth + 1)
             return lambda facts: not inner(facts)
         if self._take("("):
             inner = self.either(depth + 1)
@@ -107,21 +107,21 @@ class _Parser:
     def _term(self, depth: int) -> Test:
         if not self.left:
             raise ValueError("unexpected end of expression")
-        kind, word = self.left.pop(0)
+        kind, token = self.left.pop(0)
         if kind == "number":
-            number = float(word) if set(word) & set(".eE") else int(word)
+            number = float(token) if set(token) & set(".eE") else int(token)
             return lambda facts: number
         if kind == "text":
-            text = word[1:-1]
+            text = token[1:-1]
             return lambda facts: text
-        if word == "[" and depth <= DEPTH_MAX:
+        if token == "[" and depth <= DEPTH_MAX:
             return self._list(depth)
         if kind != "name":
-            raise ValueError(f"expected a value, found `{word}`")
-        if word in _CONSTANTS:
-            constant = _CONSTANTS[word]
+            raise ValueError(f"expected a value, found `{token}`")
+        if token in _CONSTANTS:
+            constant = _CONSTANTS[token]
             return lambda facts: constant
-        return _path(word)
+        return _path(token)
 
     def _list(self, depth: int) -> Test:
         items: list[Test] = []
@@ -131,19 +131,19 @@ class _Parser:
             items.append(self._term(depth + 1))
         return lambda facts: [item(facts) for item in items]
 
-    def _take(self, word: str) -> bool:
-        if self.left and self.left[0] == ("sign", word):
+    def _take(self, token: str) -> bool:
+        if self.left and self.left[0] == ("sign", token):
             del self.left[0]
             return True
         return False
 
-    def _expect(self, word: str) -> None:
-        if not self._take(word):
-            raise ValueError(f"expected `{word}`" + (f" before `{self.left[0][1]}`" if self.left else ""))
+    def _expect(self, token: str) -> None:
+        if not self._take(token):
+            raise ValueError(f"expected `{token}`" + (f" before `{self.left[0][1]}`" if self.left else ""))
 
 
-def _path(word: str) -> Test:
-    first, *steps = word.split(".")
+def _path(token: str) -> Test:
+    first, *steps = token.split(".")
     if first not in NAMES:
         raise ValueError(
             f"unknown record field `{first}`; use one of {', '.join(NAMES)}, or quote it if it is a string"

@@ -83,21 +83,21 @@ def as_draft_7(schema: Any) -> Any:
 
     They apply since draft 2019-09, and pydantic emits them without declaring a draft.
     """
-    return schema if names_old_draft(schema) else _references_apart(schema)
+    return schema if names_old_draft(schema) else _isolate_references(schema)
 
 
-def _references_apart(schema: Any) -> Any:
+def _isolate_references(schema: Any) -> Any:
     """Move each `$ref` that has sibling constraints to the end of `allOf`, which keeps JSON pointers valid."""
     if isinstance(schema, list):
-        return [_references_apart(subschema) for subschema in schema]
+        return [_isolate_references(subschema) for subschema in schema]
     if not isinstance(schema, dict):
         return schema
     rewritten = dict(schema)
     for key, value in schema.items():
         if key in _BY_NAME and isinstance(value, dict):
-            rewritten[key] = {name: _references_apart(subschema) for name, subschema in value.items()}
+            rewritten[key] = {name: _isolate_references(subschema) for name, subschema in value.items()}
         elif key not in _DATA:
-            rewritten[key] = _references_apart(value)
+            rewritten[key] = _isolate_references(value)
     others = rewritten.get("allOf", [])
     if isinstance(rewritten.get("$ref"), str) and isinstance(others, list) and not CONSTRAINTS.isdisjoint(rewritten):
         rewritten["allOf"] = [*others, {"$ref": rewritten.pop("$ref")}]

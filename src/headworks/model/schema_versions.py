@@ -30,8 +30,10 @@ def ordered(version: str) -> tuple[int, int] | None:
 
 def converters_for(version: str, converters: Mapping[str, Converter]) -> list[Converter]:
     """The converters to apply to a record of this version, in order. `converters` is keyed by version."""
-    own = ordered(version)
-    if own is None:
+    version_key = ordered(version)
+    if version_key is None:
         return []
-    later = sorted((parsed, key) for key in converters if (parsed := ordered(key)) is not None and parsed >= own)
-    return [converters[key] for _, key in later] if later and later[0][0][0] == own[0] else []
+    later = sorted(
+        (parsed, key) for key in converters if (parsed := ordered(key)) is not None and parsed >= version_key
+    )
+    return [converters[key] for _, key in later] if later and later[0][0][0] == version_key[0] else []

@@ -57,16 +57,16 @@ class SecretChange(Struct, frozen=True):
     offline: list[str] = []  # edge nodes that receive the change when they reconnect
 
 
-def successor(own: SecretCopy, copies: Iterable[SecretCopy]) -> SecretVersion | None:
+def successor(local: SecretCopy, copies: Iterable[SecretCopy]) -> SecretVersion | None:
     """The version that a node should fetch. None if it is up to date, or if the choice is ambiguous."""
-    versions = sorted(copy.version for copy in (own, *copies) if copy.version is not None)
+    versions = sorted(copy.version for copy in (local, *copies) if copy.version is not None)
     newest = {version.lineage: version for version in versions}
-    if not own.exists:
+    if not local.exists:
         live = [version for version in newest.values() if not version.removed]
         return live[0] if len(live) == 1 else None
-    if own.version is None or newest[own.version.lineage] == own.version:
+    if local.version is None or newest[local.version.lineage] == local.version:
         return None
-    return newest[own.version.lineage]
+    return newest[local.version.lineage]
 
 
 def next_version(copies: Iterable[SecretCopy], now: float, lineage: str) -> SecretVersion:
@@ -77,12 +77,12 @@ def next_version(copies: Iterable[SecretCopy], now: float, lineage: str) -> Secr
     return SecretVersion(serial, versions[0].lineage if versions else lineage)
 
 
-def status_of(own: SecretCopy, copies: list[SecretCopy]) -> str:
+def status_of(local: SecretCopy, copies: list[SecretCopy]) -> str:
     """Classify a copy for `hw secret ls`."""
-    if not own.exists:
+    if not local.exists:
         return "missing"
-    if own.version is None:
+    if local.version is None:
         return "local"
-    if successor(own, copies) is not None:
+    if successor(local, copies) is not None:
         return "outdated"
-    return "conflict" if any(copy.version and copy.conflicts_with(own.version) for copy in copies) else "shared"
+    return "conflict" if any(copy.version and copy.conflicts_with(local.version) for copy in copies) else "shared"

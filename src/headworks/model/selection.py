@@ -22,7 +22,7 @@ if TYPE_CHECKING:  # every `hw` command imports this module, and most need no sp
 RUNS = frozenset({"starting", "ready", "degraded", "reloading", "stopping", "backoff", "retrying", "unknown"})
 LISTED_MAX = 10
 _LABEL = re.compile(r"(!?)\s*([^\s!=,()]+)\s*(?:(!?)==?\s*(.*))?", re.DOTALL)
-_ANOTHER = re.compile(r",\s*!?[^\s!=,()]+\s*!?=")
+_NEXT_SELECTOR = re.compile(r",\s*!?[^\s!=,()]+\s*!?=")
 
 
 class Selector(NamedTuple):
@@ -48,8 +48,8 @@ class WantedLabel(NamedTuple):
 
     def fits(self, labels: Mapping[str, str]) -> bool:
         """Whether a unit with these labels is selected."""
-        has = self.name in labels if self.value is None else labels.get(self.name) == self.value
-        return has != self.excluded
+        is_match = self.name in labels if self.value is None else labels.get(self.name) == self.value
+        return is_match != self.excluded
 
 
 @lru_cache
@@ -60,7 +60,7 @@ def read_label(text: str) -> WantedLabel:
     malformed selector with `!=` would match every unit.
     """
     match = _LABEL.fullmatch(text.strip())
-    several = match is not None and match[4] and _ANOTHER.search(match[4])
+    several = match is not None and match[4] and _NEXT_SELECTOR.search(match[4])
     if match is None or several or (match[1] and match[4] is not None):
         hint = "use `-l team=data`, `-l team!=data`, `-l team` or `-l '!team'`; repeat `-l` for each label"
         raise Refused(f"cannot select units by `{text}`: invalid label selector", hint=hint)
@@ -94,8 +94,8 @@ def targets(verb: str, words: Sequence[str], choice: Selector, candidates: Candi
     if words:
         return matching
     chosen = {name for name in matching if _verb_applies(verb, by_name[name], units.get(unit_of(name)), now)}
-    partly = {unit_of(name) for name in by_name if name not in chosen}
-    return sorted({name if unit_of(name) in partly else unit_of(name) for name in chosen})
+    partly_selected = {unit_of(name) for name in by_name if name not in chosen}
+    return sorted({name if unit_of(name) in partly_selected else unit_of(name) for name in chosen})
 
 
 def _labels(units: Mapping[str, UnitSpec], name: str) -> Mapping[str, str]:

@@ -355,7 +355,10 @@ class State(msgspec.Struct):
         """The spec of an instance's current run, or of its next run; None when its unit is no longer configured.
         Of a previous spec's dependencies, only those that the applied spec has, too, still count.
         """
-        spec, previous = self.spec.units.get(instance.unit) if self.spec is not None else None, self._before(instance)
+        spec, previous = (
+            self.spec.units.get(instance.unit) if self.spec is not None else None,
+            self._previous_spec(instance),
+        )
         if spec is None or previous is None:
             return spec
         needs = {name: condition for name, condition in previous.unit.depends_on.items() if name in spec.depends_on}
@@ -367,13 +370,13 @@ class State(msgspec.Struct):
 
     def platform_of(self, instance: Instance) -> PlatformSpec | None:
         """The configuration that belongs to `spec_of`, limited to the parts that runs get."""
-        previous = self._before(instance)
+        previous = self._previous_spec(instance)
         return (
             self.spec
             if self.spec is None or previous is None
             else msgspec.structs.replace(self.spec, root=previous.root)
         )
 
-    def _before(self, instance: Instance) -> PreviousSpec | None:
+    def _previous_spec(self, instance: Instance) -> PreviousSpec | None:
         digest = instance.run.digest if instance.run is not None else self.next_digest(instance)
         return self.previous.get(instance.unit, {}).get(digest)

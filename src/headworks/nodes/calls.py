@@ -37,7 +37,7 @@ EDGE_KEEP_ALIVE = {
     socket.TCP_USER_TIMEOUT: 60_000,
 }
 MESSAGE_BYTES_MAX = 1 << 20  # on connections to the cluster store
-ASKED_BY = "asked-by"  # a header with the user on whose behalf the node sends a request
+ON_BEHALF_HEADER = "asked-by"  # a header with the user on whose behalf the node sends a request
 HOSTNAME_MISMATCH = 62  # X509_V_ERR_HOSTNAME_MISMATCH
 NO_MEMBER = "no_member"  # the error code for a removed node
 
@@ -61,7 +61,7 @@ def exchange(context: ssl.SSLContext, platform: str, node: Peer, message: bytes,
 
 def open_tls(context: ssl.SSLContext, platform: str, node: Peer, timeout_s: float) -> ssl.SSLSocket:
     """Connect to a node and verify its name, unless the context disables verification. Raises OSError."""
-    plain = _connected(node.address, timeout_s)
+    plain = _connect(node.address, timeout_s)
     try:
         return context.wrap_socket(plain, server_hostname=server_name(node.name, platform))
     except BaseException:
@@ -69,7 +69,7 @@ def open_tls(context: ssl.SSLContext, platform: str, node: Peer, timeout_s: floa
         raise
 
 
-def _connected(address: str, timeout_s: float) -> socket.socket:
+def _connect(address: str, timeout_s: float) -> socket.socket:
     connection = host_addresses.connected(*host_and_port(address), timeout_s)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection
@@ -87,7 +87,7 @@ async def connect(identity: Identity, node: Peer, path: str = STORE_PATH) -> Cli
     settings |= {"compression": None, "max_size": MESSAGE_BYTES_MAX}
     try:
         settings["ssl"] = context_of(identity)
-        plain = await asyncio.to_thread(_connected, node.address, CONNECT_S)  # an explicit socket bypasses proxies
+        plain = await asyncio.to_thread(_connect, node.address, CONNECT_S)  # an explicit socket bypasses proxies
         plain.setblocking(False)
         if identity.edge:
             settings |= {"open_timeout": EDGE_TIMEOUT_S, "close_timeout": 1}

@@ -21,7 +21,7 @@ from headworks.nodes.identity import server_name
 if TYPE_CHECKING:
     from cryptography import x509
 
-PROCESS_S = 60.0
+PROCESS_TIMEOUT_S = 60.0
 REQUEST_BYTES_MAX = 8192
 KEY_USAGES = (
     "digital_signature", "content_commitment", "key_encipherment", "data_encipherment", "key_agreement",
@@ -34,7 +34,9 @@ def made(task: str, **fields: str) -> dict[str, str]:
     command = [sys.executable, "-X", "utf8", "-m", "headworks.nodes.certificates"]
     request_json = json.dumps({"task": task, **fields}).encode()
     try:
-        process = subprocess.run(command, input=request_json, capture_output=True, timeout=PROCESS_S, check=False)
+        process = subprocess.run(
+            command, input=request_json, capture_output=True, timeout=PROCESS_TIMEOUT_S, check=False
+        )
         result = json.loads(process.stdout)
     except (OSError, ValueError, subprocess.TimeoutExpired) as error:
         detail = process.stderr.decode("utf-8", "replace").strip() if isinstance(error, ValueError) else str(error)
@@ -57,7 +59,7 @@ def authority(platform: str) -> dict[str, str]:
 
     key = _new_key()
     name = _name(f"authority of {platform}"[:64])
-    builder = _begun(name, name, key.public_key())
+    builder = _certificate_builder(name, name, key.public_key())
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
     builder = builder.add_extension(_usage("key_cert_sign", "crl_sign"), critical=True)
     return {"certificate": _pem(builder.sign(key, _digest())), "key": _key_pem(key)}
@@ -93,7 +95,7 @@ def sign(certificate: str, key: str, request: str, name: str, platform: str, *, 
     assert isinstance(ca_key, ec.EllipticCurvePrivateKey)
     host = server_name(name, platform)
     names = [x509.DNSName(host), x509.DNSName(f"*.{host.partition('.')[2]}")]
-    builder = _begun(_name(name, role), ca_certificate.subject, node_key, ca_key.public_key())
+    builder = _certificate_builder(_name(name, role), ca_certificate.subject, node_key, ca_key.public_key())
     builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
     builder = builder.add_extension(_usage("digital_signature"), critical=True)
@@ -102,7 +104,9 @@ def sign(certificate: str, key: str, request: str, name: str, platform: str, *, 
     return {"certificate": _pem(signed), "serial": f"{signed.serial_number:X}"}
 
 
-def _begun(subject: x509.Name, issuer: x509.Name, key: Any, signer: Any = None) -> x509.CertificateBuilder:
+def _certificate_builder(
+    subject: x509.Name, issuer: x509.Name, key: Any, signer: Any = None
+) -> x509.CertificateBuilder:
     """A builder with the fields that all certificates share."""
     from datetime import datetime
 

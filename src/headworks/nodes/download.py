@@ -15,7 +15,7 @@ from headworks.nodes.calls import context_of, open_tls, unreachable
 from headworks.nodes.identity import Identity, Peer
 
 PART_BYTES = 1 << 18
-SILENCE_S = 30.0
+IDLE_TIMEOUT_S = 30.0
 ERROR_BYTES_MAX = 1 << 16
 _ETAG = re.compile(rb'"[!#-~]+"')
 
@@ -32,7 +32,7 @@ def download(identity: Identity, node: Peer, target: str, path: Path, *, resume:
             offset = max(0, path.stat().st_size - 1)  # an empty range would be an error
             headers |= {"Range": f"bytes={offset}-", "If-Range": etag.decode()}
     try:
-        with open_tls(context_of(identity), identity.platform, node, SILENCE_S) as connection:
+        with open_tls(context_of(identity), identity.platform, node, IDLE_TIMEOUT_S) as connection:
             connection.sendall(http_client.request_head("GET", target, headers))
             with connection.makefile("rb") as response:
                 _receive(response, path, node, offset, etag_file)

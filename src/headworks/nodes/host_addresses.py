@@ -16,9 +16,9 @@ from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from typing import Any
 
-NEXT_S = 0.25  # the delay before the next address is tried in parallel
+ATTEMPT_DELAY_S = 0.25  # the delay before the next address is tried in parallel
 PROBE_S = 2.0
-REMEMBERED_MAX = 4096
+CACHED_MAX = 4096
 
 _answered: dict[tuple[str, int], str] = {}
 
@@ -39,7 +39,7 @@ def in_order(host: str, port: int, numbers: Iterable[str]) -> list[str]:
 
 def remember(host: str, port: int, number: str) -> None:
     """Record the address that accepted a connection."""
-    if len(_answered) >= REMEMBERED_MAX:
+    if len(_answered) >= CACHED_MAX:
         _answered.clear()
     _answered[host, port] = number
 
@@ -51,7 +51,7 @@ def chosen(host: str, port: int) -> tuple[str, bool]:
     addresses = looked_up(host, port)
     if len(addresses) > 1:
         with suppress(OSError):
-            connection, address = _first_of(addresses, port, PROBE_S)
+            connection, address = _connect_first(addresses, port, PROBE_S)
             connection.close()
             remember(host, port, address)
             return address, True
@@ -60,13 +60,13 @@ def chosen(host: str, port: int) -> tuple[str, bool]:
 
 def connected(host: str, port: int, timeout_s: float) -> socket.socket:
     """Like `socket.create_connection`, but the timeout covers all addresses together."""
-    connection, address = _first_of(looked_up(host, port), port, timeout_s)
+    connection, address = _connect_first(looked_up(host, port), port, timeout_s)
     remember(host, port, address)
     connection.settimeout(timeout_s)
     return connection
 
 
-def _first_of(addresses: list[str], port: int, timeout_s: float) -> tuple[socket.socket, str]:
+def _connect_first(addresses: list[str], port: int, timeout_s: float) -> tuple[socket.socket, str]:
     """Return the first connection that is accepted, and its address. Raises the last error if all fail."""
     waiting, until = list(addresses), time.monotonic() + timeout_s
     problem = OSError("the host has no address")
@@ -75,13 +75,13 @@ def _first_of(addresses: list[str], port: int, timeout_s: float) -> tuple[socket
             if waiting:
                 address = waiting.pop(0)
                 try:
-                    attempt = attempts.enter_context(_begun(address, port))
+                    attempt = attempts.enter_context(_begin_connect(address, port))
                 except OSError as error:
                     problem = error
                     continue
                 selector.register(attempt, selectors.EVENT_WRITE, (attempt, address))
             left_s = until - time.monotonic()
-            for key, _ in selector.select(min(NEXT_S, left_s) if waiting else left_s):
+            for key, _ in selector.select(min(ATTEMPT_DELAY_S, left_s) if waiting else left_s):
                 attempt, address = key.data
                 if not (code := attempt.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
                     return attempt.dup(), address
@@ -92,7 +92,7 @@ def _first_of(addresses: list[str], port: int, timeout_s: float) -> tuple[socket
     raise problem
 
 
-def _begun(address: str, port: int) -> socket.socket:
+def _begin_connect(address: str, port: int) -> socket.socket:
     """Start a non-blocking connection attempt."""
     family, kind, protocol, _, sockaddr = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM)[0]
     attempt = socket.socket(family, kind, protocol)

@@ -27,7 +27,7 @@ VALID_S = 3600.0
 
 
 class Invitation(NamedTuple):
-    """A decoded join token. `authority` is from `digest_of_authority`. `address` lists several candidates, separated by
+    """A decoded join token. `authority` is from `ca_fingerprint`. `address` lists several candidates, separated by
     spaces, until one is known to be reachable (`joining.located`).
     """
 
@@ -50,17 +50,17 @@ def new_token() -> bytes:
     return secrets.token_bytes(PART_BYTES)
 
 
-def digest_of_authority(certificate: str) -> bytes:
+def ca_fingerprint(certificate: str) -> bytes:
     """The fingerprint by which a new node verifies the CA certificate."""
     inner = re.sub(r"-----[^-]*-----|\s", "", certificate)
     return hashlib.sha256(b64decode(inner)).digest()[:PART_BYTES]
 
 
-def read(word: str) -> Invitation:
+def read(join_token: str) -> Invitation:
     """Decode a join token. Raises Refused if it is corrupt or has a newer format."""
-    word = re.sub(r"\s", "", re.split(r"\bjoin\s", word)[-1])  # also accepts the whole command line
+    join_token = re.sub(r"\s", "", re.split(r"\bjoin\s", join_token)[-1])  # also accepts the whole command line
     try:
-        data = urlsafe_b64decode(word + "=" * (-len(word) % 4))
+        data = urlsafe_b64decode(join_token + "=" * (-len(join_token) % 4))
         payload, checksum = data[:-4], data[-4:]
         if zlib.crc32(payload).to_bytes(4) != checksum:
             raise ValueError("checksum mismatch")

@@ -22,26 +22,27 @@ from headworks.foundation.sockets import is_loopback
 from headworks.home import Layout
 from headworks.nodes.calls import call, client_context, exchange
 from headworks.nodes.identity import Identity, Peer, host_and_port, load
-from headworks.nodes.invitation import Invitation, digest_of_authority
-from headworks.nodes.own_address import is_here
+from headworks.nodes.invitation import Invitation, ca_fingerprint
+from headworks.nodes.own_address import is_local_address
 
 AUTHORITY_PATH, NODES_PATH = "/v1/nodes/authority", "/v1/nodes"
-ASK_S = 15.0
-LOCATE_S = 4.0  # for each of several addresses
+REQUEST_TIMEOUT_S = 15.0
+LOCATE_TIMEOUT_S = 4.0  # for each of several addresses
 
 
 def check_home(home: str | os.PathLike[str], invitation: Invitation) -> None:
     """Raise Conflict if this home belongs to another platform or is already a node. A removed node may rejoin."""
     platform = invitation.platform
-    own, text = load(home), f"cannot join {platform}: this home"
-    if own is not None and not _was_removed(own):
+    identity, text = load(home), f"cannot join {platform}: this home"
+    if identity is not None and not _was_removed(identity):
         hint = (
-            f"leave that cluster with `hw node rm {own.name}`, or use --node NAME to create a second node on this "
+            f"leave that cluster with `hw node rm {identity.name}`, or use --node NAME to create a second node on this "
             "machine; nothing was changed"
         )
-        is_same = digest_of_authority(Path(home, Layout.NODE_AUTHORITY).read_text()) == invitation.authority
-        cluster = own.platform if is_same else f"{own.platform}, a different cluster"  # boot.sh matches this text
-        raise Conflict(f"{text} is already node {own.name} of {cluster}", hint=hint, code="is_member")
+        is_same = ca_fingerprint(Path(home, Layout.NODE_AUTHORITY).read_text()) == invitation.authority
+        # boot.sh matches this text
+        cluster = identity.platform if is_same else f"{identity.platform}, a different cluster"
+        raise Conflict(f"{text} is already node {identity.name} of {cluster}", hint=hint, code="is_member")
     with suppress(OSError):
         present = Path(home, Layout.PLATFORM_NAME).read_text().strip()
         if present not in ("", platform):
@@ -49,23 +50,23 @@ def check_home(home: str | os.PathLike[str], invitation: Invitation) -> None:
             raise Conflict(f"{text} belongs to platform {present}", hint=hint, code="other_platform")
 
 
-def _was_removed(own: Identity) -> bool:
+def _was_removed(identity: Identity) -> bool:
     """Whether this node is rejected by the first peer that responds."""
-    for peer in _others(own):
+    for peer in _known_peers(identity):
         try:
-            return call(own, peer, "GET", NODES_PATH)[0] == Denied.http_status
+            return call(identity, peer, "GET", NODES_PATH)[0] == Denied.http_status
         except Unavailable:
             continue
     return False
 
 
-def _others(own: Identity) -> Iterator[Peer]:
+def _known_peers(identity: Identity) -> Iterator[Peer]:
     """The first node, if there is one, and then the other members as last seen."""
-    if own.first_node:
-        yield own.first_peer
+    if identity.first_node:
+        yield identity.first_peer
     with suppress(OSError, ValueError, KeyError, TypeError):
-        for name, seen in json.loads(Path(own.home, Layout.NODE_MEMBERS).read_bytes()).items():
-            if name not in (own.name, own.first_node):
+        for name, seen in json.loads(Path(identity.home, Layout.NODE_MEMBERS).read_bytes()).items():
+            if name not in (identity.name, identity.first_node):
                 yield Peer(name, seen["member"]["address"])
 
 
@@ -78,21 +79,21 @@ def located(invitation: Invitation) -> Invitation:
     for address in addresses:
         candidate = invitation._replace(address=address)
         try:
-            authority_of(candidate, LOCATE_S)
+            authority_of(candidate, LOCATE_TIMEOUT_S)
             return candidate
         except (Unavailable, Denied) as error:
             failed[address] = error
-    elsewhere = [address for address in addresses if not is_here(host_and_port(address)[0])]
+    elsewhere = [address for address in addresses if not is_local_address(host_and_port(address)[0])]
     raise failed[(elsewhere or addresses)[0]]
 
 
-def authority_of(invitation: Invitation, timeout_s: float = ASK_S) -> str:
+def authority_of(invitation: Invitation, timeout_s: float = REQUEST_TIMEOUT_S) -> str:
     """Download the CA certificate. TLS is not verified, because the result is checked against the token's digest."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     first = Peer(invitation.node, invitation.address)
     hint, host = "", host_and_port(invitation.address)[0]
-    if is_here(host) and not is_loopback(host):  # behind NAT, many machines have the same address
+    if is_local_address(host) and not is_loopback(host):  # behind NAT, many machines have the same address
         named = f"run `hw node invite --address HOST` on {invitation.node} with a different address"
         hint = f"{host} is also an address of this machine; {named}; nothing was changed"
     try:
@@ -101,7 +102,7 @@ def authority_of(invitation: Invitation, timeout_s: float = ASK_S) -> str:
     except Unavailable as error:
         raise Unavailable(error.message, hint=hint or error.hint) from error
     try:
-        if status == 200 and digest_of_authority(body.decode()) == invitation.authority:
+        if status == 200 and ca_fingerprint(body.decode()) == invitation.authority:
             return body.decode()
     except ValueError:
         pass
@@ -114,10 +115,10 @@ def authority_of(invitation: Invitation, timeout_s: float = ASK_S) -> str:
 
 def ask_to_join(invitation: Invitation, authority: str, **fields: Any) -> dict[str, Any]:
     """Send a join request, and return the response or raise its error."""
-    common = {"token": invitation.token.hex(), "machine": _machine(), "reached": invitation.address}
+    common = {"token": invitation.token.hex(), "machine": _machine_id(), "reached": invitation.address}
     message = http_client.request("POST", NODES_PATH, json.dumps({**common, "knows_edges": True, **fields}).encode())
     first = Peer(invitation.node, invitation.address)
-    status, received = exchange(client_context(authority), invitation.platform, first, message, ASK_S)
+    status, received = exchange(client_context(authority), invitation.platform, first, message, REQUEST_TIMEOUT_S)
     try:
         response = json.loads(received)
     except ValueError as error:
@@ -127,7 +128,7 @@ def ask_to_join(invitation: Invitation, authority: str, **fields: Any) -> dict[s
     return dict(response)
 
 
-def _machine() -> str:
+def _machine_id() -> str:
     """An id by which the first node recognises this machine when it retries an interrupted join."""
     try:
         machine_id = Path("/etc/machine-id").read_bytes()  # only a digest of it may leave the machine: machine-id(5)

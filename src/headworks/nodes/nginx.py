@@ -58,8 +58,8 @@ def configuration(identity: Identity, front: MachineSettings) -> str:
     strips the header again for the platform and sshd, which do not support it.
     """
     listen = "\n        ".join(f"listen {address} so_keepalive=15s:5s:3;" for address in front.listen)
-    own, sockets = server_name(identity.name, identity.platform), f"unix:{front.folder}"
-    internal = re.escape(own.partition(".")[2])
+    own_name, sockets = server_name(identity.name, identity.platform), f"unix:{front.folder}"
+    internal = re.escape(own_name.partition(".")[2])
     return f"""\
 # Written by `{front.command}`; calling it again writes it again.
 {f"load_module {front.module};{chr(10)}" if front.module else ""}\
@@ -71,7 +71,7 @@ events {{ worker_connections {CONNECTIONS_MAX}; }}
 stream {{
     map_hash_bucket_size 256;  # for long names
     map $ssl_preread_server_name $named {{
-        {own} {sockets}/api;
+        {own_name} {sockets}/api;
         ~\\.{internal}$ {internal_address(identity, NODES)};
         "" {sockets}/closed;
         default browsers;
@@ -99,7 +99,7 @@ stream {{
     }}
     server {{
         listen {sockets}/api proxy_protocol;
-        proxy_pass {reached_at(identity)};
+        proxy_pass {listener_address(identity)};
     }}
     server {{
         listen {sockets}/ssh proxy_protocol;
@@ -113,7 +113,7 @@ stream {{
 """
 
 
-def reached_at(identity: Identity) -> str:
+def listener_address(identity: Identity) -> str:
     """The local address of the node's listener."""
     host, port = host_and_port(identity.listen)
     return joined("127.0.0.1" if host in ("", "0.0.0.0", "::") else host, port)
@@ -125,13 +125,13 @@ DETOUR = -3  # where another web server on port 443 adds the PROXY header
 
 def internal_address(identity: Identity, whom: int) -> str:
     """The local address of one of the platform nginx's listeners. `whom` is its port offset."""
-    host, port = host_and_port(reached_at(identity))
+    host, port = host_and_port(listener_address(identity))
     return joined(host, port + whom)
 
 
 def program() -> tuple[str, str]:
     """The paths of nginx and its stream module, which is empty if built in. Raises NotFound."""
-    executable = _on_machine()
+    executable = _find_executable()
     if executable is None:
         raise NotFound("cannot find nginx", hint=PACKAGES)
     module = next((file for directory in MODULE_FOLDERS if (file := Path(directory, MODULE)).exists()), "")
@@ -153,13 +153,13 @@ class NginxBinary(NamedTuple):
 
 def http_binary(home: Path) -> NginxBinary:
     """An nginx for `proxy:`, which needs no stream module. Raises NotFound."""
-    for path in (_on_machine(), *map(str, sorted((home / Layout.PACKAGES).glob("*/sbin/nginx")))):
+    for path in (_find_executable(), *map(str, sorted((home / Layout.PACKAGES).glob("*/sbin/nginx")))):
         if path and (installed := version(path)) >= VERSION_MIN:
             return NginxBinary(path, installed)
     raise NotFound("cannot find nginx 1.20 or newer, which `proxy:` requires", hint="install it: apt install nginx")
 
 
-def _on_machine() -> str | None:
+def _find_executable() -> str | None:
     return shutil.which("nginx", path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/usr/local/sbin")
 
 
@@ -182,13 +182,13 @@ def instructions(identity: Identity) -> str:
     name = server_name(identity.name, identity.platform)
     return f"""\
 Its configuration was not changed. Configure it to pass TLS connections for {name}
-through to {reached_at(identity)}, and to forward published ports with the PROXY protocol.
+through to {listener_address(identity)}, and to forward published ports with the PROXY protocol.
 For nginx, add this outside the `http` block:
 
     stream {{
         map_hash_bucket_size 256;
         map $ssl_preread_server_name $web_or_node {{
-            {name} {reached_at(identity)};
+            {name} {listener_address(identity)};
             ~\\.{re.escape(name.partition(".")[2])}$ {internal_address(identity, DETOUR)};
             default 127.0.0.1:8443;
         }}

@@ -20,7 +20,7 @@ from headworks.errors import Unavailable
 
 PACKAGES = {"ssh": "openssh-client", "ssh-keygen": "openssh-client", "sshd": "openssh-server"}
 LOOPBACK = "127.0.0.1"
-PROCESS_S = 30.0
+PROCESS_TIMEOUT_S = 30.0
 ERROR_BYTES_MAX = 400
 ALGORITHMS = (  # explicit lists keep the handshake short
     "KexAlgorithms=curve25519-sha256", "HostKeyAlgorithms=ssh-ed25519", "Ciphers=aes128-gcm@openssh.com",
@@ -107,7 +107,7 @@ class SshProcess:
             return ""
         self._process.kill()
         try:
-            return _one_line(self._process.communicate(timeout=PROCESS_S)[1])
+            return _one_line(self._process.communicate(timeout=PROCESS_TIMEOUT_S)[1])
         except subprocess.TimeoutExpired:
             return ""
 

@@ -17,11 +17,11 @@ from headworks.nodes.host_addresses import chosen
 from headworks.nodes.identity import PORT, host_and_port
 
 SIOCGIFADDR = 0x8915
-SYS_CARDS = "/sys/class/net"
+SYS_CLASS_NET = "/sys/class/net"
 GLOBAL = "00"  # the global IPv6 scope in /proc/net/if_inet6
 
 
-def on_the_way_to(address: str) -> str:
+def source_address_for(address: str) -> str:
     """The source address that the kernel chooses for connections to `address`. For a name with several addresses, a
     reachable one is used.
     """
@@ -46,12 +46,12 @@ def usual() -> str:
 def possible() -> list[str]:
     """All addresses at which other machines may reach this one, starting with `usual`."""
     interfaces = [
-        name for _, name in socket.if_nameindex() if name != "lo" and not Path(SYS_CARDS, name, "bridge").exists()
+        name for _, name in socket.if_nameindex() if name != "lo" and not Path(SYS_CLASS_NET, name, "bridge").exists()
     ]
     return list(dict.fromkeys([usual(), *_ip4_addresses(interfaces)]))
 
 
-def is_here(host: str) -> bool:
+def is_local_address(host: str) -> bool:
     """Whether this IP address belongs to this machine. False for a host name."""
     with suppress(OSError, ValueError):
         family = socket.AF_INET6 if ip_address(host).version == 6 else socket.AF_INET

@@ -41,13 +41,13 @@ from headworks.nodes.nginx import (
     VERSION_MIN,
     WORKERS,
     internal_address,
-    reached_at,
+    listener_address,
 )
 from headworks.nodes.virtual_hosts import BEGIN_S, http_settings, quote, render, short_name
 
 Served = Mapping[str, Publish]  # by service name
-LEFT_OUT_S = 10
-NEXT_S = 2  # connect timeout when another instance can take over
+FAIL_TIMEOUT_S = 10
+FAILOVER_CONNECT_S = 2  # connect timeout when another instance can take over
 FALLBACKS_MAX = 2  # other nodes to try for a browser request that has not been sent yet
 DIGEST_SOCKET = "digest"  # returns the digest of the active configuration
 NODE_CONNECTIONS_MAX = CLIENT_CONNECTIONS_MAX - 100  # to one node's ports; the rest is reserved for the platform
@@ -103,11 +103,11 @@ def is_fronted(proxy: ServiceProxy, port: int) -> bool:
 
 def announcements(ports: Ports) -> list[Announcement]:
     """The ready services with `proxy:`, in the same order on every node."""
-    own = ports.identity.name
+    own_name = ports.identity.name
     nodes = {name: node.served for name, node in ports.others.items()}
-    nodes[own] = {entry: ports.here[entry] for entry in ports.ready}
+    nodes[own_name] = {entry: ports.here[entry] for entry in ports.ready}
     return [
-        Announcement(entry.partition(":")[0], publish.proxy, publish.thumbprint or "", node == own)
+        Announcement(entry.partition(":")[0], publish.proxy, publish.thumbprint or "", node == own_name)
         for node, served in sorted(nodes.items())
         for entry, publish in sorted(served.items())
         if isinstance(publish.proxy, ServiceProxy)
@@ -145,15 +145,15 @@ events {{ worker_connections {CONNECTIONS_MAX}; }}
 stream {{
     map_hash_bucket_size 512;
     map_hash_max_size 16384;
-    proxy_connect_timeout {NEXT_S}s;
+    proxy_connect_timeout {FAILOVER_CONNECT_S}s;
     proxy_timeout 1h;
     proxy_socket_keepalive on;
     limit_conn_zone $node zone=nodes:1m;
     server {{ listen {_unix(ports, DIGEST_SOCKET)}; return "{digest}"; }}
-{"".join(_for_nodes(ports))}\
-{"".join(_to_nodes(ports))}\
-{"".join(_for_programs(ports))}\
-{"".join(_for_requests(ports))}\
+{"".join(_node_listener(ports))}\
+{"".join(_node_tunnels(ports))}\
+{"".join(_loopback_listeners(ports))}\
+{"".join(_request_upstreams(ports))}\
 }}
 
 http {{
@@ -165,7 +165,7 @@ http {{
     limit_conn_status 429;
     limit_conn_log_level info;  # else each refused request writes a line
     proxy_next_upstream error timeout http_502 http_503;  # only idempotent requests
-{"".join(_for_browsers(ports))}\
+{"".join(_virtual_hosts(ports))}\
 }}
 """
 
@@ -180,15 +180,15 @@ def edge_routes(ports: Ports) -> dict[str, tuple[str, int]]:
     return routes
 
 
-def _for_nodes(ports: Ports) -> Iterator[str]:
+def _node_listener(ports: Ports) -> Iterator[str]:
     """The listener through which members reach this node's ports, authenticated by their certificates."""
-    own = server_name(ports.identity.name, ports.identity.platform).partition(".")[2]
+    own_name = server_name(ports.identity.name, ports.identity.platform).partition(".")[2]
     serials = (node.serial.zfill(len(node.serial) + len(node.serial) % 2) for node in ports.others.values())
     members = "".join(f"        {serial} member;\n" for serial in serials if serial)
     served = sorted({publish.port: _local_address(entry, publish) for entry, publish in ports.here.items()}.items())
-    names = "".join(f"        member:{NODE_PORT.format(port)}.{own} {address};\n" for port, address in served)
+    names = "".join(f"        member:{NODE_PORT.format(port)}.{own_name} {address};\n" for port, address in served)
     for name, (serial, port) in edge_routes(ports).items():
-        names += f"        {serial}:{NODE_PORT.format(port)}.{own} {_unix(ports, name)};\n"
+        names += f"        {serial}:{NODE_PORT.format(port)}.{own_name} {_unix(ports, name)};\n"
         yield f"    server {{ listen {_unix(ports, name)}; proxy_pass 127.0.0.1:{port}; }}\n"
     yield f"""\
     map $ssl_client_serial $who {{
@@ -216,7 +216,7 @@ def _for_nodes(ports: Ports) -> Iterator[str]:
 """
 
 
-def _to_nodes(ports: Ports) -> Iterator[str]:
+def _node_tunnels(ports: Ports) -> Iterator[str]:
     """A tunnel to each remote port. Its socket name determines the TLS server name that balancers request."""
     timeouts_s: dict[_Target, int] = {}
     for unit in _remote_units(ports):
@@ -224,7 +224,7 @@ def _to_nodes(ports: Ports) -> Iterator[str]:
         for target in targets:
             publish = ports.others[target.node].served[unit]
             is_urgent = not ports.identity.edge and (len(targets) > 1 or publish.name or publish.proxy)
-            timeouts_s[target] = NEXT_S if is_urgent else timeouts_s.get(target, BEGIN_S)
+            timeouts_s[target] = FAILOVER_CONNECT_S if is_urgent else timeouts_s.get(target, BEGIN_S)
     nodes, names = "", ""
     for target in timeouts_s:
         domain = server_name(target.node, ports.identity.platform).partition(".")[2]
@@ -252,7 +252,10 @@ def _balancer(
     upstream = f"balancer.{hashlib.blake2b(os.fsencode(listen), digest_size=8).hexdigest()}"
     servers = "".join(
         f"        server {_unix(ports, target.socket('tunnel'))} {options};\n"
-        for group, options in ((targets, f"max_fails=1 fail_timeout={LEFT_OUT_S}s"), (fallbacks, "backup max_fails=0"))
+        for group, options in (
+            (targets, f"max_fails=1 fail_timeout={FAIL_TIMEOUT_S}s"),
+            (fallbacks, "backup max_fails=0"),
+        )
         for target in group
     )
     return f"""\
@@ -275,7 +278,7 @@ def _balancer(
 """
 
 
-def _for_programs(ports: Ports) -> Iterator[str]:
+def _loopback_listeners(ports: Ports) -> Iterator[str]:
     """A loopback port for each service that only runs on other nodes."""
     taken = {publish.port for publish in ports.here.values()} | ports.taken
     for unit in _remote_units(ports):
@@ -283,22 +286,22 @@ def _for_programs(ports: Ports) -> Iterator[str]:
         port = targets[0].port
         if unit not in ports.here and port not in taken and not unit.endswith(PROXY_ENTRY):
             taken.add(port)
-            # Without fallbacks, a brief failure of all nodes would close the port for LEFT_OUT_S.
+            # Without fallbacks, a brief failure of all nodes would close the port for FAIL_TIMEOUT_S.
             yield _balancer(ports, f"127.0.0.1:{port}", targets, targets if len(targets) > 1 else (), BEGIN_S)
 
 
-def _for_requests(ports: Ports) -> Iterator[str]:
+def _request_upstreams(ports: Ports) -> Iterator[str]:
     """The upstream sockets of named services. They fail over themselves, since the HTTP proxy never repeats a POST."""
     for unit in sorted({route.unit for route in browser_routes(ports)}):
         targets = _targets(ports, unit)
         for index, target in enumerate(targets):
             fallbacks = (targets[index + 1 :] + targets[:index])[:FALLBACKS_MAX]
-            yield _balancer(ports, _unix(ports, target.socket(unit)), [target], fallbacks, NEXT_S)
+            yield _balancer(ports, _unix(ports, target.socket(unit)), [target], fallbacks, FAILOVER_CONNECT_S)
 
 
 def browser_routes(ports: Ports) -> list[Route]:
     """The routes behind the front nginx. Their `unit` is the announced entry. Of conflicting ones, the first wins."""
-    host, port = host_and_port(reached_at(ports.identity))
+    host, port = host_and_port(listener_address(ports.identity))
     port += BROWSERS
     routes: dict[tuple[str, str], Route] = {}
     for served in (ports.here, *(node.served for _, node in sorted(ports.others.items()))):
@@ -311,7 +314,7 @@ def browser_routes(ports: Ports) -> list[Route]:
     return list(routes.values())
 
 
-def _for_browsers(ports: Ports) -> Iterator[str]:
+def _virtual_hosts(ports: Ports) -> Iterator[str]:
     """The virtual hosts. A name without a certificate gets that of the node."""
     home, routes = ports.identity.home, []
     fallback = f"{home}/{Layout.NODE_CERTIFICATE}", f"{home}/{Layout.NODE_KEY}"
@@ -335,7 +338,7 @@ def _servers(ports: Ports, unit: str) -> str:
     While the service is ready locally, a node that failed is skipped for a while. Otherwise, during a cluster store
     outage, nothing would mark that node as down, and its share of the requests would wait for the timeout.
     """
-    fails = f"max_fails=1 fail_timeout={LEFT_OUT_S}s" if unit in ports.ready else "max_fails=0"
+    fails = f"max_fails=1 fail_timeout={FAIL_TIMEOUT_S}s" if unit in ports.ready else "max_fails=0"
     servers = [f"{_unix(ports, target.socket(unit))} {fails}" for target in _targets(ports, unit)]
     if unit in ports.ready or not servers:  # if it runs nowhere, clients wait here or are refused
         servers += [f"{_local_address(unit, ports.here[unit])} max_fails=0"] * 2

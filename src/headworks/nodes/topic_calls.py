@@ -18,7 +18,7 @@ import msgspec
 
 from headworks.errors import Unavailable
 from headworks.nodes.calls import EDGE_KEEP_ALIVE, EDGE_TIMEOUT_S, context_of, unreachable
-from headworks.nodes.host_addresses import NEXT_S
+from headworks.nodes.host_addresses import ATTEMPT_DELAY_S
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name
 from headworks.streams.access import BrokerUser
 from headworks.streams.handover import NodeClient
@@ -27,7 +27,7 @@ from headworks.streams.relay import CHUNK_BYTES, Streams
 PROTOCOL = "headworks-topics/1"
 GREETING_BYTES_MAX = 4096
 OPEN_S = 5.0
-SILENT_MS = 20_000  # a connection is dropped when data stays unacknowledged for this long
+USER_TIMEOUT_MS = 20_000  # a connection is dropped when data stays unacknowledged for this long
 KEEP_ALIVE = {socket.TCP_KEEPIDLE: 5, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3}
 
 
@@ -45,7 +45,7 @@ class LinkSettings(msgspec.Struct, frozen=True):
     edges: dict[str, BrokerUser] = {}  # by serial number; separate from `members`, whom an older link trusts fully
 
 
-def asks_for_topics(greeting: bytes) -> bool:
+def offers_topic_protocol(greeting: bytes) -> bool:
     """Whether a TLS ClientHello offers this protocol."""
     return bytes([len(PROTOCOL)]) + PROTOCOL.encode() in greeting
 
@@ -61,7 +61,7 @@ def keep_alive(writer: asyncio.StreamWriter, *, edge: bool = False) -> None:
     """Detect a dead link. A slow reader is affected only if it reads nothing for the whole timeout."""
     sock = writer.get_extra_info("socket")
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    timers = EDGE_KEEP_ALIVE if edge else {**KEEP_ALIVE, socket.TCP_USER_TIMEOUT: SILENT_MS}
+    timers = EDGE_KEEP_ALIVE if edge else {**KEEP_ALIVE, socket.TCP_USER_TIMEOUT: USER_TIMEOUT_MS}
     for option, value in {**timers, socket.TCP_NODELAY: 1}.items():
         sock.setsockopt(socket.IPPROTO_TCP, option, value)
 
@@ -78,7 +78,7 @@ async def open_link(
                 ssl=context,
                 server_hostname=name,
                 limit=CHUNK_BYTES,
-                happy_eyeballs_delay=NEXT_S,
+                happy_eyeballs_delay=ATTEMPT_DELAY_S,
             )
             keep_alive(streams[1], edge=edge)
             refusal = await _greet(streams, client)

@@ -44,7 +44,7 @@ from headworks.streams.relay import CHUNK_BYTES, Streams, relay
 
 HANDSHAKES_MAX = 100  # unauthenticated connections; the oldest is dropped at the limit
 SETTINGS_S = 1.0
-LAST_BYTES_S = 5.0  # to flush buffered data after one side has closed
+FLUSH_TIMEOUT_S = 5.0  # to flush buffered data after one side has closed
 ROOT = 0
 
 
@@ -54,12 +54,15 @@ class TopicLink:
     def __init__(self, identity: Identity) -> None:
         self._identity, self._home = identity, Path(identity.home)
         self._file, self._settings = ChangingFile(self._home / Layout.LINK_SETTINGS), LinkSettings()
-        self._calling = calling_context(identity)
-        self._answering = with_own_keys(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), identity)
-        self._answering.minimum_version, self._answering.verify_mode = ssl.TLSVersion.TLSv1_2, ssl.CERT_REQUIRED
-        self._answering.set_alpn_protocols([PROTOCOL])
+        self._client_context = calling_context(identity)
+        self._server_context = with_own_keys(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), identity)
+        self._server_context.minimum_version, self._server_context.verify_mode = (
+            ssl.TLSVersion.TLSv1_2,
+            ssl.CERT_REQUIRED,
+        )
+        self._server_context.set_alpn_protocols([PROTOCOL])
         self._tasks: set[asyncio.Task[None]] = set()
-        self._strangers: dict[asyncio.Task[None], None] = {}  # unauthenticated, oldest first
+        self._unauthenticated: dict[asyncio.Task[None], None] = {}  # unauthenticated, oldest first
         self._callers: dict[asyncio.StreamWriter, tuple[str, str, BrokerUser | None]] = {}  # see `_is_member`
         self._last_logged = ""
 
@@ -89,21 +92,23 @@ class TopicLink:
         """Forward a new local client to the storing node."""
         self._start(self._forward_outbound((reader, writer)))
 
-    async def _forward_outbound(self, near: Streams) -> None:
+    async def _forward_outbound(self, local: Streams) -> None:
         self.refresh()
-        settings, sock = self._settings, near[1].get_extra_info("socket")
+        settings, sock = self._settings, local[1].get_extra_info("socket")
         try:
             if settings.peer is not None:
                 is_guest = owner(sock) not in {ROOT, os.getuid(), *settings.users}
                 client = NodeClient(sock.getsockname()[:2], is_guest, is_guest and settings.is_closed)
                 identity = self._identity
-                far = await open_link(self._calling, identity.platform, settings.peer, client, edge=identity.edge)
+                remote = await open_link(
+                    self._client_context, identity.platform, settings.peer, client, edge=identity.edge
+                )
                 self._log_change(f"connected to {settings.peer.name}")
-                await _join(near, far)
+                await _join(local, remote)
         except (Error, OSError) as error:
             self._log_change(error.message if isinstance(error, Error) else str(error))
         finally:
-            near[1].transport.abort()
+            local[1].transport.abort()
 
     def _log_change(self, text: str) -> None:
         """Log only changes, because clients retry many times a second."""
@@ -117,26 +122,26 @@ class TopicLink:
     def take(self, inbox: socket.socket) -> None:
         """Receive the connections that the system process has handed over."""
         for connection, _ in handover.received(inbox):
-            if len(self._strangers) >= HANDSHAKES_MAX:
-                oldest = next(iter(self._strangers))
-                del self._strangers[oldest]
+            if len(self._unauthenticated) >= HANDSHAKES_MAX:
+                oldest = next(iter(self._unauthenticated))
+                del self._unauthenticated[oldest]
                 oldest.cancel()
-            self._strangers[self._start(self._forward_inbound(connection))] = None
+            self._unauthenticated[self._start(self._forward_inbound(connection))] = None
 
     async def _forward_inbound(self, connection: socket.socket) -> None:
         task, writer = asyncio.current_task(), None
         assert task is not None
         try:
             async with asyncio.timeout(EDGE_TIMEOUT_S if self._settings.edges else OPEN_S):
-                reader, writer = far = await self._handshake(connection)
+                reader, writer = remote = await self._handshake(connection)
                 keep_alive(writer, edge=certified_node(writer.get_extra_info("peercert"))[1])
                 client = msgspec.json.decode(await reader.readuntil(b"\n"), type=NodeClient)
-            self._strangers.pop(task, None)
-            await self._serve(far, client)
+            self._unauthenticated.pop(task, None)
+            await self._serve(remote, client)
         except (OSError, EOFError, asyncio.LimitOverrunError, msgspec.DecodeError):
             pass  # the caller disconnected or failed the handshake
         finally:
-            self._strangers.pop(task, None)
+            self._unauthenticated.pop(task, None)
             if writer is None:
                 connection.close()
             else:
@@ -146,11 +151,11 @@ class TopicLink:
     async def _handshake(self, connection: socket.socket) -> Streams:
         loop, reader = asyncio.get_running_loop(), asyncio.StreamReader(CHUNK_BYTES)
         protocol = asyncio.StreamReaderProtocol(reader)
-        transport, _ = await loop.connect_accepted_socket(lambda: protocol, connection, ssl=self._answering)
+        transport, _ = await loop.connect_accepted_socket(lambda: protocol, connection, ssl=self._server_context)
         return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
 
-    async def _serve(self, far: Streams, client: NodeClient) -> None:
-        writer = far[1]
+    async def _serve(self, remote: Streams, client: NodeClient) -> None:
+        writer = remote[1]
         certificate = writer.get_extra_info("peercert")
         (name, is_edge), serial = certified_node(certificate), certificate["serialNumber"].lstrip("0")
         self.refresh()
@@ -173,19 +178,19 @@ class TopicLink:
                 return await _refuse(writer, "the broker is not accepting connections")
         self._callers[writer] = name, serial, edge
         writer.write(b"\n")
-        return await _join(far, await asyncio.open_connection(sock=ours, limit=CHUNK_BYTES))
+        return await _join(remote, await asyncio.open_connection(sock=ours, limit=CHUNK_BYTES))
 
 
 async def _refuse(writer: asyncio.StreamWriter, reason: str) -> None:
     writer.write(f"{reason}\n".encode())
-    await _hang_up(writer)
+    await _close_writer(writer)
 
 
-async def _hang_up(writer: asyncio.StreamWriter) -> None:
+async def _close_writer(writer: asyncio.StreamWriter) -> None:
     writer.close()
     try:
         with suppress(OSError):
-            async with asyncio.timeout(LAST_BYTES_S):
+            async with asyncio.timeout(FLUSH_TIMEOUT_S):
                 await writer.wait_closed()
     finally:
         writer.transport.abort()
@@ -196,7 +201,7 @@ async def _join(first: Streams, second: Streams) -> None:
     try:
         await relay(first, second)
     finally:
-        await asyncio.gather(_hang_up(first[1]), _hang_up(second[1]), return_exceptions=True)
+        await asyncio.gather(_close_writer(first[1]), _close_writer(second[1]), return_exceptions=True)
 
 
 async def serve(home: Path, addresses: list[str]) -> None:

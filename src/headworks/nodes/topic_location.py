@@ -106,9 +106,9 @@ def remembered(home: str) -> TopicLocation:
     return read(home)
 
 
-def save(home: str | os.PathLike[str], place: TopicLocation) -> None:
+def save(home: str | os.PathLike[str], location: TopicLocation) -> None:
     """Save the location durably."""
-    files.replace(Path(home, Layout.NODE_TOPICS), msgspec.json.encode(place), durable=True)
+    files.replace(Path(home, Layout.NODE_TOPICS), msgspec.json.encode(location), durable=True)
     remembered.cache_clear()
 
 
@@ -118,9 +118,9 @@ def remove(home: str | os.PathLike[str]) -> None:
     remembered.cache_clear()
 
 
-def role_of(node: str, here: str, chosen: Choice, *, has_records: bool) -> Role:
-    """The role of `here` when `node` stores the topics. Local records are abandoned only by a user's choice. Pure."""
-    if node == here:
+def role_of(node: str, local_node: str, chosen: Choice, *, has_records: bool) -> Role:
+    """The role of `local_node` when `node` stores the topics. Local records are abandoned only by user choice. Pure."""
+    if node == local_node:
         return "stores"
     return "own" if chosen == "own" or (has_records and chosen != "shared") else "uses"
 

@@ -12,7 +12,7 @@ from headworks.errors import Error
 from headworks.foundation.durations import backoff_s
 
 FIRST_WAIT_S, LONGEST_WAIT_S = 1.0, 15.0
-ATTEMPT_S = 20.0  # without a response
+ATTEMPT_TIMEOUT_S = 20.0  # without a response
 
 
 class Undelivered(Error):
@@ -30,7 +30,7 @@ def deliver(attempt: Callable[[float], None], limit_s: float) -> None:
     deadline, failures = time.monotonic() + limit_s, 0
     while True:
         try:
-            return attempt(ATTEMPT_S)
+            return attempt(ATTEMPT_TIMEOUT_S)
         except Undelivered as error:
             failures += 1
             wait_s = max(error.wait_s, backoff_s(failures, FIRST_WAIT_S, LONGEST_WAIT_S))

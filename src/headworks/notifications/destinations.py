@@ -69,7 +69,7 @@ def parse_destination(url: str) -> MailDestination | WebDestination:
         is_valid = False
     if not is_valid or parts.scheme not in ("http", "https", "smtp", "smtps"):
         raise Refused("the URL needs a supported scheme, a host and a valid port", hint=SYNTAX)
-    return _web(parts) if parts.scheme.startswith("http") else _mail(parts)
+    return _parse_web(parts) if parts.scheme.startswith("http") else _parse_mail(parts)
 
 
 def format_for(url: str) -> str:
@@ -80,8 +80,8 @@ def format_for(url: str) -> str:
     return "slack" if form == "discord" and parts.path.endswith("/slack") else form  # its Slack-compatible endpoint
 
 
-def _web(parts: SplitResult) -> WebDestination:
-    options, headers = _options(parts.fragment, ("format", "token", "ca"), "#"), {}
+def _parse_web(parts: SplitResult) -> WebDestination:
+    options, headers = _parse_options(parts.fragment, ("format", "token", "ca"), "#"), {}
     url = parts._replace(netloc=parts.netloc.rpartition("@")[2], fragment="").geturl()
     if "token" in options:
         if not re.fullmatch(r"[\x21-\x7e]+", options["token"]):
@@ -95,10 +95,10 @@ def _web(parts: SplitResult) -> WebDestination:
     return WebDestination(url, headers, form, options.get("ca", ""))
 
 
-def _mail(parts: SplitResult) -> MailDestination:
+def _parse_mail(parts: SplitResult) -> MailDestination:
     if parts.path.strip("/") or parts.fragment:
         raise Refused("a mail URL takes no path or fragment", hint=SYNTAX)
-    options = _options(parts.query, ("to", "from", "starttls", "ca"), "?")
+    options = _parse_options(parts.query, ("to", "from", "starttls", "ca"), "?")
     host, user, password = parts.hostname or "", unquote(parts.username or ""), unquote(parts.password or "")
     recipients, sender = tuple(dict.fromkeys(options.get("to", "").split(","))), options.get("from")
     if not all(MAIL_ADDRESS.fullmatch(address) and address.isprintable() for address in (*recipients, sender or "-")):
@@ -117,7 +117,7 @@ def _mail(parts: SplitResult) -> MailDestination:
     return MailDestination(server, sender, recipients)
 
 
-def _options(text: str, allowed: Collection[str], mark: str) -> dict[str, str]:
+def _parse_options(text: str, allowed: Collection[str], mark: str) -> dict[str, str]:
     """Unlike a form, `+` is literal: it is common in mail addresses and tokens."""
     pairs = [item.partition("=") for item in text.split("&") if item]
     options = {name: unquote(value) for name, _, value in pairs}

@@ -57,7 +57,7 @@ class Mail:
         """Make one attempt for the pending recipients."""
         server = self._server
         try:
-            with self._connected(timeout_s) as connection:
+            with self._connect(timeout_s) as connection:
                 if server.user:
                     _log_in(connection, server.user, server.password)
                 refused = connection.send_message(self._message, self._sender, self.pending)
@@ -86,7 +86,7 @@ class Mail:
             self.pending = []
 
     @contextmanager
-    def _connected(self, timeout_s: float) -> Iterator[smtplib.SMTP]:
+    def _connect(self, timeout_s: float) -> Iterator[smtplib.SMTP]:
         server = self._server
         connection = (
             smtplib.SMTP_SSL(server.host, server.port, timeout=timeout_s, context=client_context(server.ca))
@@ -106,8 +106,8 @@ class Mail:
         """Report the rejected recipients, and limit the next attempt to them."""
         self.pending = list(refused)
         reasons = "; ".join(f"{name}: {_reply_text(*reply)}" for name, reply in refused.items())
-        again = any(400 <= code < 500 for code, _ in refused.values())
-        raise Undelivered(f"{self._server.host} rejected recipients: {reasons}", again=again)
+        is_retryable = any(400 <= code < 500 for code, _ in refused.values())
+        raise Undelivered(f"{self._server.host} rejected recipients: {reasons}", again=is_retryable)
 
 
 def _log_in(connection: smtplib.SMTP, user: str, password: str) -> None:

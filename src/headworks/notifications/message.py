@@ -28,7 +28,7 @@ SAMPLE = {
     "about": "main/example",
     "text": "main/example#1 failed: exited with status 1 (this is only a test)",
 }
-WORDS = {
+EVENT_LABELS = {
     "RunFailed": "failed",
     "RunEnded": "succeeded",
     "RunStopped": "was stopped",
@@ -81,7 +81,9 @@ def alert_of(
             events.setdefault(instance_of(str(event.get("about", ""))), []).append(record)
         else:
             others.setdefault(str(record.get("topic", "")), []).append(record)
-    items = [_of_events(matched, home) for matched in events.values()] + [_of_data(*entry) for entry in others.items()]
+    items = [_summarize_events(matched, home) for matched in events.values()] + [
+        _summarize_data(*entry) for entry in others.items()
+    ]
     items = items or list(otherwise)
     subject = items[0].title + (f", and {len(items) - 1} more" if len(items) > 1 else "")
     subject = f"[{platform}@{host}] {' '.join(subject.split())}"
@@ -96,22 +98,22 @@ def without_records(unit: str, after: Iterable[str]) -> list[Item]:
     return ended or [Item(f"no data arrived for {short(unit)}", unit)]
 
 
-def _of_events(records: Sequence[Record], home: str) -> Item:
+def _summarize_events(records: Sequence[Record], home: str) -> Item:
     """Summarize one unit. Several events of one run, such as `RunFailed` and `GaveUp`, count once."""
     newest = records[-1]
     event = newest["value"]
     data = next(
         (matched for entry in reversed(records) if (matched := entry["value"].get("data") or {}).get("run")), {}
     )
-    about, run = str(event.get("about", "")), str(data.get("run") or "")
+    subject, run = str(event.get("about", "")), str(data.get("run") or "")
     runs = {entry["value"].get("data", {}).get("run") for entry in records} - {None}
     output: list[Any] = next((entry["output"] for entry in reversed(records) if entry.get("output")), [])
     kind = str(event["kind"])
-    of_health = kind.startswith("Health") or (kind in ALERTS and ":" in about)
-    of_unit = "/" in about and not of_health  # else it is about a request or the platform
+    of_health = kind.startswith("Health") or (kind in ALERTS and ":" in subject)
+    of_unit = "/" in subject and not of_health  # else it is about a request or the platform
     more = f" --home {shlex.quote(home)}" if home else ""
-    commands = [f"hw why {short(about)}{more}"] if of_unit else [f"hw {'health' if of_health else 'status'}{more}"]
-    if about.startswith("node:"):
+    commands = [f"hw why {short(subject)}{more}"] if of_unit else [f"hw {'health' if of_health else 'status'}{more}"]
+    if subject.startswith("node:"):
         commands = [f"hw node ls{more}"]
     advice = event.get("data") or {}
     if kind in ALERTS and advice.get("command"):
@@ -119,10 +121,10 @@ def _of_events(records: Sequence[Record], home: str) -> Item:
             _sanitized(f"{advice['command']}{more}" if advice["command"].startswith("hw ") else advice["command"])
         ]
     if kind in OPEN_ALERTS and not advice.get("by"):
-        commands.append(f"hw alert ack {shlex.quote(short(about))}{more}")
+        commands.append(f"hw alert ack {shlex.quote(short(subject))}{more}")
     return Item(
         title=title_of(event),
-        unit=about,
+        unit=subject,
         run=run,
         kind=kind,
         at=float(event.get("at") or newest.get("time") or 0.0),
@@ -139,26 +141,29 @@ def _of_events(records: Sequence[Record], home: str) -> Item:
 
 def title_of(event: Mapping[str, Any]) -> str:
     """`backup failed: exited with status 1`."""
-    text, about = _sanitized(str(event.get("text", ""))), short(str(event.get("about", "")))
-    word = WORDS.get(str(event["kind"]))
-    if word is not None and (start := _START.match(text)):
-        return f"{about} {word}: {text[start.end() :]}"
+    text, subject = _sanitized(str(event.get("text", ""))), short(str(event.get("about", "")))
+    label = EVENT_LABELS.get(str(event["kind"]))
+    if label is not None and (start := _START.match(text)):
+        return f"{subject} {label}: {text[start.end() :]}"
     text = short_names(text)
     if str(event["kind"]).startswith("Health") or event["kind"] in ALERTS - {"AlertTaken"}:
         return text
-    return text if about in text else f"{about}: {text}"
+    return text if subject in text else f"{subject}: {text}"
 
 
-def _of_data(topic: str, records: Sequence[Record]) -> Item:
+def _summarize_data(topic: str, records: Sequence[Record]) -> Item:
     """Summarize files, or the records of a user's topic."""
-    many = len(records)
+    count = len(records)
     if not topic:
-        title, shown = f"{many} file{'s' if many > 1 else ''}", [entry.get("file", entry) for entry in records]
+        title, shown = f"{count} file{'s' if count > 1 else ''}", [entry.get("file", entry) for entry in records]
     else:
-        title, shown = f"{many} record{'s' if many > 1 else ''} from {topic}", [entry.get("value") for entry in records]
+        title, shown = (
+            f"{count} record{'s' if count > 1 else ''} from {topic}",
+            [entry.get("value") for entry in records],
+        )
     lines = [entry if isinstance(entry, str) else msgspec.json.encode(entry).decode() for entry in shown[-LINES_MAX:]]
     return Item(
-        title, at=float(records[-1].get("time") or 0.0), count=many, output=[_sanitized(line) for line in lines]
+        title, at=float(records[-1].get("time") or 0.0), count=count, output=[_sanitized(line) for line in lines]
     )
 
 
@@ -172,7 +177,7 @@ def text_of(alert: Alert) -> str:
 
 def details(item: Item) -> str:
     """An item's body: its time, last output and commands."""
-    facts = [_when(item.at)] if item.at else []
+    facts = [_format_time(item.at)] if item.at else []
     facts += [f"run {short(item.run)}"] if item.run else []
     facts += [f"{item.count} times"] if item.count > 1 and item.unit else []
     lines = [", ".join(facts)] if facts else []
@@ -180,7 +185,7 @@ def details(item: Item) -> str:
     return "\n".join(f"  {line}" for line in [*lines, *item.commands])
 
 
-def _when(at: float) -> str:
+def _format_time(at: float) -> str:
     try:
         return f"{datetime.fromtimestamp(at).astimezone():%Y-%m-%d %H:%M:%S %Z}"
     except (ValueError, OverflowError, OSError):  # a record may have any time

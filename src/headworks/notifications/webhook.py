@@ -20,7 +20,7 @@ from headworks.notifications.delivery import Undelivered
 from headworks.notifications.message import Alert, details, short_forms, text_of
 from headworks.notifications.trust import client_context, untrusted
 
-ANSWER_BYTES_MAX = 300
+RESPONSE_BYTES_MAX = 300
 TEMPORARY = {408, 425, 429}
 WAIT_S_MAX = 60.0
 
@@ -29,7 +29,7 @@ def _escaped(text: str) -> str:
     return text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
 
 
-def _slack(alert: Alert) -> dict[str, Any]:
+def _slack_payload(alert: Alert) -> dict[str, Any]:
     parts = [f"*{_escaped(alert.subject)}*"]
     for item in alert.items:
         lines = _escaped(details(item)).replace("```", "` ` `")  # which would end the block
@@ -38,7 +38,7 @@ def _slack(alert: Alert) -> dict[str, Any]:
     return {"text": "\n".join(parts)}
 
 
-def _teams(alert: Alert) -> dict[str, Any]:
+def _teams_payload(alert: Alert) -> dict[str, Any]:
     """An adaptive card with an element for each line: Teams clients differ on line breaks, and a `TextBlock` would
     parse output as Markdown.
     """
@@ -56,11 +56,11 @@ def _line(text: str, **style: str) -> dict[str, Any]:
     return {"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": text, **style}]}
 
 
-def _json(alert: Alert) -> dict[str, Any]:
+def _json_payload(alert: Alert) -> dict[str, Any]:
     return {**msgspec.to_builtins(alert), "text": text_of(alert)}
 
 
-def _discord(alert: Alert) -> dict[str, Any]:
+def _discord_payload(alert: Alert) -> dict[str, Any]:
     """Use a code block and disable mentions, so that output can neither format the message nor notify anyone."""
     text = re.sub("`(?=`)", "` ", text_of(alert))
     return {"content": f"```\n{text}```", "allowed_mentions": {"parse": []}}
@@ -84,10 +84,10 @@ class Format(NamedTuple):
 
 
 FORMATS: Mapping[str, Format] = {
-    "json": Format(_json),
-    "slack": Format(_slack, 27_000),
-    "teams": Format(_teams, 27_000),  # Teams accepts 28 KB
-    "discord": Format(_discord, 2_000),  # Discord accepts 2,000 characters
+    "json": Format(_json_payload),
+    "slack": Format(_slack_payload, 27_000),
+    "teams": Format(_teams_payload, 27_000),  # Teams accepts 28 KB
+    "discord": Format(_discord_payload, 2_000),  # Discord accepts 2,000 characters
     "text": Format(text_of, 4_000, "text/plain; charset=utf-8"),  # ntfy turns more than 4,096 bytes into an attachment
 }
 
@@ -130,7 +130,7 @@ class Webhook:
                 hint="use the new URL; redirects are not followed",
             )
         try:
-            excerpt = " ".join(error.read(ANSWER_BYTES_MAX).decode("utf-8", "replace").split())
+            excerpt = " ".join(error.read(RESPONSE_BYTES_MAX).decode("utf-8", "replace").split())
         except (OSError, HTTPException):
             excerpt = ""
         after = error.headers.get("Retry-After", "")

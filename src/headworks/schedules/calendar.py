@@ -26,18 +26,18 @@ DATES_MAX = 40_000  # per list: about a century
 _TIME = r"\d{1,2}:\d\d(?::\d\d)?"
 _MOMENT = rf"(\d{{4}}-\d\d-\d\d(?:[T ]{_TIME})?)"
 _INTERVAL = regex(rf"{_MOMENT}(?:\.\.{_MOMENT})?(?:\s+(.*))?", re.ASCII)
-_TO = r"\s*(?:\.\.\.?|[-–—…/]|(?:to|until|till)\b)\s*"  # the accepted separators in a range
-_RANGE = regex(rf"{_MOMENT}{_TO}(?=\d{{4}}-\d\d-\d\d)")
-_ONE_DAY = regex(rf"(\d{{4}}-\d\d-\d\d)([T ]{_TIME}){_TO}({_TIME})")  # 2026-12-27 20:00..22:00
+_RANGE_SEPARATOR = r"\s*(?:\.\.\.?|[-–—…/]|(?:to|until|till)\b)\s*"  # the accepted separators in a range
+_RANGE = regex(rf"{_MOMENT}{_RANGE_SEPARATOR}(?=\d{{4}}-\d\d-\d\d)")
+_ONE_DAY = regex(rf"(\d{{4}}-\d\d-\d\d)([T ]{_TIME}){_RANGE_SEPARATOR}({_TIME})")  # 2026-12-27 20:00..22:00
 _COLUMN = regex(r"^(\S{10}(?:\.\.\S{10})?)\s*[,;](?!\s*\d{4}-)")
 _OTHER_DATE = regex(
     r"(?<!\d)(?:(?P<year>\d{4})(?P<mark>[-/.])(?P<month>\d\d?)(?P=mark)(?P<day>\d\d?)"
     r"|(?P<day2>\d\d?)(?P<sign>[./-])(?P<month2>\d\d?)(?P=sign)(?P<year2>\d{4}))(?!\d)"
 )
-_DATES = regex(rf"(?:\d+([./-])\d+\1\d+(?!\d)|[T ]{_TIME}|{_TO})+")  # the dates at the start of a line
+_DATES = regex(rf"(?:\d+([./-])\d+\1\d+(?!\d)|[T ]{_TIME}|{_RANGE_SEPARATOR})+")  # the dates at the start of a line
 _PLAIN_DATE = regex(r"\d{4}-\d\d-\d\d(?!\d)")
 # After a date, these indicate another date or a time rather than a description.
-_UNCLEAR = regex(rf"\.\.|[-–—,;]?\s*\d{{4}}-\d\d-\d\d|{_TIME}\s*(?:\.\.|[-–—])")
+_AMBIGUOUS = regex(rf"\.\.|[-–—,;]?\s*\d{{4}}-\d\d-\d\d|{_TIME}\s*(?:\.\.|[-–—])")
 
 
 class Calendar(msgspec.Struct, frozen=True, cache_hash=True):
@@ -51,15 +51,15 @@ class Calendar(msgspec.Struct, frozen=True, cache_hash=True):
         return day in self.added or (self.weekdays >> day.isoweekday() % 7 & 1 == 1 and day not in self.removed)
 
     def __or__(self, other: Calendar) -> Calendar:
-        return self._joined(other, lambda mine, theirs: mine or theirs, self.weekdays | other.weekdays)
+        return self._combine(other, lambda mine, theirs: mine or theirs, self.weekdays | other.weekdays)
 
     def __and__(self, other: Calendar) -> Calendar:
-        return self._joined(other, lambda mine, theirs: mine and theirs, self.weekdays & other.weekdays)
+        return self._combine(other, lambda mine, theirs: mine and theirs, self.weekdays & other.weekdays)
 
     def __sub__(self, other: Calendar) -> Calendar:
-        return self._joined(other, lambda mine, theirs: mine and not theirs, self.weekdays & ~other.weekdays)
+        return self._combine(other, lambda mine, theirs: mine and not theirs, self.weekdays & ~other.weekdays)
 
-    def _joined(self, other: Calendar, holds: Callable[[bool, bool], bool], weekdays: int) -> Calendar:
+    def _combine(self, other: Calendar, holds: Callable[[bool, bool], bool], weekdays: int) -> Calendar:
         """Combine two calendars with the Boolean operator `holds`. Only their exceptions need to be evaluated."""
         pattern = Calendar(weekdays)
         differing = {
@@ -81,7 +81,7 @@ class Calendar(msgspec.Struct, frozen=True, cache_hash=True):
         return self.added | self.removed
 
 
-def combined(how: Callable[[Calendar, Calendar], Calendar], parts: Iterable[Calendar]) -> Calendar | None:
+def combined(combine: Callable[[Calendar, Calendar], Calendar], parts: Iterable[Calendar]) -> Calendar | None:
     """Reduce calendars with `|` or `&`; None if there are none.
 
     They are combined pairwise, because a sequential fold would take quadratic time for a long list.
@@ -89,7 +89,7 @@ def combined(how: Callable[[Calendar, Calendar], Calendar], parts: Iterable[Cale
     remaining = list(parts)
     while len(remaining) > 1:
         pairs = [remaining[index : index + 2] for index in range(0, len(remaining), 2)]
-        remaining = [how(*pair) if len(pair) == 2 else pair[0] for pair in pairs]
+        remaining = [combine(*pair) if len(pair) == 2 else pair[0] for pair in pairs]
     return remaining[0] if remaining else None
 
 
@@ -156,12 +156,12 @@ def dates(lines: str | Iterable[str]) -> Calendar:
         if not words:
             continue
         first, _, last = words[0].partition("..")
-        if len(words) == 2 and _UNCLEAR.match(words[1]):
+        if len(words) == 2 and _AMBIGUOUS.match(words[1]):
             raise ValueError(
                 f"cannot read line {number} of the dates: '{' '.join(words)}' is ambiguous; write a range as "
                 "2026-12-24..2027-01-01, and list other dates separately"
             )
-        low, high = _date(first, number), _date(last or first, number)
+        low, high = _parse_date(first, number), _parse_date(last or first, number)
         if high < low:
             raise ValueError(f"cannot read line {number} of the dates: '{words[0]}' ends before it begins")
         if len(days) + (high - low).days >= DATES_MAX:
@@ -182,12 +182,12 @@ def _as_range(line: str) -> str:
     """Normalise a line to ISO dates and `..` ranges, without comments or CSV syntax (`"25.12.2026";"Christmas"`)."""
     text = line.partition("#")[0].strip().replace('"', "")
     if not _PLAIN_DATE.match(text) and (head := _DATES.match(text)):
-        text = _OTHER_DATE.sub(_iso, head[0]) + text[head.end() :]
+        text = _OTHER_DATE.sub(_to_iso, head[0]) + text[head.end() :]
     text = _ONE_DAY.sub(r"\1\2..\1 \3", _RANGE.sub(r"\1..", text, count=1), count=1)
     return _COLUMN.sub(r"\1 ", text, count=1)
 
 
-def _iso(match: re.Match[str]) -> str:
+def _to_iso(match: re.Match[str]) -> str:
     """Convert `25.12.2026`, `2026/12/25` or `12/25/2026` to ISO format. Ambiguous dates are left unchanged."""
     year, month, day = (int(match[part] or match[f"{part}2"]) for part in ("year", "month", "day"))
     if match["sign"] in ("/", "-") and month > 12:
@@ -200,7 +200,7 @@ def _iso(match: re.Match[str]) -> str:
         return match[0]
 
 
-def _date(word: str, line: int) -> date:
+def _parse_date(word: str, line: int) -> date:
     try:
         if len(word) == 10:
             return date.fromisoformat(word)
@@ -246,7 +246,7 @@ def blackouts(lines: str) -> tuple[Blackout, ...]:
                 f"cannot read line {number} of the periods: '{text}' needs a start and an end; write it as 2026-12-24 "
                 "18:00..2027-01-02 06:00"
             )
-        if match[3] and _UNCLEAR.match(match[3]):
+        if match[3] and _AMBIGUOUS.match(match[3]):
             raise ValueError(
                 f"cannot read line {number} of the periods: '{text}' is ambiguous; write it as 2026-12-24 "
                 "18:00..2027-01-02 06:00, with both dates"

@@ -37,7 +37,7 @@ MACROS = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
-_ELSEWHERE = {
+_UNSUPPORTED_MACROS = {
     "@reboot": "use the trigger 'on-start'",
     "@every": "use the trigger 'every'",
     "@at": "specify the date in the cron fields",
@@ -182,7 +182,7 @@ def parse(expression: str, *, seed: str = "", days: Literal["or", "and"] = "or")
     """
     text = expression.strip()
     if text.startswith("@"):
-        text = _macro(text)
+        text = _expand_macro(text)
     fields = text.split()
     if not 5 <= len(fields) <= 7:
         raise ValueError(
@@ -213,7 +213,7 @@ def parse(expression: str, *, seed: str = "", days: Literal["or", "and"] = "or")
         both=days == "and" or day[0] in "*?" or weekday[0] in "*?",
         elapsed=minute[0] == "*" or hour[0] == "*",
     )
-    _refuse_never(table)
+    _reject_impossible_date(table)
     return table
 
 
@@ -239,15 +239,15 @@ def quartz_weekdays(expression: str) -> tuple[str, str, str] | None:
     return None if ours == field else (field, ours, quartz)
 
 
-def _macro(text: str) -> str:
+def _expand_macro(text: str) -> str:
     word = text.split(maxsplit=1)[0].lower()
     if word in MACROS and text.lower() == word:
         return MACROS[word]
-    hint = _ELSEWHERE.get(word, f"use one of {', '.join(MACROS)}")
+    hint = _UNSUPPORTED_MACROS.get(word, f"use one of {', '.join(MACROS)}")
     raise ValueError(f"cannot read the cron expression '{text}': {hint}")
 
 
-def _refuse_never(table: CronTable) -> None:
+def _reject_impossible_date(table: CronTable) -> None:
     """Reject dates such as 31 February. Any forty years before 2100 contain every date on every weekday."""
     chosen = [YEAR_MIN + n for n in range(table.years.bit_length()) if table.years >> n & 1]
     years = chosen or range(2000, 2040)
@@ -283,7 +283,7 @@ def _days(text: str, seed: str) -> tuple[int, tuple[int, int, bool]]:
         elif match := re.fullmatch(r"(\d{1,2})W", token):
             nearest |= 1 << _number(DAY, match[1], token)
         else:
-            mask |= _item(DAY, token, seed)
+            mask |= _parse_item(DAY, token, seed)
     return mask, (from_end, nearest, last_workday)
 
 
@@ -301,7 +301,7 @@ def _weekdays(text: str, seed: str) -> tuple[int, tuple[int, int]]:
         elif match := re.fullmatch(r"(\w+)L", token):
             last |= 1 << _number(WEEKDAY, match[1], token) % 7
         else:
-            mask |= _item(WEEKDAY, token, seed)
+            mask |= _parse_item(WEEKDAY, token, seed)
     return (mask | mask >> 7) & _ANY_WEEKDAY, (nth, last)
 
 
@@ -309,20 +309,20 @@ def _weekdays(text: str, seed: str) -> tuple[int, tuple[int, int]]:
 def _mask(field: Field, text: str, seed: str) -> int:
     mask = 0
     for token in text.upper().split(","):
-        mask |= _item(field, token, seed)
+        mask |= _parse_item(field, token, seed)
     return mask
 
 
-def _item(field: Field, token: str, seed: str) -> int:
+def _parse_item(field: Field, token: str, seed: str) -> int:
     """Parse one list item, a range with an optional step, into a mask."""
     span, slash, step_text = token.partition("/")
     if slash and not (step_text.isascii() and step_text.isdigit() and 1 <= int(step_text) <= field.high):
         _refuse(field, token, f"use a step of 1-{field.high} after the /")
     step = int(step_text) if slash else 1
-    low, high, hashed = _span(field, span, token)
+    low, high, hashed = _parse_range(field, span, token)
     if hashed:
         choices = min(step, high - low + 1) if slash else high - low + 1
-        low += _choice(f"{seed}:{field.name}", choices)
+        low += _hashed_choice(f"{seed}:{field.name}", choices)
         high = high if slash else low
     elif slash and low == high and "-" not in span:  # 5/15: from 5 on, every 15
         high = 6 if field is WEEKDAY else field.high
@@ -332,7 +332,7 @@ def _item(field: Field, token: str, seed: str) -> int:
     return mask
 
 
-def _span(field: Field, text: str, token: str) -> tuple[int, int, bool]:
+def _parse_range(field: Field, text: str, token: str) -> tuple[int, int, bool]:
     """The bounds of a range, and whether a value within them is to be chosen by hash."""
     top = 6 if field is WEEKDAY else field.high
     if text == "*" or (text == "?" and field in (DAY, WEEKDAY)):
@@ -360,6 +360,6 @@ def _number(field: Field, word: str, token: str) -> int:
     _refuse(field, token)
 
 
-def _choice(key: str, choices: int) -> int:
+def _hashed_choice(key: str, choices: int) -> int:
     """A number below `choices` that is the same for the same key on every machine and in every release."""
     return int.from_bytes(blake2b(key.encode(), digest_size=8).digest(), "big") % choices

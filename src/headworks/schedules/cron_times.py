@@ -94,7 +94,7 @@ def instants(
                 if start <= first < end and _first_wall(table, low, high) is not None:
                     yield float(first)
             else:
-                for wall in _walls(table, max(low, start + offset), min(high, end + offset)):
+                for wall in _wall_times(table, max(low, start + offset), min(high, end + offset)):
                     yield float(wall - offset)
 
 
@@ -108,7 +108,7 @@ def count(table: WallTimes, zone: str, after: float, until: float, policy: Clock
             if offset is None:
                 total += start <= first < end and _first_wall(table, low, high) is not None
             else:
-                total += _count_walls(table, max(low, start + offset), min(high, end + offset))
+                total += _count_wall_times(table, max(low, start + offset), min(high, end + offset))
     return total
 
 
@@ -138,7 +138,7 @@ def lost_times(
                 yield LostTime(float(at), _change_text(transition))
         elif before > offset and fold != "both":
             other = offset if fold == "first" else before
-            for wall in _walls(table, at + offset, at + before):
+            for wall in _wall_times(table, at + offset, at + before):
                 if after < wall - other <= until:
                     yield LostTime(
                         float(wall - other), f"{_change_text(transition)}, and only the {fold} occurrence is used"
@@ -207,7 +207,7 @@ def _lowest(mask: int) -> int:
     return (mask & -mask).bit_length() - 1
 
 
-def _walls(table: WallTimes, low: int, high: int) -> Iterator[int]:
+def _wall_times(table: WallTimes, low: int, high: int) -> Iterator[int]:
     """All matching wall times in [low, high), day by day."""
     marks = _marks(table.minutes, table.seconds)
     wall = _first_wall(table, low, high) if low < high else None
@@ -276,7 +276,7 @@ def _last_time(table: WallTimes, second: int) -> int | None:
     return None
 
 
-def _count_walls(table: WallTimes, low: int, high: int) -> int:
+def _count_wall_times(table: WallTimes, low: int, high: int) -> int:
     """The number of matching wall times in [low, high)."""
     if low >= high:
         return 0

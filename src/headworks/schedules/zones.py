@@ -20,7 +20,7 @@ from zoneinfo import ZoneInfo, available_timezones
 
 DAY_S = 86_400
 BLOCK_BITS = 25  # spans are computed and cached in blocks of 2**25 s (388 days)
-CALM_S_MAX = 400 * DAY_S  # the horizon of `no_transition_until`
+TRANSITION_HORIZON_S = 400 * DAY_S  # the horizon of `no_transition_until`
 _MARGIN_S = 3 * DAY_S  # no clock change exceeds a day
 
 
@@ -43,8 +43,10 @@ def zone_info(name: str) -> ZoneInfo:
     except (KeyError, ValueError, OSError):
         from difflib import get_close_matches  # slow to import, needed only when something is wrong
 
-        near = get_close_matches(name, available_timezones(), 1, 0.5)
-        hint = f"did you mean '{near[0]}'?" if near else "use an IANA name such as 'Europe/London' or 'UTC'"
+        suggestions = get_close_matches(name, available_timezones(), 1, 0.5)
+        hint = (
+            f"did you mean '{suggestions[0]}'?" if suggestions else "use an IANA name such as 'Europe/London' or 'UTC'"
+        )
         raise ValueError(f"cannot find the time zone '{name}': {hint}") from None
 
 
@@ -113,8 +115,8 @@ def no_transition_until(zone: str, day: int) -> int:
     """The instant up to which no clock change has an effect, from the start of `day` (in days since 1970)."""
     start = (day - 1) * DAY_S
     return next(
-        (transition.at - DAY_S for transition in transitions(zone, start, start + CALM_S_MAX)),
-        start + CALM_S_MAX - DAY_S,
+        (transition.at - DAY_S for transition in transitions(zone, start, start + TRANSITION_HORIZON_S)),
+        start + TRANSITION_HORIZON_S - DAY_S,
     )
 
 

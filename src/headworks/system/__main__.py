@@ -42,12 +42,12 @@ from headworks.system.triggers.time_zone_updates import watch_rules
 
 OPEN_FILES_MAX = 65_536
 M_ARENA_MAX = -8  # of glibc's mallopt
-LAST_WORDS_S = 3.0  # time to record the last exits during a shutdown
-LOOK_S_MAX = 5.0  # if boot does not respond, the API serves the old state and marks it as such
+FINAL_COMMIT_S = 3.0  # time to record the last exits during a shutdown
+BOOT_WAIT_S_MAX = 5.0  # if boot does not respond, the API serves the old state and marks it as such
 FIRST_STARTS_S = 0.03  # head start for the first spawns: a concurrent import costs each of their steps 5 ms for the GIL
 
 
-def raise_limit() -> None:
+def raise_open_file_limit() -> None:
     """Raise the open file limit. Each unit may hold a connection, so the default of 1024 is too low."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     limit = OPEN_FILES_MAX if hard == resource.RLIM_INFINITY else min(hard, OPEN_FILES_MAX)
@@ -61,10 +61,10 @@ def use_one_arena() -> None:
         ctypes.CDLL(None).mallopt(M_ARENA_MAX, 1)
 
 
-def leave(context: SystemContext, turning: asyncio.Task[State]) -> None:
+def leave(context: SystemContext, loop_task: asyncio.Task[State]) -> None:
     """Cancel the loop. During a shutdown, first give it time to record the exits of all runs."""
-    wait_s = LAST_WORDS_S if context.controller.state.shutting_down else 0.0
-    asyncio.get_running_loop().call_later(wait_s, turning.cancel)
+    wait_s = FINAL_COMMIT_S if context.controller.state.shutting_down else 0.0
+    asyncio.get_running_loop().call_later(wait_s, loop_task.cancel)
 
 
 async def open_api(context: SystemContext, closing: AsyncExitStack) -> None:
@@ -87,7 +87,7 @@ async def open_api(context: SystemContext, closing: AsyncExitStack) -> None:
 
 async def main(home: Path) -> None:
     """Load the state, run the loop and serve the API. The exit stack closes the components in reverse order."""
-    raise_limit()
+    raise_open_file_limit()
     use_one_arena()
     notify = Notify()
     await replace_predecessor(home)
@@ -97,7 +97,7 @@ async def main(home: Path) -> None:
         loop_task = asyncio.create_task(run(context.controller, context.controller.state))
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, partial(leave, context, loop_task))
         with suppress(TimeoutError):  # responses should show the current state, not that of the previous process
-            async with asyncio.timeout(LOOK_S_MAX):
+            async with asyncio.timeout(BOOT_WAIT_S_MAX):
                 await context.controller.first_turn_done.wait()
         await open_api(context, closing)
         notify.send("READY=1")

@@ -145,7 +145,7 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
         context.boot_connection.plans.on_commit,
     ]
     await follow_topics(context, arrivals, closing)
-    naming = partial(note_name, context.installation)
+    naming = partial(save_platform_name, context.installation)
     naming(state, {PLATFORM_KEY})
     controller.on_commit.append(naming)
     stage_history.create(Path(context.home), state.spec.units.values() if state.spec else ())
@@ -207,7 +207,7 @@ def follow_releases(context: SystemContext) -> list[Coroutine[Any, Any, None]]:
     return [repair.follow(), dropped.follow(), tree.follow()]
 
 
-def note_name(installation: Installation, state: State, keys: set[str]) -> None:
+def save_platform_name(installation: Installation, state: State, keys: set[str]) -> None:
     """Save the platform's name in a file, for commands that need it while this process is down."""
     file = Path(installation.home) / Layout.PLATFORM_NAME
     if PLATFORM_KEY in keys and state.spec is not None:

@@ -35,7 +35,7 @@ class ClockMonitor:
         self._home, self._controller, self._clock = home, controller, clock
         self._timeline, self._recorded_at = timeline_of(home), time.monotonic()
         self._wake, self._watch = asyncio.Event(), ClockWatch(self._on_set)
-        self._was_in_doubt = False
+        self._was_unreliable = False
 
     def _on_set(self) -> None:
         self._timeline.record()
@@ -49,8 +49,8 @@ class ClockMonitor:
 
     async def _check(self) -> float:
         now = self._timeline.now()
-        is_in_doubt = now.settles_in_s > 0 or now.stale_until is not None
-        has_settled, self._was_in_doubt = self._was_in_doubt and not is_in_doubt, is_in_doubt
+        is_unreliable = now.settles_in_s > 0 or now.stale_until is not None
+        has_settled, self._was_unreliable = self._was_unreliable and not is_unreliable, is_unreliable
         if has_settled or time.monotonic() - self._recorded_at >= RECORD_EVERY_S:
             self._recorded_at = time.monotonic()
             await asyncio.to_thread(self._timeline.record)
@@ -58,7 +58,7 @@ class ClockMonitor:
         if has_settled:
             self._controller.report(ClockSet(0.0))
         conditions = list(clock_conditions(now))
-        if not is_in_doubt:
+        if not is_unreliable:
             conditions += suspended_schedules(self._controller.state, now.wall)
         self._controller.conditions.set("clock", conditions)
         if now.settles_in_s > 0:

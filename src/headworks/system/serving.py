@@ -17,7 +17,7 @@ from headworks.config.known_secrets import KnownSecrets
 from headworks.system.api.application import application, for_nodes
 from headworks.system.api.context import ApiContext
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
-from headworks.system.cleanup.housekeeping import keep_house
+from headworks.system.cleanup.housekeeping import run_housekeeping
 from headworks.system.cleanup.reserve_keeper import ReserveKeeper
 from headworks.system.cleanup.volume_expiry import VolumeExpiry
 from headworks.system.context import SystemContext
@@ -44,7 +44,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
     damage = DamageScan(home, context.store)
     disk = DiskCleaner(context)
     store = StoreHealth(context.store, context.state_store, damage, disk)
-    store.unit_data, store.shared_trouble = context.unit_data, context.nodes.store_trouble
+    store.unit_data, store.shared_trouble = context.unit_data, context.nodes.store_error
     watched = Watched(controller, context.state_store, context.boot_connection, context.clock, store, context.broker)
     health = HealthMonitor(home, watched)
     closing.callback(health.history.close)
@@ -87,7 +87,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
     health = context.health
     for work in (
         context.disk.follow(),
-        keep_house(Path(context.home), context.controller),
+        run_housekeeping(Path(context.home), context.controller),
         ReserveKeeper(Path(context.home), context.controller).run(),
         context.replicas.follow(),
         context.readers.follow(),

@@ -31,9 +31,9 @@ def store(home: Path, stage: str, entries: Mapping[str, str], declared: Containe
     """Add entries durably, and drop those of stages that are no longer declared."""
     with _lock:
         stored = load(home)
-        if entries.items() <= (own := stored.get(stage, {})).items():
+        if entries.items() <= (stage_entries := stored.get(stage, {})).items():
             return
-        unchanged = [(key, value) for key, value in own.items() if key not in entries]
+        unchanged = [(key, value) for key, value in stage_entries.items() if key not in entries]
         stored = {name: kept for name, kept in stored.items() if name in declared}
         stored[stage] = dict([*unchanged, *entries.items()][-ENTRIES_MAX:])
         try:

@@ -1,9 +1,9 @@
 """The embedded engine: a dictionary with a snapshot on disk.
 
-The snapshot `values.json` is replaced atomically every `COPY_EVERY_S` if anything has changed. A crash of this process
-therefore loses at most a few seconds of readings, and a running source resends its latest ones when it reconnects
-(`headworks.unit` does). The snapshot is not synced, so after a power failure it may be stale or missing. Readings that
-must not be lost belong in a topic.
+The snapshot `values.json` is replaced atomically every `SNAPSHOT_INTERVAL_S` if anything has changed. A crash of this
+process therefore loses at most a few seconds of readings, and a running source resends its latest ones when it
+reconnects (`headworks.unit` does). The snapshot is not synced, so after a power failure it may be stale or missing.
+Readings that must not be lost belong in a topic.
 
 A reading costs about a microsecond. docs/contributors/formats/unit-data.md specifies the file.
 """
@@ -26,7 +26,7 @@ from headworks.streams.log.journal_writer import JournalWriter
 from headworks.values.types import Changes, Reading, SetResult, Value, matcher
 
 COPY_NAME = "values.json"
-COPY_EVERY_S = 5.0
+SNAPSHOT_INTERVAL_S = 5.0
 NAMES_MAX = 100_000
 WAITING_MAX = 10_000  # queued readings per watcher
 BATCH_MAX = 2_000  # values per call of `next`
@@ -48,30 +48,30 @@ class WatchQueue:
 
     def __init__(self, values: Iterable[Value], patterns: Sequence[str], leave: Callable[[WatchQueue], None]) -> None:
         self._leave = leave
-        self._fits = matcher(patterns)
-        self._known: dict[str, bool] = {}  # cache: whether a name matches
+        self._matches = matcher(patterns)
+        self._match_cache: dict[str, bool] = {}  # cache: whether a name matches
         self._waiting = deque(
-            sorted((value for value in values if self._fits(value.name)), key=lambda value: value.seq)
+            sorted((value for value in values if self._matches(value.name)), key=lambda value: value.seq)
         )
         self._limit = max(WAITING_MAX, 2 * len(self._waiting))
-        self._lost = 0
-        self._over = False
-        self._more = asyncio.Event()
-        self._more.set()  # the first `next` returns at once, also without values
+        self._dropped = 0
+        self._closed = False
+        self._wake = asyncio.Event()
+        self._wake.set()  # the first `next` returns at once, also without values
 
     def offer(self, values: Sequence[Value]) -> None:
         """Queue the matching values."""
-        cache = self._known
+        cache = self._match_cache
         for value in values:
             matches = cache.get(value.name)
             if matches is None:
                 if len(cache) >= 2 * NAMES_MAX:
                     cache.clear()
-                matches = cache[value.name] = self._fits(value.name)
+                matches = cache[value.name] = self._matches(value.name)
             if matches:
                 self._waiting.append(value)
         if self._waiting:
-            self._more.set()
+            self._wake.set()
         if len(self._waiting) > self._limit:
             self._shorten()
 
@@ -83,23 +83,23 @@ class WatchQueue:
             for index, value in enumerate(self._waiting)
             if index >= first_recent or newest[value.name] == value.seq
         )
-        self._lost += before - len(self._waiting)
+        self._dropped += before - len(self._waiting)
         self._limit = max(WAITING_MAX, 2 * len(self._waiting))
 
     async def next(self) -> Changes:
-        await self._more.wait()
-        if self._over:
+        await self._wake.wait()
+        if self._closed:
             raise Unavailable("cannot watch values: the value store is closed")
         values = [self._waiting.popleft() for _ in range(min(BATCH_MAX, len(self._waiting)))]
         if not self._waiting:
-            self._more.clear()
-        lost, self._lost = self._lost, 0
+            self._wake.clear()
+        lost, self._dropped = self._dropped, 0
         return Changes(values, lost)
 
     def end(self) -> None:
         """End the watch, and wake its waiting callers."""
-        self._over = True
-        self._more.set()
+        self._closed = True
+        self._wake.set()
 
     def close(self) -> None:
         self._leave(self)
@@ -116,9 +116,9 @@ class Embedded:
         self._watches: set[WatchQueue] = set()
         self.on_change: list[Callable[[Sequence[Value], Sequence[str]], None]] = []  # new values, and forgotten names
         self._counts = {"readings": 0, "refused": 0, "copies": 0, "copy_errors": 0}
-        self._copies = JournalWriter[None](self._copy, late_s=COPY_EVERY_S)
+        self._copies = JournalWriter[None](self._write_snapshot, late_s=SNAPSHOT_INTERVAL_S)
         self._is_changed = False  # since the last snapshot began
-        self._copying = asyncio.get_running_loop().create_task(self._copies.run())
+        self._snapshot_task = asyncio.get_running_loop().create_task(self._copies.run())
 
     async def set(self, readings: Sequence[Reading], by: str) -> SetResult:
         now, values, seq = time.time(), self._values, self._seq
@@ -181,7 +181,7 @@ class Embedded:
             self._is_changed = True
             self._copies.put(None)
 
-    def _copy(self, _: Sequence[None]) -> None:
+    def _write_snapshot(self, _: Sequence[None]) -> None:
         """Write the snapshot. Runs in a thread."""
         self._is_changed = False
         values = list(self._values.values())
@@ -196,7 +196,7 @@ class Embedded:
     async def close(self) -> None:
         for watch in self._watches:
             watch.end()
-        self._copying.cancel()
+        self._snapshot_task.cancel()
         await asyncio.to_thread(self._copies.close)
 
 
@@ -213,8 +213,8 @@ def read(path: Path) -> Copy:
         return Copy(0, [])
 
 
-async def open_values(folder: Path) -> Embedded:
+async def open_values(directory: Path) -> Embedded:
     """Open the engine whose snapshot is in this directory."""
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    path = folder / COPY_NAME
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    path = directory / COPY_NAME
     return Embedded(path, await asyncio.to_thread(read, path))

@@ -37,7 +37,7 @@ VALUES, READINGS, STREAM, SENT = "hw:values", "hw:readings", "hw:stream", "hw:se
 WAITING_MAX = 1_000_000  # readings: about 200 MB
 BATCH_MAX = 10_000
 KEPT_BYTES_MAX = 64 * 1024 * 1024  # of the stream: about a million readings
-ANSWER_S, LOOK_MS = 5.0, 2000
+RESPONSE_TIMEOUT_S, BLOCK_MS = 5.0, 2000
 BACKOFF_S, BACKOFF_S_MAX = 0.2, 10.0
 CANCEL_S = 0.1
 _SET = """
@@ -58,7 +58,7 @@ end
 redis.call('SET', KEYS[4], batch, 'EX', 86400)
 """
 _decode = msgspec.json.decode
-_WRONG = (LookupError, ValueError, TypeError)  # raised by malformed data from other programs
+_DECODE_ERRORS = (LookupError, ValueError, TypeError)  # raised by malformed data from other programs
 _FORMS = ("protocol", "decode_responses", "legacy_responses")  # client options that change the response format
 
 
@@ -87,8 +87,8 @@ class RedisMirror:
         self._name = without_login(url).removeprefix("redis://").removeprefix("rediss://")
         base_url, _, query = url.partition("?")
         url = f"{base_url}?{'&'.join(option for option in query.split('&') if option.partition('=')[0] not in _FORMS)}"
-        options: dict[str, Any] = {"socket_timeout": ANSWER_S, "socket_connect_timeout": ANSWER_S}
-        blocking_options: dict[str, Any] = {**options, "socket_timeout": ANSWER_S + LOOK_MS / 1000}
+        options: dict[str, Any] = {"socket_timeout": RESPONSE_TIMEOUT_S, "socket_connect_timeout": RESPONSE_TIMEOUT_S}
+        blocking_options: dict[str, Any] = {**options, "socket_timeout": RESPONSE_TIMEOUT_S + BLOCK_MS / 1000}
         self._redis: Any = Redis.from_url(url, **options)
         self._reader: Any = Redis.from_url(url, **blocking_options)
         self._id = os.urandom(8).hex()
@@ -97,23 +97,23 @@ class RedisMirror:
         self._batches = 0
         self._changed: set[str] | None = None  # during a resync: the names with unsent changes
         self._received: set[str] = set()  # names whose latest change came from Redis
-        self._more, self._is_receiving = asyncio.Event(), False
-        self._troubles = {self._send_all: "", self._receive_all: ""}
+        self._wake, self._is_receiving = asyncio.Event(), False
+        self._errors = {self._send_all: "", self._receive_all: ""}
         self.lost = 0
-        engine.on_change.append(self._offer)
+        engine.on_change.append(self._enqueue)
         self._tasks = [asyncio.create_task(work()) for work in (self._send_all, self._receive_all)]
 
     @property
     def trouble(self) -> str:
         """Why sending or receiving currently fails; empty if both work."""
-        return next(filter(None, self._troubles.values()), "")
+        return next(filter(None, self._errors.values()), "")
 
     @property
     def waiting(self) -> int:
         """The number of readings that Redis has not confirmed."""
         return len(self._waiting) + len(self._sending)
 
-    def _offer(self, values: Sequence[Value], gone: Sequence[str]) -> None:
+    def _enqueue(self, values: Sequence[Value], gone: Sequence[str]) -> None:
         if self._is_receiving:
             return
         if self._changed is not None:
@@ -126,12 +126,12 @@ class RedisMirror:
             self._waiting.popleft()
             self.lost += 1
         if self._waiting:
-            self._more.set()
+            self._wake.set()
 
     async def _send_all(self) -> None:
         failures = 0
         while True:
-            await self._more.wait()
+            await self._wake.wait()
             if not self._sending:
                 self._sending = [self._waiting.popleft() for _ in range(min(BATCH_MAX, len(self._waiting)))]
                 self._batches += 1
@@ -139,12 +139,12 @@ class RedisMirror:
                 await self._send(self._sending)
             except (RedisError, OSError) as error:
                 failures += 1
-                self._troubles[self._send_all] = self._reason(error)
+                self._errors[self._send_all] = self._reason(error)
                 await asyncio.sleep(backoff_s(failures, BACKOFF_S, BACKOFF_S_MAX))
                 continue
-            failures, self._troubles[self._send_all], self._sending = 0, "", []
+            failures, self._errors[self._send_all], self._sending = 0, "", []
             if not self._waiting:
-                self._more.clear()
+                self._wake.clear()
 
     async def _send(self, changes: Sequence[Value | str]) -> None:
         if not changes:
@@ -177,26 +177,26 @@ class RedisMirror:
                 if position is None or (failures and not await self._reader.xrange(READINGS, position.id, position.id)):
                     position = await self._load()
                 position = await self._receive(position)
-                failures, self._troubles[self._receive_all] = 0, ""
+                failures, self._errors[self._receive_all] = 0, ""
             except (RedisError, OSError) as error:
                 failures += 1
-                self._troubles[self._receive_all] = self._reason(error)
+                self._errors[self._receive_all] = self._reason(error)
                 await asyncio.sleep(backoff_s(failures, BACKOFF_S, BACKOFF_S_MAX))
 
     async def _receive(self, position: _Place) -> _Place | None:
         """Apply the next entries of the stream. Returns None if there is a gap before them."""
-        for _, entries in await self._reader.xread({READINGS: position.id}, count=20, block=LOOK_MS) or ():
+        for _, entries in await self._reader.xread({READINGS: position.id}, count=20, block=BLOCK_MS) or ():
             for id, fields in entries:
                 position = position._replace(id=id.decode())
-                with suppress(*_WRONG):
+                with suppress(*_DECODE_ERRORS):
                     if b"number" in fields:
                         if int(fields[b"number"]) != position.number + 1:
                             return None
                         position = position._replace(number=position.number + 1)
-                    await self._take_entry(fields)
+                    await self._apply_entry(fields)
         return position
 
-    async def _take_entry(self, fields: Mapping[bytes, bytes]) -> None:
+    async def _apply_entry(self, fields: Mapping[bytes, bytes]) -> None:
         """Apply an entry. Our own changes are reapplied if an earlier one of another platform overwrote them here."""
         is_own = fields.get(b"from") == self._id.encode()
         if is_own and not self._received:
@@ -219,13 +219,13 @@ class RedisMirror:
         finally:
             self._changed = None
         for key, text in remote.items():
-            with suppress(*_WRONG):
+            with suppress(*_DECODE_ERRORS):
                 name, (value, at, quality, by) = key.decode(), _decode(text)
                 if name not in waiting and (name not in local or local[name].at <= at):
                     current = local.pop(name, None)
                     if current is None or (current.value, current.at) != (value, at):
                         await self._take([msgspec.convert([name, value, at, quality, by], _Shared)])
-        self._offer([value for value in local.values() if value.name not in waiting], [])
+        self._enqueue([value for value in local.values() if value.name not in waiting], [])
         return _Place(newest[0][0].decode() if newest else "0-0", int(number or 0))
 
     async def _take(self, readings: Sequence[_Shared], forgotten: Sequence[str] = ()) -> None:
@@ -252,7 +252,7 @@ class RedisMirror:
 
     async def close(self) -> None:
         """Disconnect. Queued readings never reach Redis, but the platform keeps its values."""
-        self._engine.on_change.remove(self._offer)
+        self._engine.on_change.remove(self._enqueue)
         pending = set(self._tasks)
         while pending:  # the client swallows a cancellation while it connects
             for task in pending:

@@ -33,19 +33,19 @@ NAMED_MAX = 10  # instances listed in a message
 
 def whole(release: Release) -> dict[str, UnitSpec]:
     """All units of a release, regardless of placement."""
-    own = {name: replace(unit, here=None) for name, unit in release.spec.units.items()}
-    return dict(sorted({**own, **release.elsewhere}.items()))
+    local_units = {name: replace(unit, here=None) for name, unit in release.spec.units.items()}
+    return dict(sorted({**local_units, **release.elsewhere}.items()))
 
 
 def restricted(release: Release, units: Mapping[str, Here]) -> Release:
     """The release restricted to the given instances. `units` is keyed by the names within the app."""
     all_units = whole(release)
-    named = {f"{release.app}/{name}": here for name, here in units.items()}
-    own = assignment_of(
-        Assignments({"": {name: here for name, here in named.items() if name in all_units}}), "", all_units
+    named = {f"{release.app}/{name}": numbers for name, numbers in units.items()}
+    local_units = assignment_of(
+        Assignments({"": {name: numbers for name, numbers in named.items() if name in all_units}}), "", all_units
     )
     elsewhere = {name: unit for name, unit in all_units.items() if name not in named}
-    return replace(release, spec=replace(release.spec, units=own), elsewhere=elsewhere)
+    return replace(release, spec=replace(release.spec, units=local_units), elsewhere=elsewhere)
 
 
 def reassigned(state: State, release: Release, number: int, units: Mapping[str, Here]) -> Release:
@@ -109,7 +109,7 @@ def assignment_applied(draft: Draft, event: AssignmentApplied, now: Now) -> None
         put_instance(draft, draft.instances[name], held=event.held or name in held)
     stopped = {f"{app}/{name}" for name in event.came_stopped} - existing
     for unit in [draft.unit(f"{app}/{name}") for name in event.units]:
-        if unit is not None and takes_stop_along(unit):
+        if unit is not None and inherits_stop(unit):
             _inherit_desired_state(draft, unit, existing, stopped, now)
     for name in sorted(({f"{app}/{name}" for name in event.came_started} & draft.instances.keys()) - existing):
         put_instance(draft, draft.instances[name], up=True)
@@ -118,15 +118,15 @@ def assignment_applied(draft: Draft, event: AssignmentApplied, now: Now) -> None
     record_event(draft, "ShareApplied", app, now, f"assignment of {app} on this node: {text}", instances=named)
 
 
-def takes_stop_along(unit: UnitSpec) -> bool:
+def inherits_stop(unit: UnitSpec) -> bool:
     """Whether this is a movable service that runs, always or within its hours, unless an operator has stopped it."""
     runs = unit.triggers == (OnStart(),) or hours_of(unit) is not None
     return unit.kind == "service" and may_move(unit.node) and runs
 
 
-def takes_start_along(unit: UnitSpec) -> bool:
+def inherits_start(unit: UnitSpec) -> bool:
     """Whether this is a movable service that runs only after an operator or an event has started it."""
-    return unit.kind == "service" and may_move(unit.node) and not takes_stop_along(unit)
+    return unit.kind == "service" and may_move(unit.node) and not inherits_stop(unit)
 
 
 def _inherit_desired_state(draft: Draft, unit: UnitSpec, existing: Set[str], stopped: Set[str], now: Now) -> None:
@@ -153,6 +153,6 @@ def _inherit_desired_state(draft: Draft, unit: UnitSpec, existing: Set[str], sto
 def _instances(units: Mapping[str, Here]) -> list[str]:
     return [
         f"{name}.{number}" if number else name
-        for name, here in units.items()
-        for number in ((0,) if here is None else here)
+        for name, numbers in units.items()
+        for number in ((0,) if numbers is None else numbers)
     ]

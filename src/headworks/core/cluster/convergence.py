@@ -77,7 +77,7 @@ def missing_instances(cluster: Cluster, app: str) -> Iterator[MissingInstance]:
     if current.alone and state.rollout is not None:
         return  # its node runs it as a local app, and may not report it yet
     reported = _by_unit({node: _reported_units(cluster, app, node) for node in cluster.nodes if cluster.lives(node)})
-    assigned = _by_unit({node: share.units for node in cluster.nodes if (share := cluster.share(node, app))})
+    assigned = _by_unit({node: assignment.units for node in cluster.nodes if (assignment := cluster.share(node, app))})
     for name in sorted(current.units.keys() & goal.units.keys()):
         unit, actual, desired = current.units[name], reported.get(name, {}), assigned.get(name, {})
         if unit.node is not None and unit.node.every and not current.alone:
@@ -86,8 +86,8 @@ def missing_instances(cluster: Cluster, app: str) -> Iterator[MissingInstance]:
                 yield MissingInstance(name, node, reason)
             continue
         for number in sorted(all_numbers(unit) & all_numbers(goal.units[name])):
-            if not _host(actual, number):
-                instance, node = f"{name}.{number}" if number else name, _host(desired, number)
+            if not _hosting_node(actual, number):
+                instance, node = f"{name}.{number}" if number else name, _hosting_node(desired, number)
                 reason = _why_absent(cluster, app, node) if node else state.reasons.get(instance, "no node is assigned")
                 yield MissingInstance(instance, node, reason)
 
@@ -120,7 +120,7 @@ def _missing_fault(cluster: Cluster, app: str, node: str, instances: list[Missin
     if not node:
         return _fault(f"missing:{app}", f"{subject} not running on any node: {instances[0].reason}", affects=units)
     text = f"{subject} missing on {node}: {instances[0].reason}"
-    return _fault(f"missing:{app}:{node}", text, _fix(cluster, app, node), affects=units)
+    return _fault(f"missing:{app}:{node}", text, _fix_hint(cluster, app, node), affects=units)
 
 
 def _outdated_fault(cluster: Cluster, app: str, node: str) -> Condition | None:
@@ -130,14 +130,14 @@ def _outdated_fault(cluster: Cluster, app: str, node: str) -> Condition | None:
         return None
     expected = f"instead of {_release_name(cluster, app, state.goal)}" if state.goal else "although it was removed"
     text = f"node {node} runs {app} {_release_name(cluster, app, actual)} {expected}: {_why_absent(cluster, app, node)}"
-    return _fault(f"outdated:{app}:{node}", text, _fix(cluster, app, node), affects=(app,))
+    return _fault(f"outdated:{app}:{node}", text, _fix_hint(cluster, app, node), affects=(app,))
 
 
 def _standby_fault(cluster: Cluster, app: str, node: str) -> Condition | None:
     if cluster.nodes[node].draining or not (error := _error(cluster, app, node)):
         return None
     text = f"node {node} cannot take over {app} {_release_name(cluster, app, cluster.apps[app].current)}: {error}"
-    return _fault(f"standby:{app}:{node}", text, _fix(cluster, app, node), affects=(app,))
+    return _fault(f"standby:{app}:{node}", text, _fix_hint(cluster, app, node), affects=(app,))
 
 
 def _error(cluster: Cluster, app: str, node: str) -> str:
@@ -166,7 +166,7 @@ def _why_absent(cluster: Cluster, app: str, node: str) -> str:
     return "the node has not applied its assignment yet"
 
 
-def _fix(cluster: Cluster, app: str, node: str) -> str:
+def _fix_hint(cluster: Cluster, app: str, node: str) -> str:
     if not cluster.lives(node) or not _error(cluster, app, node):
         return ""
     current = cluster.apps[app].current
@@ -176,10 +176,11 @@ def _fix(cluster: Cluster, app: str, node: str) -> str:
 
 
 def _reported_units(cluster: Cluster, app: str, node: str) -> Units:
-    report, share = cluster.report(node, app), cluster.share(node, app)
+    report, assignment = cluster.report(node, app), cluster.share(node, app)
     if report.units is not None:
         return report.units
-    return share.units if share is not None and report.release else {}  # older nodes report only their release
+    # older nodes report only their release
+    return assignment.units if assignment is not None and report.release else {}
 
 
 def _required_nodes(cluster: Cluster, app: str, unit: PlacedUnit, assigned: Mapping[str, Here]) -> set[str]:
@@ -193,14 +194,14 @@ def _required_nodes(cluster: Cluster, app: str, unit: PlacedUnit, assigned: Mapp
 def _by_unit(by_node: Mapping[str, Units]) -> dict[str, dict[str, Here]]:
     by_unit: dict[str, dict[str, Here]] = {}
     for node, units in by_node.items():
-        for unit, here in units.items():
-            by_unit.setdefault(unit, {})[node] = here
+        for unit, numbers in units.items():
+            by_unit.setdefault(unit, {})[node] = numbers
     return by_unit
 
 
-def _host(by_node: Mapping[str, Here], number: int) -> str:
+def _hosting_node(by_node: Mapping[str, Here], number: int) -> str:
     """A node that has the instance with this number; empty if there is none."""
-    return next((node for node, here in by_node.items() if here is None or number in here), "")
+    return next((node for node, numbers in by_node.items() if numbers is None or number in numbers), "")
 
 
 def _release_name(cluster: Cluster, app: str, number: int) -> str:

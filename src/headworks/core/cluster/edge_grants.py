@@ -24,7 +24,7 @@ def grant_of(node: Node, cluster: Cluster, access: Mapping[tuple[str, int], Rele
     """The permissions of an edge node. `access` is indexed by app and release number."""
     releases, units, declared = set[tuple[str, str]](), set[str](), list[UnitAccess]()
     for app, app_releases in cluster.releases.items():
-        in_use = set(_in_use(cluster, app))
+        in_use = set(_releases_in_use(cluster, app))
         for number, release in app_releases.items():
             for name, unit in release.units.items():
                 if unit.node is None or release.alone or not matches(unit.node, node):
@@ -41,13 +41,13 @@ def grant_of(node: Node, cluster: Cluster, access: Mapping[tuple[str, int], Rele
     return EdgeGrant(**resources, apps=apps, releases=frozenset(releases), units=frozenset(units))
 
 
-def _in_use(cluster: Cluster, app: str) -> Iterator[int]:
-    state, wanted = cluster.apps.get(app, ClusterApp()), cluster.wanted.get(app)
+def _releases_in_use(cluster: Cluster, app: str) -> Iterator[int]:
+    state, desired = cluster.apps.get(app, ClusterApp()), cluster.wanted.get(app)
     yield state.current
     if state.rollout is not None:
         yield from (state.rollout.old, state.rollout.new)
-    if wanted is not None and wanted.request != state.taken:
-        yield wanted.release
+    if desired is not None and desired.request != state.taken:
+        yield desired.release
 
 
 def _resolved(names: Iterable[str], node: Node) -> tuple[str, ...]:

@@ -50,7 +50,7 @@ class Plan(Struct, frozen=True):
 
 def decide(cluster: Cluster, before: Plan, now: Now) -> Plan:
     """Compute the next plan from the cluster state and the previous plan."""
-    placed, specs = before.placed or Assignments(_written(cluster)), before.specs
+    placed, specs = before.placed or Assignments(_stored_placement(cluster)), before.specs
     goals = {name: app.goal for name, app in before.apps.items()}
     apps = {name: begin(cluster, name) for name in sorted(cluster.apps.keys() | cluster.wanted.keys())}
     for _ in range(STEPS_MAX):
@@ -58,12 +58,12 @@ def decide(cluster: Cluster, before: Plan, now: Now) -> Plan:
         units = {full: spec for app_specs in specs.values() for full, spec in app_specs.items()}
         changed = {name: app for name, app in apps.items() if goals.get(name) != app.goal}
         if kept := {name for name, app in changed.items() if name in goals and not _is_switching_release(app)}:
-            placed = _with_old_places(cluster, placed, kept)
+            placed = _with_previous_placement(cluster, placed, kept)
         replaced = {
             full
             for name, app in changed.items()
             if _is_switching_release(app)
-            for full in _replaced(cluster, name, app)
+            for full in _replaced_units(cluster, name, app)
         }
         goals = {name: app.goal for name, app in apps.items()}
         placed = place(units, _with_readiness(cluster, apps), placed, now.steady, replaced)
@@ -77,8 +77,8 @@ def decide(cluster: Cluster, before: Plan, now: Now) -> Plan:
     else:
         raise AssertionError("release planning does not converge")
     apps = {name: replace(app, reasons=reasons.get(name, {})) for name, app in apps.items()}
-    shares, at_rest = _shares(cluster, apps, placed, before, now)
-    return Plan(apps, shares, placed, specs, at_rest)
+    assignments, at_rest = _node_assignments(cluster, apps, placed, before, now)
+    return Plan(apps, assignments, placed, specs, at_rest)
 
 
 def _step(view: AppView, now: float) -> ClusterApp:
@@ -105,13 +105,13 @@ def _with_readiness(cluster: Cluster, apps: Mapping[str, ClusterApp]) -> dict[st
     return nodes
 
 
-def _shares(
+def _node_assignments(
     cluster: Cluster, apps: Mapping[str, ClusterApp], placed: Assignments, before: Plan, now: Now
 ) -> tuple[dict[str, NodeAssignment], dict[str, Rest]]:
     """Return all assignments, and the nodes that are at rest. An unchanged assignment keeps its identity."""
     moving = {name for name, app in apps.items() if app.rollout is not None or app != before.apps.get(name)}
     handover = Handover(cluster, apps, placed.by_node, now.wall)
-    shares, at_rest = dict[str, NodeAssignment](), dict[str, Rest]()
+    assignments, at_rest = dict[str, NodeAssignment](), dict[str, Rest]()
     for name, node in cluster.nodes.items():
         target, written = placed.by_node[name], cluster.shares.get(name)
         rest = before.at_rest.get(name)
@@ -119,18 +119,18 @@ def _shares(
             rest = None
         if rest is None or not moving.isdisjoint(rest[1].apps) or handover.brings(name):
             new = handover.share(name)
-            share = written if written is not None and written == new else new
+            assigned = written if written is not None and written == new else new
             has_inherited = any(
                 assignment.came_held or assignment.came_stopped or assignment.came_started
-                for assignment in share.apps.values()
+                for assignment in assigned.apps.values()
             )
-            rest = (target, share) if _runs(share) == target and not has_inherited else None
-            shares[name] = share
+            rest = (target, assigned) if _assigned_units(assigned) == target and not has_inherited else None
+            assignments[name] = assigned
         else:
-            shares[name] = rest[1]
+            assignments[name] = rest[1]
         if rest is not None:
             at_rest[name] = rest
-    return shares, at_rest
+    return assignments, at_rest
 
 
 def _is_switching_release(app: ClusterApp) -> bool:
@@ -138,11 +138,15 @@ def _is_switching_release(app: ClusterApp) -> bool:
     return app.rollout is not None and (not app.rollout.is_back or app.rollout.is_asked_back)
 
 
-def _replaced(cluster: Cluster, name: str, app: ClusterApp) -> set[str]:
+def _replaced_units(cluster: Cluster, name: str, app: ClusterApp) -> set[str]:
     """The units whose processes a release will replace, except held or stopped ones; none once a node has it."""
     old, new = cluster.release(name, app.current), cluster.release(name, app.goal)
-    shares = (cluster.share(node, name) for node in cluster.nodes)
-    if old is None or new is None or any(share is not None and share.release == app.goal for share in shares):
+    assignments = (cluster.share(node, name) for node in cluster.nodes)
+    if (
+        old is None
+        or new is None
+        or any(assignment is not None and assignment.release == app.goal for assignment in assignments)
+    ):
         return set()
     reports = (cluster.report(node, name) for node in cluster.nodes)
     held = {split_instance(instance)[0] for report in reports for instance in (*report.on_hold, *report.stopped)}
@@ -151,48 +155,52 @@ def _replaced(cluster: Cluster, name: str, app: ClusterApp) -> set[str]:
     return {f"{name}/{unit}" for unit, run in units.items() if run != old.units[unit].run}
 
 
-def _with_old_places(cluster: Cluster, placed: Assignments, names: Set[str]) -> Assignments:
+def _with_previous_placement(cluster: Cluster, placed: Assignments, names: Set[str]) -> Assignments:
     """Reset the placement of apps that keep their release: instances stay put, and moves for the other are undone."""
     leaving: dict[str, set[int]] = {}  # on two nodes; they stay on the old one
-    for share in cluster.shares.values():
-        for app in names & share.apps.keys():
-            for unit, here in share.apps[app].leaving.items():
-                leaving.setdefault(f"{app}/{unit}", set()).update(_numbers(here))
+    for assignment in cluster.shares.values():
+        for app in names & assignment.apps.keys():
+            for unit, placed_numbers in assignment.apps[app].leaving.items():
+                leaving.setdefault(f"{app}/{unit}", set()).update(_numbers(placed_numbers))
     by_node = {}
     for node, units in placed.by_node.items():
-        by_node[node] = {full: here for full, here in units.items() if app_of(full) not in names}
-        share = cluster.shares.get(node, NodeAssignment())
-        for app in sorted(names & share.apps.keys()):
-            for unit, here in share.apps[app].units.items():
-                incoming = leaving.get(f"{app}/{unit}", set()) - _numbers(share.apps[app].leaving.get(unit, ()))
-                if numbers := _numbers(here) - incoming:
-                    by_node[node][f"{app}/{unit}"] = None if here is None else tuple(sorted(numbers))
+        by_node[node] = {full: placed_numbers for full, placed_numbers in units.items() if app_of(full) not in names}
+        assignment = cluster.shares.get(node, NodeAssignment())
+        for app in sorted(names & assignment.apps.keys()):
+            for unit, placed_numbers in assignment.apps[app].units.items():
+                incoming = leaving.get(f"{app}/{unit}", set()) - _numbers(assignment.apps[app].leaving.get(unit, ()))
+                if numbers := _numbers(placed_numbers) - incoming:
+                    by_node[node][f"{app}/{unit}"] = None if placed_numbers is None else tuple(sorted(numbers))
     return Assignments(by_node)
 
 
-def _numbers(here: Here) -> set[int]:
-    return {0} if here is None else set(here)
+def _numbers(numbers: Here) -> set[int]:
+    return {0} if numbers is None else set(numbers)
 
 
-def _written(cluster: Cluster) -> dict[str, dict[str, Here]]:
+def _stored_placement(cluster: Cluster) -> dict[str, dict[str, Here]]:
     """Reconstruct the placement from the stored assignments, for a new leader."""
     by_node = {}
-    for node, share in cluster.shares.items():
-        units = _runs(share)
+    for node, assigned in cluster.shares.items():
+        units = _assigned_units(assigned)
         for name, leaving in (
-            (f"{app}/{unit}", here)
-            for app, assignment in share.apps.items()
-            for unit, here in assignment.leaving.items()
+            (f"{app}/{unit}", numbers)
+            for app, assignment in assigned.apps.items()
+            for unit, numbers in assignment.leaving.items()
         ):
-            here = () if leaving is None else tuple(number for number in units[name] or () if number not in leaving)
-            units = {**units, name: here}
-        by_node[node] = {name: here for name, here in units.items() if here != ()}
+            numbers = () if leaving is None else tuple(number for number in units[name] or () if number not in leaving)
+            units = {**units, name: numbers}
+        by_node[node] = {name: numbers for name, numbers in units.items() if numbers != ()}
     return by_node
 
 
-def _runs(share: NodeAssignment) -> dict[str, Here]:
+def _assigned_units(assigned: NodeAssignment) -> dict[str, Here]:
     """The units of an assignment, by full name."""
-    return {f"{app}/{unit}": here for app, assignment in share.apps.items() for unit, here in assignment.units.items()}
+    return {
+        f"{app}/{unit}": numbers
+        for app, assignment in assigned.apps.items()
+        for unit, numbers in assignment.units.items()
+    }
 
 
 def _specs(cluster: Cluster, cache: Specs, name: str, number: int) -> dict[str, UnitSpec]:
@@ -210,11 +218,11 @@ def _specs(cluster: Cluster, cache: Specs, name: str, number: int) -> dict[str, 
 def _targets(placed: Assignments, names: Set[str]) -> dict[str, dict[str, dict[str, Here]]]:
     """The target units of these apps, by app and node."""
     targets: dict[str, dict[str, dict[str, Here]]] = {name: {} for name in names}
-    for node, share in placed.by_node.items() if names else ():
-        for full, here in share.items():
+    for node, assignment in placed.by_node.items() if names else ():
+        for full, numbers in assignment.items():
             app, unit = split_app(full)
             if app in targets:
-                targets[app].setdefault(node, {})[unit] = here
+                targets[app].setdefault(node, {})[unit] = numbers
     return targets
 
 

@@ -53,7 +53,7 @@ def lease_lost(draft: Draft, event: LeaseLost, now: Now) -> None:
     _touch(draft, event.unit)
 
 
-def why_over(draft: Draft, unit: str) -> str:
+def lease_expiry_cause(draft: Draft, unit: str) -> str:
     """The stop cause for a run that boot killed because its lease expired."""
     reason = draft.leases.get(unit, UnitLease()).reason
     return f"lease expired ({reason or 'the node could not renew it'})"

@@ -14,7 +14,7 @@ from itertools import islice
 from msgspec import Struct
 from msgspec.structs import replace
 
-from headworks.core.cluster.apply_assignment import reassigned, restricted, takes_start_along, takes_stop_along
+from headworks.core.cluster.apply_assignment import inherits_start, inherits_stop, reassigned, restricted
 from headworks.core.cluster.placement import matches
 from headworks.core.cluster.remote_dependencies import waits_for
 from headworks.core.releases.deployed_apps import release_of
@@ -94,11 +94,11 @@ def request_id(node: str, request: str) -> str:
 
 
 def next_event(
-    state: State, app: str, share: AppAssignment | None, node: str, now: Now
+    state: State, app: str, assignment: AppAssignment | None, node: str, now: Now
 ) -> UpgradeRequested | AssignmentApplied | UpgradeControlled | None:
     """The next event that moves an app towards its assignment; None if it has converged or must wait for an upgrade."""
     deployment = state.deployments.get(app)
-    if share is None:
+    if assignment is None:
         if deployment is None:
             return None
         if (rollout := deployment.rollout) is not None:  # a first release may await a unit that failed elsewhere
@@ -106,46 +106,48 @@ def next_event(
             return UpgradeControlled(app, "cancel", BY) if is_first else None
         name = request_id(node, f"r-{now.wall * 1000:.0f}")
         return UpgradeRequested(app, 0, Request(name, "apply", (), BY, now.wall, {"app": app}), is_back=True)
-    release = release_of(state, app, share.release)
+    release = release_of(state, app, assignment.release)
     if release is None:
         return None  # it is being prepared
     if deployment is not None and deployment.rollout is not None:
-        return _during_upgrade(state, deployment, share)
-    if deployment is not None and deployment.current == share.release:
-        return None if restricted(release, share.units) == release else _applied(app, share)
-    if deployment is None and not share.is_new:
-        return _applied(app, share)
-    name = request_id(node, share.request)
+        return _during_upgrade(state, deployment, assignment)
+    if deployment is not None and deployment.current == assignment.release:
+        return None if restricted(release, assignment.units) == release else _applied(app, assignment)
+    if deployment is None and not assignment.is_new:
+        return _applied(app, assignment)
+    name = request_id(node, assignment.request)
     if _has_failed(release, name):
         return None
     if name in state.requests:  # the node is returning to a release that it ran before
-        name = request_id(f"{node}.{now.wall * 1000:.0f}", share.request)
+        name = request_id(f"{node}.{now.wall * 1000:.0f}", assignment.request)
     args: dict[str, object] = {"app": app, "release": release.name}
-    if not share.held and is_stopped(state, app):
+    if not assignment.held and is_stopped(state, app):
         args[NOT_STOPPED] = True
     request = Request(name, "apply", (), BY, now.wall, args)
-    return UpgradeRequested(app, share.release, request, restricted(release, share.units), is_back=share.is_back)
+    return UpgradeRequested(
+        app, assignment.release, request, restricted(release, assignment.units), is_back=assignment.is_back
+    )
 
 
-def _applied(app: str, share: AppAssignment) -> AssignmentApplied:
-    inherited = share.came_held, share.came_stopped, share.came_started
-    return AssignmentApplied(app, share.release, share.units, share.held, *inherited)
+def _applied(app: str, assignment: AppAssignment) -> AssignmentApplied:
+    inherited = assignment.came_held, assignment.came_stopped, assignment.came_started
+    return AssignmentApplied(app, assignment.release, assignment.units, assignment.held, *inherited)
 
 
 def _during_upgrade(
-    state: State, deployment: Deployment, share: AppAssignment
+    state: State, deployment: Deployment, assignment: AppAssignment
 ) -> AssignmentApplied | UpgradeControlled | None:
     app, rollout = deployment.app, deployment.rollout
     assert rollout is not None
-    if not rollout.is_back and not rollout.reason and share.release == rollout.old:
+    if not rollout.is_back and not rollout.reason and assignment.release == rollout.old:
         return UpgradeControlled(app, "cancel", BY)
     used = [stored for number in (rollout.old, rollout.new) if (stored := release_of(state, app, number)) is not None]
-    if all(reassigned(state, release, share.release, share.units) == release for release in used):
+    if all(reassigned(state, release, assignment.release, assignment.units) == release for release in used):
         return None
-    return _applied(app, share)
+    return _applied(app, assignment)
 
 
-def report_of(state: State, app: str, share: AppAssignment | None, node: str) -> AppReport:
+def report_of(state: State, app: str, assignment: AppAssignment | None, node: str) -> AppReport:
     """Build this node's report for an app."""
     deployment = state.deployments.get(app)
     release = deployment.current if deployment is not None else 0
@@ -153,22 +155,26 @@ def report_of(state: State, app: str, share: AppAssignment | None, node: str) ->
     report = AppReport(
         release, "upgrading" if is_busy else "runs", coming=_starting_services(state, app), held=_is_held(state, app)
     )
-    stopped = dict(_stopped(state, app))
+    stopped = dict(_stopped_instances(state, app))
     until = {name: at for name, at in stopped.items() if at is not None}
-    report = replace(report, stopped=tuple(sorted(stopped)), stopped_until=until, started=_started(state, app))
+    report = replace(
+        report, stopped=tuple(sorted(stopped)), stopped_until=until, started=_started_instances(state, app)
+    )
     units = state.spec.units.values() if state.spec is not None else ()
     report = replace(report, units={unit.name: unit.here for unit in units if unit.app == app and unit.here != ()})
-    if share is not None and not share.held:
-        report = replace(report, on_hold=_on_hold(state, app))
+    if assignment is not None and not assignment.held:
+        report = replace(report, on_hold=_held_instances(state, app))
     if is_busy:
         report = replace(report, waits_for=waits_for(state, app))
-    elif share is not None and share.is_back:
+    elif assignment is not None and assignment.is_back:
         report = _with_unready(report, state, app)
-    wanted = release_of(state, app, share.release) if share is not None else None
-    if share is None or wanted is None or not wanted.request.startswith(request_id(node, share.request)):
+    desired = release_of(state, app, assignment.release) if assignment is not None else None
+    if assignment is None or desired is None or not desired.request.startswith(request_id(node, assignment.request)):
         return report
-    has_failed = not is_busy and release != share.release and _has_failed(wanted, request_id(node, share.request))
-    return replace(report, tried=share.request, failed=wanted.reason if has_failed else "")
+    has_failed = (
+        not is_busy and release != assignment.release and _has_failed(desired, request_id(node, assignment.request))
+    )
+    return replace(report, tried=assignment.request, failed=desired.reason if has_failed else "")
 
 
 def _with_unready(report: AppReport, state: State, app: str) -> AppReport:
@@ -183,8 +189,8 @@ def _with_unready(report: AppReport, state: State, app: str) -> AppReport:
 
 def _has_failed(release: Release, request: str) -> bool:
     """Whether this request deployed the release and it was rolled back automatically. It is then not retried."""
-    is_asked = release.reason.startswith(ASKED_BACK)
-    return release.request.startswith(request) and release.outcome == "rolled back" and not is_asked
+    is_requested = release.reason.startswith(ASKED_BACK)
+    return release.request.startswith(request) and release.outcome == "rolled back" and not is_requested
 
 
 def _is_held(state: State, app: str) -> bool:
@@ -193,20 +199,20 @@ def _is_held(state: State, app: str) -> bool:
     return bool(instances) and all(instance.held and instance.run is None for instance in instances)
 
 
-def _on_hold(state: State, app: str) -> tuple[str, ...]:
+def _held_instances(state: State, app: str) -> tuple[str, ...]:
     """Held instances that may move. The holds of leased tasks move with `core/cluster/task_records.py`."""
     held = ((instance.name, state.unit(instance.unit)) for instance in state.instances.values() if instance.held)
     movable = ((name, unit) for name, unit in held if unit is not None and unit.app == app and may_move(unit.node))
     return tuple(sorted(split_app(name)[1] for name, unit in movable if unit.kind == "service" or not unit.leased))
 
 
-def _stopped(state: State, app: str) -> Iterator[tuple[str, float | None]]:
+def _stopped_instances(state: State, app: str) -> Iterator[tuple[str, float | None]]:
     """Yield movable service instances that an operator has stopped, each with the end of its hours, if any."""
     for instance in state.instances.values():
         unit, trigger_state = state.unit(instance.unit), state.trigger_states.get(instance.unit)
         if instance.up or unit is None or trigger_state is None or unit.app != app:
             continue
-        if not takes_stop_along(unit) or not unit.has_instance(instance.name):
+        if not inherits_stop(unit) or not unit.has_instance(instance.name):
             continue
         if (hours := hours_of(unit)) is None:
             if trigger_state.platform_start:
@@ -215,15 +221,15 @@ def _stopped(state: State, app: str) -> Iterator[tuple[str, float | None]]:
             yield split_app(instance.name)[1], closing_after(hours.window, cursor)
 
 
-def _started(state: State, app: str) -> tuple[str, ...]:
+def _started_instances(state: State, app: str) -> tuple[str, ...]:
     """Movable service instances that are up, but that no trigger would start on their next node."""
-    wanted = (
+    desired = (
         instance
         for instance in state.instances.values()
         if instance.up and instance.status not in (Status.DONE, Status.FAILED)
     )
-    units = ((instance.name, state.unit(instance.unit)) for instance in wanted if app_of(instance.unit) == app)
-    names = (name for name, unit in units if unit is not None and takes_start_along(unit) and unit.has_instance(name))
+    units = ((instance.name, state.unit(instance.unit)) for instance in desired if app_of(instance.unit) == app)
+    names = (name for name, unit in units if unit is not None and inherits_start(unit) and unit.has_instance(name))
     return tuple(sorted(split_app(name)[1] for name in names))
 
 
@@ -242,7 +248,7 @@ def _starting_services(state: State, app: str) -> dict[str, Here]:
     return starting
 
 
-def still_ending(state: State, known: KnownAssignment) -> tuple[str, ...]:
+def stopping_instances(state: State, known: KnownAssignment) -> tuple[str, ...]:
     """Instances that are no longer assigned to this node but still running, up to `ENDING_MAX`."""
     apps, ending = {*known.share.apps, *known.leaving}, []
     for instance in state.instances.values():
@@ -250,8 +256,8 @@ def still_ending(state: State, known: KnownAssignment) -> tuple[str, ...]:
             continue
         app, unit = split_app(instance.unit)
         if app in apps:
-            here = known.share.apps[app].units.get(unit, ()) if app in known.share.apps else ()
-            stays = here is None or number_of(instance.name) in here
+            numbers = known.share.apps[app].units.get(unit, ()) if app in known.share.apps else ()
+            stays = numbers is None or number_of(instance.name) in numbers
         else:
             stays = state.unit(instance.unit) is not None  # otherwise its app was already removed
         if not stays:
@@ -262,15 +268,15 @@ def still_ending(state: State, known: KnownAssignment) -> tuple[str, ...]:
 def own_services(state: State, known: KnownAssignment) -> int:
     """The number of desired service instances outside cluster apps. A drain does not move them."""
     apps = {*known.share.apps, *known.leaving}
-    wanted = (instance.unit for instance in state.instances.values() if instance.up and not instance.held)
-    return sum(app_of(unit) not in apps and state.unit(unit) is not None for unit in wanted)
+    desired = (instance.unit for instance in state.instances.values() if instance.up and not instance.held)
+    return sum(app_of(unit) not in apps and state.unit(unit) is not None for unit in desired)
 
 
 def to_prepare(
-    node: Node, app: ClusterApp, wanted: Wanted | None, known: Mapping[int, ClusterRelease]
+    node: Node, app: ClusterApp, desired: Wanted | None, known: Mapping[int, ClusterRelease]
 ) -> Iterator[int]:
     """The releases that a node should prepare in advance, so that no download delays a unit that moves here."""
-    numbers = [app.goal] if wanted is None else [wanted.release, app.goal]
+    numbers = [app.goal] if desired is None else [desired.release, app.goal]
     for number in dict.fromkeys(numbers):
         if (release := known.get(number)) is None:
             continue

@@ -49,12 +49,12 @@ from headworks.model.placement import (
 )
 from headworks.model.specs import UnitSpec
 
-TOGETHER_S = 60.0  # nodes lost within this period count as lost together
-TOGETHER_NODES_MIN = 5  # with fewer nodes a third is one or two of them
+MASS_LOSS_WINDOW_S = 60.0  # nodes lost within this period count as lost together
+MASS_LOSS_NODES_MIN = 5  # with fewer nodes a third is one or two of them
 WAIT_S = 2 * NODE_LEASE_S  # how long instances stay on nodes that were lost together
 FEW_NODES = 32  # up to this many candidates are sorted directly
 LISTED_MAX = 3  # nodes listed in a reason
-NOTHING = (0, 0, 0)
+ZERO_COST = (0, 0, 0)
 COUNTS = attrgetter("kind", "node", "needs", "instances", "concurrency", "exclusive")  # affect placement
 WHOLE = 0  # the number of an instance without a number, and of all runs of a task with `concurrency`
 
@@ -82,33 +82,34 @@ def place(
     `units` holds all units of cluster apps. `replaced` lists those whose processes restart anyway, and whose instances
     are therefore placed afresh.
     """
-    result = _placed(units, nodes, running, now, replaced)
+    result = _compute_placement(units, nodes, running, now, replaced)
     if replaced and result.reasons:  # their old nodes may be the only placement in which all fit
-        kept = _placed(units, nodes, running, now, frozenset())
+        kept = _compute_placement(units, nodes, running, now, frozenset())
         return kept if len(kept.reasons) < len(result.reasons) else result
     return result
 
 
-def _placed(
+def _compute_placement(
     units: Units, nodes: Mapping[str, Node], running: Assignments, now: float, replaced: Set[str]
 ) -> Assignments:
     work = _Placement(dict(units), dict(nodes), running, now)
-    work.review(_affected(units, nodes, running) | (replaced & units.keys()))
+    work.review(_affected_units(units, nodes, running) | (replaced & units.keys()))
     work.free(replaced)
     work.make_room()
     for name in work.in_order():
         work.distribute(name)
     has_moved = [work.separate(name) for name in sorted(work.together)]
     result = work.result(running)
-    return _placed(units, nodes, result, now, frozenset()) if any(has_moved) else result  # a move freed capacity
+    # a move freed capacity
+    return _compute_placement(units, nodes, result, now, frozenset()) if any(has_moved) else result
 
 
-def assignment_of(shares: Assignments, node: str, units: Units) -> dict[str, UnitSpec]:
+def assignment_of(assignments: Assignments, node: str, units: Units) -> dict[str, UnitSpec]:
     """The units that a node applies: those assigned to it, and stubs for the remote units that they need."""
-    own = {name: _at_node(units[name], here) for name, here in shares.by_node.get(node, {}).items()}
-    needed = {name for unit in own.values() for name in needs(unit)} & units.keys()
+    local_units = {name: _at_node(units[name], numbers) for name, numbers in assignments.by_node.get(node, {}).items()}
+    needed = {name for unit in local_units.values() for name in needs(unit)} & units.keys()
     node_units, awaited = (
-        own | {name: _elsewhere(units[name]) for name in sorted(needed - own.keys())},
+        local_units | {name: _remote_stub(units[name]) for name in sorted(needed - local_units.keys())},
         awaited_for(units),
     )
     return {name: _with_awaited(unit, awaited.get(name, ())) for name, unit in node_units.items()}
@@ -118,8 +119,8 @@ def _with_awaited(unit: UnitSpec, awaited: tuple[str, ...]) -> UnitSpec:
     return unit if unit.awaited == awaited else msgspec.structs.replace(unit, awaited=awaited)
 
 
-def _at_node(unit: UnitSpec, here: Here) -> UnitSpec:
-    return msgspec.structs.replace(unit, here=here, leased=needs_lease(unit))
+def _at_node(unit: UnitSpec, numbers: Here) -> UnitSpec:
+    return msgspec.structs.replace(unit, here=numbers, leased=needs_lease(unit))
 
 
 def needs_lease(unit: UnitSpec) -> bool:
@@ -131,18 +132,18 @@ def needs_lease(unit: UnitSpec) -> bool:
     return may_move(unit.node) and (unit.exclusive or (unit.kind == "task" and is_whole))
 
 
-def _elsewhere(unit: UnitSpec) -> UnitSpec:
+def _remote_stub(unit: UnitSpec) -> UnitSpec:
     """The stub of a unit without a local instance. It has no triggers and no dependencies."""
     return msgspec.structs.replace(
         _at_node(unit, ()), triggers=(), depends_on={}, follows={}, watch=None, finish_by=None, upgrade=None
     )
 
 
-def _affected(units: Units, nodes: Mapping[str, Node], running: Assignments) -> set[str]:
+def _affected_units(units: Units, nodes: Mapping[str, Node], running: Assignments) -> set[str]:
     """The units that may have to move: those that have changed, are on a changed node, or could not be placed."""
     before: Basis | None = running.basis
     if before is None:
-        return {*units, *(name for share in running.by_node.values() for name in share)}
+        return {*units, *(name for assignment in running.by_node.values() for name in assignment)}
     old_units = before.units
     names = {  # most units are unchanged and in the same order, which avoids lookups
         name
@@ -175,8 +176,8 @@ def _cost(unit: UnitSpec) -> Cost:
 
 def _numbers(unit: UnitSpec) -> Iterable[int]:
     """The numbers of the instances that are placed individually."""
-    is_singly = is_placed_singly(unit.node, unit.instances, unit.concurrency)
-    return range(1, (unit.instances or 0) + 1) if is_singly else (WHOLE,)
+    is_individual = is_placed_singly(unit.node, unit.instances, unit.concurrency)
+    return range(1, (unit.instances or 0) + 1) if is_individual else (WHOLE,)
 
 
 def _is_everywhere(unit: UnitSpec) -> bool:
@@ -201,9 +202,9 @@ def moves_wait_until(nodes: Mapping[str, Node], now: float) -> float | None:
     gone = sorted(node.gone_at for node in nodes.values() if node.gone_at is not None)
     until = -inf
     for last, at in enumerate(gone):
-        first = bisect_left(gone, at - TOGETHER_S)
-        together, before = last + 1 - first, len(nodes) - first
-        if before >= TOGETHER_NODES_MIN and 3 * together > before:
+        first = bisect_left(gone, at - MASS_LOSS_WINDOW_S)
+        lost_count, before = last + 1 - first, len(nodes) - first
+        if before >= MASS_LOSS_NODES_MIN and 3 * lost_count > before:
             until = at + WAIT_S
     return until if until > now else None
 
@@ -216,7 +217,7 @@ class _Placement:
         self.before: Basis | None = running.basis
         self.shares = {name: running.by_node.get(name, {}) for name in {**running.by_node, **nodes}}
         self.copied: set[str] = set()  # nodes whose assignment is no longer shared with `running`
-        self.loads = dict.fromkeys(self.shares, NOTHING) | (self.before.loads if self.before is not None else {})
+        self.loads = dict.fromkeys(self.shares, ZERO_COST) | (self.before.loads if self.before is not None else {})
         self.rooms = {name: _capacity(node) for name, node in nodes.items()}
         self.places: dict[str, set[tuple[int, str]]] = {}  # (number, node) pairs of the reviewed units
         self.freed: dict[str, dict[int, str]] = {}  # the previous nodes of freed instances, by unit
@@ -231,15 +232,15 @@ class _Placement:
 
     # -- bookkeeping
 
-    def _change(self, name: str, node: str, here: Here, cost: Cost) -> None:
-        """Set a unit's instances on a node; an empty `here` removes the unit. `cost` is the change in load."""
+    def _set_instances(self, name: str, node: str, numbers: Here, cost: Cost) -> None:
+        """Set a unit's instances on a node; an empty `numbers` removes the unit. `cost` is the change in load."""
         if node not in self.copied:
             self.copied.add(node)
             self.shares[node] = dict(self.shares[node])
-        if here == ():
+        if numbers == ():
             del self.shares[node][name]
         else:
-            self.shares[node][name] = here
+            self.shares[node][name] = numbers
         load = self.loads[node]
         self.loads[node] = (load[0] + cost[0], load[1] + cost[1], load[2] + cost[2])
         if self.order and self.nodes[node].is_open:
@@ -247,13 +248,13 @@ class _Placement:
             insort(self.order, (self.loads[node][0], node))
 
     def _put(self, name: str, number: int, node: str) -> None:
-        here = None if number == WHOLE else tuple(sorted((*(self.shares[node].get(name) or ()), number)))
-        self._change(name, node, here, _cost(self.units[name]))
+        numbers = None if number == WHOLE else tuple(sorted((*(self.shares[node].get(name) or ()), number)))
+        self._set_instances(name, node, numbers, _cost(self.units[name]))
         self.places[name].add((number, node))
 
     def _take(self, name: str, number: int, node: str) -> None:
         remaining = tuple(other for other in self.shares[node][name] or () if other != number)
-        self._change(name, node, remaining, _times(_cost(self.units[name]), -1))
+        self._set_instances(name, node, remaining, _scale_cost(_cost(self.units[name]), -1))
         self.places[name].remove((number, node))
 
     # -- eviction
@@ -261,8 +262,8 @@ class _Placement:
     def review(self, names: set[str]) -> None:
         """Remove these units from the nodes where they no longer belong."""
         holders_by_unit: dict[str, list[str]] = {name: [] for name in names}
-        for node, share in self.shares.items():
-            for name in share.keys() & names:
+        for node, assignment in self.shares.items():
+            for name in assignment.keys() & names:
                 holders_by_unit[name].append(node)
         for name, holders in holders_by_unit.items():
             unit, self.places[name] = self.units.get(name), set()
@@ -270,9 +271,9 @@ class _Placement:
             for node in sorted(holders, key=self._preference):  # an instance that is on two nodes keeps one
                 here = self.shares[node][name]
                 numbers = (WHOLE,) if here is None else here
-                cost = _cost(self.before.units[name]) if self.before is not None else NOTHING
-                self._change(name, node, (), _times(cost, -len(numbers)))
-                if unit is None or not self._suits(unit, node):
+                cost = _cost(self.before.units[name]) if self.before is not None else ZERO_COST
+                self._set_instances(name, node, (), _scale_cost(cost, -len(numbers)))
+                if unit is None or not self._may_remain_on(unit, node):
                     continue
                 for number in unplaced.intersection(numbers):
                     self._put(name, number, node)
@@ -305,8 +306,8 @@ class _Placement:
                 self._take(name, max(number for number, at in self.places[name] if at == node), node)
 
     def _excess(self, node: str) -> tuple[float, float]:
-        (_, memory, cpus), room = self.loads[node], self.rooms[node]
-        return max(0, memory - room[0]), max(0, cpus - room[1])
+        (_, memory, cpus), capacity = self.loads[node], self.rooms[node]
+        return max(0, memory - capacity[0]), max(0, cpus - capacity[1])
 
     # -- assignment
 
@@ -319,22 +320,22 @@ class _Placement:
     def _rank(self, name: str) -> tuple[int, int, int, str]:
         unit = self.units[name]
         _, memory, cpus = _cost(unit)
-        return len(self._allowed(unit)), -memory, -cpus, name
+        return len(self._eligible_nodes(unit)), -memory, -cpus, name
 
     def distribute(self, name: str) -> None:
         """Assign a node to each instance of a unit that has none or must leave its own."""
         unit = self.units[name]
         if _is_everywhere(unit):
-            self._everywhere(name, unit)
+            self._place_on_every_node(name, unit)
             return
-        places = dict(self.places[name])
-        siblings, previous_nodes = Counter(places.values()), set(self.freed.get(name, {}).values())
+        node_by_number = dict(self.places[name])
+        siblings, previous_nodes = Counter(node_by_number.values()), set(self.freed.get(name, {}).values())
         for number in _numbers(unit):
-            current = places.get(number, "")
+            current = node_by_number.get(number, "")
             if current and self._can_stay(name, current):
                 continue
             waits = bool(current) and self.nodes[current].gone_at is not None and self.waits_until is not None
-            if waits or (best := self._best(unit, siblings, previous_nodes)) is None:
+            if waits or (best := self._best_node(unit, siblings, previous_nodes)) is None:
                 self.failed.append((name, number, current))
                 continue
             if current:
@@ -349,9 +350,9 @@ class _Placement:
     def _can_stay(self, name: str, node: str) -> bool:
         unit = self.units[name]
         has_given_up = self.nodes[node].has_given_up(name) and needs_lease(unit)
-        return self.nodes[node].is_open and not has_given_up and node not in self._unfit(unit)
+        return self.nodes[node].is_open and not has_given_up and node not in self._unfit_nodes(unit)
 
-    def _unfit(self, unit: UnitSpec) -> frozenset[str]:
+    def _unfit_nodes(self, unit: UnitSpec) -> frozenset[str]:
         """The nodes that a unit avoids because they failed to prepare its release."""
         if unit.app not in self.unfit:
             self.unfit[unit.app] = frozenset(name for name, node in self.nodes.items() if unit.app in node.unfit)
@@ -360,7 +361,7 @@ class _Placement:
     def separate(self, name: str) -> bool:
         """Move the last instance of a service that has all on one node, if another node can take it."""
         number, current = max(self.places[name])
-        best = self._best(self.units[name], {current: 1}, set()) if self.nodes[current].is_open else None
+        best = self._best_node(self.units[name], {current: 1}, set()) if self.nodes[current].is_open else None
         if best is None or best == current:
             return False
         self._take(name, number, current)
@@ -382,29 +383,29 @@ class _Placement:
         for number in moved:
             self._put(name, number, new[number])
 
-    def _everywhere(self, name: str, unit: UnitSpec) -> None:
+    def _place_on_every_node(self, name: str, unit: UnitSpec) -> None:
         """Place an instance on each open node with capacity. Instances on other nodes stay, since they cannot move."""
         holders, cost = {node for _, node in self.places[name]}, _cost(unit)
-        allowed = self._allowed(unit)
+        allowed = self._eligible_nodes(unit)
         for node in sorted(allowed - holders):
-            if self._has_room(node, cost, unit):
+            if self._has_capacity(node, cost, unit):
                 self._put(name, WHOLE, node)
             elif self.nodes[node].is_open:
                 self.failed.append((name, WHOLE, node))
-        incapable = [node for node in self._incapable(unit) if self.nodes[node].is_open]
+        incapable = [node for node in self._incapable_nodes(unit) if self.nodes[node].is_open]
         self.failed += [(name, WHOLE, node) for node in incapable]
         if not allowed and not incapable:
             self.failed.append((name, WHOLE, ""))
 
-    def _incapable(self, unit: UnitSpec) -> list[str]:
+    def _incapable_nodes(self, unit: UnitSpec) -> list[str]:
         """The nodes that match `node:` but lack a capability."""
         if unit.node is None or not required_capabilities(unit.needs):
             return []
         return sorted(name for name, node in self.nodes.items() if matches(unit.node, node) and node.lacks(unit.needs))
 
-    def _best(self, unit: UnitSpec, siblings: Mapping[str, int], preferred: Set[str]) -> str | None:
+    def _best_node(self, unit: UnitSpec, siblings: Mapping[str, int], preferred: Set[str]) -> str | None:
         """The best node for one more instance of a unit. `preferred` nodes win ties."""
-        allowed, cost, unfit = self._allowed(unit), _cost(unit), self._unfit(unit)
+        allowed, cost, unfit = self._eligible_nodes(unit), _cost(unit), self._unfit_nodes(unit)
         if (demand := (_choice(unit), cost, unfit)) in self.full:
             return None
         candidates: Iterable[str] = (name for _, name in self.order)
@@ -412,7 +413,7 @@ class _Placement:
             candidates = sorted(allowed, key=lambda name: (self.loads[name][0], name not in preferred, name))
         best, best_rank = None, (True, inf)
         for name in candidates:
-            if name in allowed and name not in unfit and self._has_room(name, cost, unit):
+            if name in allowed and name not in unfit and self._has_capacity(name, cost, unit):
                 rank = (unit.app in self.nodes[name].unready, siblings.get(name, 0))
                 if not any(rank):
                     return name
@@ -422,17 +423,17 @@ class _Placement:
             self.full.add(demand)
         return best
 
-    def _has_room(self, node: str, cost: Cost, unit: UnitSpec) -> bool:
+    def _has_capacity(self, node: str, cost: Cost, unit: UnitSpec) -> bool:
         """An offline edge node is assigned the units that cannot run elsewhere, and starts them when it reconnects."""
-        load, room, member = self.loads[node], self.rooms[node], self.nodes[node]
-        accepts = member.takes_more or (member.edge and not member.draining and not may_move(unit.node))
-        return accepts and load[1] + cost[1] <= room[0] and load[2] + cost[2] <= room[1]
+        load, capacity, member = self.loads[node], self.rooms[node], self.nodes[node]
+        accepts = member.accepts_units or (member.edge and not member.draining and not may_move(unit.node))
+        return accepts and load[1] + cost[1] <= capacity[0] and load[2] + cost[2] <= capacity[1]
 
-    def _suits(self, unit: UnitSpec, node: str) -> bool:
+    def _may_remain_on(self, unit: UnitSpec, node: str) -> bool:
         """Whether an instance may remain on a node. One without `node:` stays where it was deployed."""
-        return node in self.nodes and (unit.node is None or node in self._allowed(unit))
+        return node in self.nodes and (unit.node is None or node in self._eligible_nodes(unit))
 
-    def _allowed(self, unit: UnitSpec) -> frozenset[str]:
+    def _eligible_nodes(self, unit: UnitSpec) -> frozenset[str]:
         """The nodes that are eligible for a unit."""
         choice = _choice(unit)
         if (allowed := self.matching.get(choice)) is None:
@@ -444,10 +445,10 @@ class _Placement:
 
     def result(self, running: Assignments) -> Assignments:
         """The assignments, with a reason for each misplaced instance."""
-        shares = {name: self.shares[name] for name in self.nodes}
-        for name in self.copied & running.by_node.keys() & shares.keys():
-            if shares[name] == running.by_node[name]:
-                shares[name] = running.by_node[name]  # reuse the object for fast comparison
+        assignments = {name: self.shares[name] for name in self.nodes}
+        for name in self.copied & running.by_node.keys() & assignments.keys():
+            if assignments[name] == running.by_node[name]:
+                assignments[name] = running.by_node[name]  # reuse the object for fast comparison
         reasons = {self._instance(*failure): self._reason(*failure) for failure in self.failed}
         spread = self.before.everywhere - self.places.keys() if self.before is not None else frozenset()
         spread |= {name for name in self.places.keys() & self.units.keys() if _is_everywhere(self.units[name])}
@@ -455,7 +456,7 @@ class _Placement:
         basis = Basis(
             self.units, self.nodes, loads, spread, frozenset(self.together | {failure[0] for failure in self.failed})
         )
-        return Assignments(shares, reasons, self.waits_until if reasons else None, basis)
+        return Assignments(assignments, reasons, self.waits_until if reasons else None, basis)
 
     def _instance(self, name: str, number: int, node: str) -> str:
         if _is_everywhere(self.units[name]):
@@ -464,42 +465,42 @@ class _Placement:
 
     def _reason(self, name: str, _: int, node: str) -> str:
         unit = self.units[name]
-        demand = (_choice(unit), _cost(unit), node, self._unfit(unit))
+        demand = (_choice(unit), _cost(unit), node, self._unfit_nodes(unit))
         if demand not in self.reasons:
             self.reasons[demand] = self._reason_of(unit, node)
         return self.reasons[demand]
 
     def _reason_of(self, unit: UnitSpec, current: str) -> str:
         if not current:
-            return self._why_nowhere(unit, current)
-        lack = self._lack(current, unit)
+            return self._unplaceable_reason(unit, current)
+        rejection = self._rejection_reason(current, unit)
         if _is_everywhere(unit):
-            return lack
+            return rejection
         if self.nodes[current].gone_at is not None and self.waits_until is not None:
-            return f"{lack}, as are many other nodes; its instances will be rescheduled if the outage continues"
-        return f"{lack}, {STAYS}: {self._why_nowhere(unit, current)}"
+            return f"{rejection}, as are many other nodes; its instances will be rescheduled if the outage continues"
+        return f"{rejection}, {STAYS}: {self._unplaceable_reason(unit, current)}"
 
-    def _why_nowhere(self, unit: UnitSpec, current: str) -> str:
+    def _unplaceable_reason(self, unit: UnitSpec, current: str) -> str:
         """Why no node other than the current one can take an instance."""
-        others, cost = self._allowed(unit) - {current}, _cost(unit)
-        incapable = self._incapable(unit)
+        others, cost = self._eligible_nodes(unit) - {current}, _cost(unit)
+        incapable = self._incapable_nodes(unit)
         if not others and not incapable:
             old = [name for name, member in self.nodes.items() if unit.node is not None and matches(unit.node, member)]
             edges = (Node(node.name, node.labels) for node in self.nodes.values() if node.edge)
             if not old and unit.node is not None and any(matches(unit.node, node) for node in edges):
                 return "only edge nodes match, and they run only units with `node: NAME` or `every`"
-            return _too_old(old, current) or _no_match(unit.node, current)
-        best = sorted(others, key=lambda name: (not self.nodes[name].is_open, *self._short(name, cost), name))
+            return _outdated_nodes_reason(old, current) or _no_match_reason(unit.node, current)
+        best = sorted(others, key=lambda name: (not self.nodes[name].is_open, *self._shortfall(name, cost), name))
         best += incapable
-        listed = "; ".join(self._lack(name, unit) for name in best[:LISTED_MAX])
+        listed = "; ".join(self._rejection_reason(name, unit) for name in best[:LISTED_MAX])
         return listed + (f"; and {len(best) - LISTED_MAX} more nodes" if len(best) > LISTED_MAX else "")
 
-    def _short(self, node: str, cost: Cost) -> tuple[float, float]:
+    def _shortfall(self, node: str, cost: Cost) -> tuple[float, float]:
         """A node's shortfall in memory and CPU."""
-        load, room = self.loads[node], self.rooms[node]
-        return max(0, load[1] + cost[1] - room[0]), max(0, load[2] + cost[2] - room[1])
+        load, capacity = self.loads[node], self.rooms[node]
+        return max(0, load[1] + cost[1] - capacity[0]), max(0, load[2] + cost[2] - capacity[1])
 
-    def _lack(self, node: str, unit: UnitSpec) -> str:
+    def _rejection_reason(self, node: str, unit: UnitSpec) -> str:
         """Why a node cannot take an instance."""
         if missing := self.nodes[node].lacks(unit.needs):
             return f"{node} does not support {' or '.join(missing)} (see `hw node show {node}`)"
@@ -509,15 +510,15 @@ class _Placement:
             return f"{node} is drained"
         if self.nodes[node].stuck_with is not None:
             return f"{node} cannot persist its state"
-        if node in self._unfit(unit):
+        if node in self._unfit_nodes(unit):
             return f"{node} could not prepare the release"
-        load, room, cost = self.loads[node], self.rooms[node], _cost(unit)
-        if load[1] + cost[1] > room[0]:
-            return f"{node} has {size(room[0] - load[1])} of memory available ({size(cost[1])} required)"
-        return f"{node} has {(room[1] - load[2]) / 1000:g} CPUs available ({cost[2] / 1000:g} required)"
+        load, capacity, cost = self.loads[node], self.rooms[node], _cost(unit)
+        if load[1] + cost[1] > capacity[0]:
+            return f"{node} has {size(capacity[0] - load[1])} of memory available ({size(cost[1])} required)"
+        return f"{node} has {(capacity[1] - load[2]) / 1000:g} CPUs available ({cost[2] / 1000:g} required)"
 
 
-def _too_old(nodes: list[str], current: str) -> str:
+def _outdated_nodes_reason(nodes: list[str], current: str) -> str:
     """Describe the nodes that could run a singleton if they had a newer boot process."""
     names = sorted({*nodes} - {current})[:LISTED_MAX]
     text = (
@@ -526,7 +527,7 @@ def _too_old(nodes: list[str], current: str) -> str:
     return f"{' and '.join(names)} {text}" if names else ""
 
 
-def _no_match(node: NodeChoice | None, current: str) -> str:
+def _no_match_reason(node: NodeChoice | None, current: str) -> str:
     """Why no node, or no other node, is eligible for a unit."""
     if node is None:
         return "the unit has no `node:` setting"
@@ -558,5 +559,5 @@ def _capacity(node: Node) -> tuple[float, float]:
     return inf if node.memory_bytes is None else node.memory_bytes, cpus
 
 
-def _times(cost: Cost, count: int) -> Cost:
+def _scale_cost(cost: Cost, count: int) -> Cost:
     return cost[0] * count, cost[1] * count, cost[2] * count

@@ -32,7 +32,7 @@ from headworks.model.fleet import is_canary
 from headworks.names import app_of
 
 NAMED_MAX = 5  # nodes listed in a message
-BACK = ".back"  # suffix of `AppAssignment.request` during a rollback
+ROLLBACK_SUFFIX = ".back"  # suffix of `AppAssignment.request` during a rollback
 
 
 class AppView(Struct, frozen=True):
@@ -47,25 +47,25 @@ class AppView(Struct, frozen=True):
 
 def begin(cluster: Cluster, name: str) -> ClusterApp:
     """Begin the requested rollout, or apply a pause or cancellation to the one in progress."""
-    app, wanted = cluster.apps.get(name, ClusterApp()), cluster.wanted.get(name)
-    if wanted is None:
+    app, desired = cluster.apps.get(name, ClusterApp()), cluster.wanted.get(name)
+    if desired is None:
         return app
     if (rollout := app.rollout) is not None:
-        if wanted.request != rollout.request or rollout.is_back:
+        if desired.request != rollout.request or rollout.is_back:
             return app
-        if wanted.cancelled:
-            rollout = replace(rollout, is_back=True, reason=f"cancelled by {wanted.cancelled}")
-        return replace(app, rollout=replace(rollout, paused=wanted.paused))
-    if wanted.request == app.taken:
+        if desired.cancelled:
+            rollout = replace(rollout, is_back=True, reason=f"cancelled by {desired.cancelled}")
+        return replace(app, rollout=replace(rollout, paused=desired.paused))
+    if desired.request == app.taken:
         return app
-    app = replace(app, current=app.current or wanted.before)
-    rollout = NodeRollout(app.current, wanted.release, wanted.request, wanted.by)
-    if wanted.is_back:
+    app = replace(app, current=app.current or desired.before)
+    rollout = NodeRollout(app.current, desired.release, desired.request, desired.by)
+    if desired.is_back:
         rollout = NodeRollout(
-            wanted.release, app.current, wanted.request, wanted.by, tuple(cluster.holders(name)), is_back=True,
-            is_asked_back=True, reason=f"asked by {wanted.by}",
+            desired.release, app.current, desired.request, desired.by, tuple(cluster.holders(name)), is_back=True,
+            is_asked_back=True, reason=f"asked by {desired.by}",
         )  # fmt: skip
-    return replace(app, rollout=rollout, taken=wanted.request)
+    return replace(app, rollout=rollout, taken=desired.request)
 
 
 def is_held(cluster: Cluster, name: str, app: ClusterApp, now: float) -> ClusterApp:
@@ -95,24 +95,26 @@ def advance(view: AppView, now: float) -> ClusterApp:
         return replace(view.app, rollout=replace(rollout, reached=order))
     if not rollout.is_back or rollout.is_asked_back:
         if reason := _placement_error(view, rollout):
-            return _ended(view.app, rollout, view.app.current, reason, now, has_place=False)
-        waits, error = _unprepared(view, rollout)
+            return _end_rollout(view.app, rollout, view.app.current, reason, now, has_place=False)
+        waits, error = _unprepared_nodes(view, rollout)
         if error and rollout.is_back:  # nothing has changed yet, and nothing will
-            return _ended(view.app, rollout, rollout.new, error, now)
+            return _end_rollout(view.app, rollout, rollout.new, error, now)
         if error:
-            return _back(view.app, rollout, error)
+            return _begin_rollback(view.app, rollout, error)
         if waits:
-            return _waiting(view.app, rollout, _preparing(waits))
+            return _waiting(view.app, rollout, _preparation_status(waits))
     return _advance_rollback(view, rollout, now) if rollout.is_back else _advance_rollout(view, rollout, now)
 
 
 def _joining_rollback(view: AppView, rollout: NodeRollout) -> list[str]:
     """At the start of a rollback, the nodes that lack the app and get instances of it. They go first."""
     cluster = view.cluster
-    shares = {node: share for node in cluster.nodes if (share := cluster.share(node, view.name)) is not None}
-    if any(share.release == rollout.old for share in shares.values()):
+    assignments = {
+        node: assignment for node in cluster.nodes if (assignment := cluster.share(node, view.name)) is not None
+    }
+    if any(assignment.release == rollout.old for assignment in assignments.values()):
         return []
-    nodes = sorted(view.targets.keys() - shares.keys() - set(rollout.reached))
+    nodes = sorted(view.targets.keys() - assignments.keys() - set(rollout.reached))
     return [node for node in nodes if cluster.lives(node) and not _cannot_roll_back(view, rollout, node)]
 
 
@@ -122,8 +124,12 @@ def _rollback_order(view: AppView, rollout: NodeRollout) -> tuple[str, ...]:
     its release.
     """
     old, new = (view.cluster.release(view.name, number) for number in (rollout.old, rollout.new))
-    shares = (view.cluster.share(node, view.name) for node in rollout.reached[-1:])
-    if old is None or new is None or any(share is None or share.release == rollout.old for share in shares):
+    assignments = (view.cluster.share(node, view.name) for node in rollout.reached[-1:])
+    if (
+        old is None
+        or new is None
+        or any(assignment is None or assignment.release == rollout.old for assignment in assignments)
+    ):
         return rollout.reached
     if any(view.cluster.report(node, view.name).state != "runs" for node in rollout.reached[-1:]):
         return rollout.reached
@@ -141,13 +147,15 @@ def _placement_error(view: AppView, rollout: NodeRollout) -> str:
 
     Empty otherwise, or once a node has the release. A unit that has never run may wait for a node.
     """
-    shares = [share for node in view.cluster.nodes if (share := view.cluster.share(node, view.name)) is not None]
+    assignments = [
+        assignment for node in view.cluster.nodes if (assignment := view.cluster.share(node, view.name)) is not None
+    ]
     new = view.cluster.release(view.name, rollout.goal)
-    if new is None or any(share.release == rollout.goal for share in shares):
+    if new is None or any(assignment.release == rollout.goal for assignment in assignments):
         return ""
     placed = {name for units in view.targets.values() for name in units}
     missing = [name for name, unit in new.units.items() if unit.instances != 0 and name not in placed]
-    runs = {name for share in shares for name in share.units}
+    runs = {name for assignment in assignments for name in assignment.units}
     for name in missing:
         if name in runs or (runs and not placed):
             reasons = (reason for instance, reason in view.reasons.items() if re.split("[.@]", instance)[0] == name)
@@ -159,13 +167,13 @@ def _waiting(app: ClusterApp, rollout: NodeRollout, waits: str) -> ClusterApp:
     return app if rollout.waits == waits else replace(app, rollout=replace(rollout, waits=waits))
 
 
-def _preparing(waits: Mapping[str, str]) -> str:
+def _preparation_status(waits: Mapping[str, str]) -> str:
     """Describe the preparation errors, or else list the nodes that are still preparing."""
     errors = [f"{node} cannot prepare the release yet: {reason}" for node, reason in waits.items() if reason]
     return "; ".join(errors[:NAMED_MAX]) or f"preparing the release on {', '.join([*waits][:NAMED_MAX])}"
 
 
-def _unprepared(view: AppView, rollout: NodeRollout) -> tuple[dict[str, str], str]:
+def _unprepared_nodes(view: AppView, rollout: NodeRollout) -> tuple[dict[str, str], str]:
     """Return the nodes that are still preparing the release, with any transient errors, and the first fatal error."""
     waits = dict[str, str]()
     for node, units in sorted(view.targets.items()):
@@ -180,16 +188,18 @@ def _unprepared(view: AppView, rollout: NodeRollout) -> tuple[dict[str, str], st
 
 
 def _advance_rollout(view: AppView, rollout: NodeRollout, now: float) -> ClusterApp:
-    busy = [node for node in rollout.reached if view.cluster.lives(node) and not _has(view, node, rollout.new)]
+    busy = [
+        node for node in rollout.reached if view.cluster.lives(node) and not _has_converged(view, node, rollout.new)
+    ]
     reports = {node: view.cluster.report(node, view.name) for node in busy}
     for node, report in reports.items():
         if report.tried == rollout.request and report.failed and report.state == "runs":
-            return _back(view.app, rollout, f"{node}: {report.failed}")
+            return _begin_rollback(view.app, rollout, f"{node}: {report.failed}")
     if (canary := unconfirmed_canary(view.cluster, view.name, rollout)) and not view.cluster.lives(canary):
-        return _back(view.app, rollout, f"the canary {canary} went offline during its update")
+        return _begin_rollback(view.app, rollout, f"the canary {canary} went offline during its update")
     if task := _stranded_migration(view, rollout):
-        return _back(view.app, rollout, f"no available node can run the release task {task}")
-    remaining = [node for node in _in_order(view) if node not in rollout.reached]
+        return _begin_rollback(view.app, rollout, f"no available node can run the release task {task}")
+    remaining = [node for node in _rollout_order(view) if node not in rollout.reached]
     if busy:
         needed = {unit for report in reports.values() for unit in report.waits_for}
         incoming = {unit for node in busy if not reports[node].waits_for for unit in view.targets.get(node, ())}
@@ -198,7 +208,7 @@ def _advance_rollout(view: AppView, rollout: NodeRollout, now: float) -> Cluster
             return _waiting(view.app, rollout, f"deploying to {busy[-1]}")
     if remaining:
         return replace(view.app, rollout=replace(rollout, reached=(*rollout.reached, remaining[0]), waits=""))
-    return _ended(view.app, rollout, rollout.new, "", now)
+    return _end_rollout(view.app, rollout, rollout.new, "", now)
 
 
 def _migrations(view: AppView) -> dict[str, int]:
@@ -227,9 +237,13 @@ def _advance_rollback(view: AppView, rollout: NodeRollout, now: float) -> Cluste
     if not rollout.reached:
         if rollout.is_asked_back:
             return _end_rollback(view, rollout, now) if rollout.old else _end_removal(view, rollout, now)
-        return _ended(view.app, rollout, rollout.old, rollout.reason, now)
+        return _end_rollout(view.app, rollout, rollout.old, rollout.reason, now)
     node = rollout.reached[-1]
-    if view.cluster.lives(node) and not _has(view, node, rollout.old) and not _cannot_roll_back(view, rollout, node):
+    if (
+        view.cluster.lives(node)
+        and not _has_converged(view, node, rollout.old)
+        and not _cannot_roll_back(view, rollout, node)
+    ):
         return _waiting(view.app, rollout, f"rolling back on {node}")
     return replace(view.app, rollout=replace(rollout, reached=rollout.reached[:-1], waits=""))
 
@@ -240,7 +254,7 @@ def _end_removal(view: AppView, rollout: NodeRollout, now: float) -> ClusterApp:
         for instance in view.cluster.reports[node].ending:
             if app_of(instance) == view.name:
                 return _waiting(view.app, rollout, f"waiting for {instance} to stop on {node}")
-    return _ended(view.app, rollout, 0, "", now)
+    return _end_rollout(view.app, rollout, 0, "", now)
 
 
 def _end_rollback(view: AppView, rollout: NodeRollout, now: float) -> ClusterApp:
@@ -255,31 +269,31 @@ def _end_rollback(view: AppView, rollout: NodeRollout, now: float) -> ClusterApp
             if unit in report.starting:
                 return _waiting(view.app, rollout, f"waiting for {unit} to become ready on {node}")
             text = text or f"the rollback of {view.name} to {old.name} is incomplete on {node}: {report.unready[unit]}"
-    app = _ended(view.app, rollout, rollout.old, "", now)
+    app = _end_rollout(view.app, rollout, rollout.old, "", now)
     return replace(app, ended=(*app.ended[:-1], replace(app.ended[-1], text=text)))
 
 
 def _cannot_roll_back(view: AppView, rollout: NodeRollout, node: str) -> bool:
     report = view.cluster.report(node, view.name)
-    has_failed = report.tried == f"{rollout.request}{BACK}" and report.failed and report.state == "runs"
+    has_failed = report.tried == f"{rollout.request}{ROLLBACK_SUFFIX}" and report.failed and report.state == "runs"
     return bool(has_failed or view.cluster.preparation_error(node, view.name, rollout.old))
 
 
-def _has(view: AppView, node: str, release: int) -> bool:
+def _has_converged(view: AppView, node: str, release: int) -> bool:
     """Whether a node has converged on a release, or has removed the app if nothing is assigned to it."""
-    share, report = view.cluster.share(node, view.name), view.cluster.report(node, view.name)
+    assignment, report = view.cluster.share(node, view.name), view.cluster.report(node, view.name)
     if report.state != "runs":
         return False
-    if share is None:
+    if assignment is None:
         return not view.targets.get(node) and not report.release
-    return share.release == release == report.release
+    return assignment.release == release == report.release
 
 
-def _back(app: ClusterApp, rollout: NodeRollout, reason: str) -> ClusterApp:
+def _begin_rollback(app: ClusterApp, rollout: NodeRollout, reason: str) -> ClusterApp:
     return replace(app, rollout=replace(rollout, is_back=True, reason=reason))
 
 
-def _ended(
+def _end_rollout(
     app: ClusterApp, rollout: NodeRollout, release: int, reason: str, now: float, *, has_place: bool = True
 ) -> ClusterApp:
     """End the rollout with all nodes on `release`. `reason` explains why that is not the requested one."""
@@ -288,11 +302,11 @@ def _ended(
     ended = with_result(app.ended, end)
     request = app.request
     if release != app.current:
-        request = f"{rollout.request}{BACK}" if rollout.is_back else rollout.request
+        request = f"{rollout.request}{ROLLBACK_SUFFIX}" if rollout.is_back else rollout.request
     return replace(app, current=release, request=request, rollout=None, ended=ended)
 
 
-def _in_order(view: AppView) -> list[str]:
+def _rollout_order(view: AppView) -> list[str]:
     """The live nodes that run the app or will, in rollout order.
 
     Nodes that only lose instances go last, when those are ready elsewhere.

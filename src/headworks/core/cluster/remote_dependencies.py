@@ -18,7 +18,7 @@ from typing import get_args
 
 from msgspec.structs import replace
 
-from headworks.core.cluster.restart_propagation import look_again, newest_run
+from headworks.core.cluster.restart_propagation import newest_run, restart_followers
 from headworks.core.draft import Draft, instances_of, is_running, put_trigger_state, trigger_name
 from headworks.core.releases.release_tasks import run_once
 from headworks.core.supervision import dependencies
@@ -31,7 +31,7 @@ from headworks.model.triggers import After, Condition
 from headworks.names import unit_of
 
 ENDS: tuple[Condition, ...] = ("succeeded", "failed", "completed")  # these remain true when the node is down
-CLOCKS_S = 60.0  # tolerated clock skew between nodes
+CLOCK_SKEW_S = 60.0  # tolerated clock skew between nodes
 ALONE = RemoteUnitsSeen(RemoteUnits("none"))  # for a home outside any cluster
 
 
@@ -63,12 +63,14 @@ def own_instances(state: State, units: list[str], node: str) -> tuple[OtherInsta
     return tuple(published)
 
 
-def picture(reports: Mapping[str, NodeInstances], living: Mapping[str, float]) -> dict[str, tuple[OtherInstance, ...]]:
-    """Merge the instances of other nodes, by unit. `living` maps live nodes to their system process's start time.
+def picture(
+    reports: Mapping[str, NodeInstances], live_nodes: Mapping[str, float]
+) -> dict[str, tuple[OtherInstance, ...]]:
+    """Merge the instances of other nodes, by unit. `live_nodes` maps live nodes to their system process's start time.
 
     For a down node, or one whose new process has not reported yet, only exit conditions are trusted.
     """
-    current = {node for node, instance in reports.items() if living.get(node) == instance.started_at}
+    current = {node for node, instance in reports.items() if live_nodes.get(node) == instance.started_at}
     alive = {instance.name for node in current for instance in reports[node].instances}
     by_unit: dict[str, list[OtherInstance]] = {}
     for node, report in sorted(reports.items()):
@@ -76,16 +78,16 @@ def picture(reports: Mapping[str, NodeInstances], living: Mapping[str, float]) -
             if node in current:
                 by_unit.setdefault(unit_of(instance.name), []).append(instance)
             elif instance.name not in alive:
-                why = ", but its node is down" if node not in living else " (its node has not reported yet)"
+                reason = ", but its node is down" if node not in live_nodes else " (its node has not reported yet)"
                 ends = tuple(condition for condition in instance.holds if condition in ENDS)
                 silent = OtherInstance(
-                    instance.name, node, ends, why, has_ended=instance.has_ended or node not in living
+                    instance.name, node, ends, reason, has_ended=instance.has_ended or node not in live_nodes
                 )
                 by_unit.setdefault(unit_of(instance.name), []).append(replace(silent, is_stopped=instance.is_stopped))
     return {unit: tuple(instances) for unit, instances in by_unit.items()}
 
 
-def others_seen(draft: Draft, event: RemoteUnitsSeen, now: Now) -> None:
+def remote_units_seen(draft: Draft, event: RemoteUnitsSeen, now: Now) -> None:
     """Check everything that waits for a unit whose remote state has changed."""
     old, new = draft.elsewhere, event.elsewhere
     draft.elsewhere = new
@@ -96,7 +98,7 @@ def others_seen(draft: Draft, event: RemoteUnitsSeen, now: Now) -> None:
         changed |= {binding.client.grant for binding in bindings if binding.node}
     changed |= {unit_of(name.rpartition("/")[0]) for name, run in new.reached.items() if old.reached.get(name) != run}
     for name in sorted(changed):
-        look_again(draft, name, now)
+        restart_followers(draft, name, now)
         waiting = (*draft.index.dependents.get(name, ()), *map(trigger_name, draft.index.followers.get(name, ())))
         draft.touched.update(waiting)
         if waiting and name in draft.trigger_states:
@@ -114,45 +116,45 @@ def followed(state: State, spec: UnitSpec, trigger: After) -> Iterator[tuple[str
     """Yield the instances that a trigger observes through the cluster store, each with its `reached_name`."""
     for name, condition in trigger.units.items():
         target = state.unit(name)
-        if target is not None and dependencies.is_heard_of(state, spec, target):
+        if target is not None and dependencies.is_observed_remotely(state, spec, target):
             yield from (
                 (instance, reached_name(instance, condition))
                 for instance in replace(target, here=None).instance_names()
             )
 
 
-def unanswered_run(state: State, spec: UnitSpec, trigger_state: TriggerState, name: str) -> Reached | None:
+def unhandled_run(state: State, spec: UnitSpec, trigger_state: TriggerState, name: str) -> Reached | None:
     """The run with this `reached_name`, unless it has already triggered the unit.
 
     A task that was never triggered accepts only runs of its own release, which may have ended before the release
     reached its node. A service accepts any, since it may have moved here.
     """
-    run, heard = state.elsewhere.reached.get(name), trigger_state.heard.get(name)
-    if run is None or (heard is not None and _is_answered(run, heard)):
+    run, handled = state.elsewhere.reached.get(name), trigger_state.heard.get(name)
+    if run is None or (handled is not None and _is_handled(run, handled)):
         return None
-    return run if heard is not None or spec.kind == "service" or run.version == spec.version else None
+    return run if handled is not None or spec.kind == "service" or run.version == spec.version else None
 
 
-def _is_answered(reached: Reached, heard: str) -> bool:
+def _is_handled(reached: Reached, handled: str) -> bool:
     """Whether this run or a later one was handled. A task may move to a node whose view is older than its last one's.
 
     A restored store resumes from an earlier serial, which the timestamp reveals.
     """
-    run, at, *serial = heard.split()
+    run, at, *serial = handled.split()
     return reached.id == f"{run} {at}" or (
-        reached.serial < int(serial[0] if serial else 0) and reached.at < float(at) + CLOCKS_S
+        reached.serial < int(serial[0] if serial else 0) and reached.at < float(at) + CLOCK_SKEW_S
     )
 
 
-def answered(state: State, spec: UnitSpec, trigger: After) -> dict[str, str]:
+def handled_runs(state: State, spec: UnitSpec, trigger: After) -> dict[str, str]:
     """The runs to record as handled when a trigger fires."""
     reached = state.elsewhere.reached
     new = (name for _, name in followed(state, spec, trigger) if name in reached)
-    heard = state.trigger_states[spec.full_name].heard
+    handled = state.trigger_states[spec.full_name].heard
     return {
         name: f"{reached[name].id} {reached[name].serial}"
         for name in new
-        if name not in heard or not _is_answered(reached[name], heard[name])
+        if name not in handled or not _is_handled(reached[name], handled[name])
     }
 
 

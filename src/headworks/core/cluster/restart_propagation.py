@@ -14,7 +14,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from headworks.core.draft import Draft, instances_of, is_running, put_instance, put_trigger_state
-from headworks.core.supervision.dependencies import others_of
+from headworks.core.supervision.dependencies import remote_instances_of
 from headworks.model.remote_dependencies import reached_name
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, Now, Start, State
@@ -33,7 +33,7 @@ def _newest_runs(state: State, target: UnitSpec) -> dict[str, str]:
     """For each instance that only one node has started: that node, its requested starts and its total starts."""
     local = target.instance_names()
     by_instance: dict[str, list[tuple[str, int, int]]] = {}
-    for other in others_of(state, target):
+    for other in remote_instances_of(state, target):
         by_instance.setdefault(other.name, []).append((other.node, *other.run))
     for name in {*by_instance, *local} & state.instances.keys():
         by_instance.setdefault(name, []).append(("", *newest_run(state.instances[name])))
@@ -46,7 +46,7 @@ def _newest_runs(state: State, target: UnitSpec) -> dict[str, str]:
     return runs
 
 
-def look_again(draft: Draft, unit: str, now: Now) -> None:
+def restart_followers(draft: Draft, unit: str, now: Now) -> None:
     """Restart the services that follow this unit, if it has a run that they have not seen."""
     target = draft.unit(unit)
     if target is None or not target.awaited or draft.elsewhere.source != "store":

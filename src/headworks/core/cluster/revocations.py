@@ -57,5 +57,5 @@ def _task_delay(state: State, unit: UnitSpec, instance: Instance) -> UnmetDepend
         servers = (state.instances[name] for name in unit.depends_on if name in state.instances)
         is_crashing = any(server.status is Status.RETRYING for server in servers)
         return UnmetDependency(f"{instance.name} {unmet.reason}", unmet.hopeless or is_crashing)
-    why, hopeless = dependencies.standing(instance, unit, state.platform_start)
-    return UnmetDependency(f"{instance.name} must succeed{why}", hopeless)
+    reason, hopeless = dependencies.standing(instance, unit, state.platform_start)
+    return UnmetDependency(f"{instance.name} must succeed{reason}", hopeless)

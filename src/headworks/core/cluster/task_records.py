@@ -50,8 +50,8 @@ def continue_task(draft: Draft, spec: UnitSpec, record: TaskRecord, tenure: str,
         recorded if record.triggers == spec.triggers else rearmed(recorded, record.triggers, spec.triggers, now)
     )
     watched = {key: replace(entry, last_at=entry.last_at + ahead_s) for key, entry in trigger_state.watched.items()}
-    has_begun = recorded.platform_start == record.platform_start  # else its `on-start` trigger has not fired yet
-    started = draft.platform_start if has_begun else 0
+    has_started = recorded.platform_start == record.platform_start  # else its `on-start` trigger has not fired yet
+    started = draft.platform_start if has_started else 0
     unpublished = {name: replace(run, node=run.node or record.node) for name, run in trigger_state.untold.items()}
     put_trigger_state(
         draft, replace(trigger_state, watched=watched, platform_start=started, tenure=tenure, untold=unpublished)
@@ -72,22 +72,22 @@ def _continue_instance(draft: Draft, recorded: Instance, record: TaskRecord, ahe
         if run is None:
             return None
         is_same = run.platform_start == record.platform_start
-        return replace(_moved(run, ahead_s), platform_start=draft.platform_start if is_same else 0)
+        return replace(_to_local_clock(run, ahead_s), platform_start=draft.platform_start if is_same else 0)
 
-    starts = tuple(_moved(start, ahead_s) for start in recorded.starts)
+    starts = tuple(_to_local_clock(start, ahead_s) for start in recorded.starts)
     requested = tuple(start for start in local.starts if start.request is not None)  # requested before the takeover
     recent = tuple(at + ahead_s for at in recorded.recent)
     run = localized(recorded.run)
     new = replace(
-        _moved(recorded, ahead_s), run=run, last=localized(recorded.last), starts=(*starts, *requested), recent=recent,
-        number=max(recorded.number, local.number), held=recorded.held or local.held, keeps="",
+        _to_local_clock(recorded, ahead_s), run=run, last=localized(recorded.last), starts=(*starts, *requested),
+        recent=recent, number=max(recorded.number, local.number), held=recorded.held or local.held, keeps="",
     )  # fmt: skip
     put_instance(draft, new)
     if run is not None:
         yield RunEnded(run.id, Exit(known=False, detail=f"node {record.node} failed"))
 
 
-def _moved(value: Value, by_s: float) -> Value:
+def _to_local_clock(value: Value, by_s: float) -> Value:
     """Convert a value's times to this node's monotonic clock."""
     instants = {name: at + by_s for name in STEADY[type(value).__name__] if (at := getattr(value, name))}
     return replace(value, **instants)

@@ -44,8 +44,8 @@ class Cluster(Struct, frozen=True):
 
     def share(self, node: str, app: str) -> AppAssignment | None:
         """A node's stored assignment for an app."""
-        share = self.shares.get(node)
-        return share.apps.get(app) if share is not None else None
+        assignment = self.shares.get(node)
+        return assignment.apps.get(app) if assignment is not None else None
 
     def report(self, node: str, app: str) -> AppReport:
         """A node's last report for an app."""
@@ -62,8 +62,8 @@ class Cluster(Struct, frozen=True):
 
     def upgrade_error(self, node: str, app: str, number: int) -> str:
         """Why a node rolled back or rejected the release that is assigned to it; empty if it did not."""
-        share = self.share(node, app)
-        return self.report(node, app).failed if share is not None and share.release == number else ""
+        assignment = self.share(node, app)
+        return self.report(node, app).failed if assignment is not None and assignment.release == number else ""
 
     def has_assignment(self, node: str) -> bool:
         """Whether a node has accepted its newest assignment."""

@@ -12,6 +12,6 @@ from headworks.core.health.storage import storage
 from headworks.model.health import HealthPart
 
 
-def machine_parts(course: ReadingHistory) -> list[HealthPart]:
+def machine_parts(history: ReadingHistory) -> list[HealthPart]:
     """Evaluate all groups."""
-    return [compute(course), storage(course), network(course)]
+    return [compute(history), storage(history), network(history)]

@@ -18,13 +18,13 @@ LOST_RATIO_MAX, LOST_PER_S_MAX = 0.01, 10.0  # both have to be exceeded
 IDLE_KINDS = ("bridge",)  # disconnected whenever they have no members
 
 
-def network(course: ReadingHistory) -> HealthPart:
+def network(history: ReadingHistory) -> HealthPart:
     """Evaluate the `network` group."""
-    if course.now.links is None:
-        reason = f"network interfaces: {course.now.unreadable.get('links', 'not measured')}"
+    if history.now.links is None:
+        reason = f"network interfaces: {history.now.unreadable.get('links', 'not measured')}"
         return group("", NETWORK, [part(NETWORK, "interfaces", HealthState.UNKNOWN, reason, counted=False)], "")
-    parts = [_link(course, link) for link in course.now.links]
-    connected = [link.name for link in course.now.links if link.up]
+    parts = [_link(history, link) for link in history.now.links]
+    connected = [link.name for link in history.now.links if link.up]
     return group(
         "", NETWORK, parts, f"connected: {', '.join(connected[:5])}" if connected else "no active network interfaces"
     )
@@ -32,7 +32,7 @@ def network(course: ReadingHistory) -> HealthPart:
 
 def _link(history: ReadingHistory, link: NetworkInterface) -> HealthPart:
     parent = f"{NETWORK}:{link.name}"
-    parts = [_connection(history, link), *(_lost(history, link, field) for field in ("errors", "dropped"))]
+    parts = [_connection(history, link), *(_packet_loss(history, link, field) for field in ("errors", "dropped"))]
     received, sent = (_rate(history, link, field) or 0.0 for field in ("received_bytes", "sent_bytes"))
     ok_reason = f"{link.name} is receiving {size(received)}/s and sending {size(sent)}/s"
     ok_reason = ok_reason if link.up else f"{link.name} is not connected"
@@ -52,7 +52,7 @@ def _connection(history: ReadingHistory, link: NetworkInterface) -> HealthPart:
     return part(parent, "link", HealthState.OK, f"{link.name} is not connected", up=0.0)
 
 
-def _lost(history: ReadingHistory, link: NetworkInterface, field: str) -> HealthPart:
+def _packet_loss(history: ReadingHistory, link: NetworkInterface, field: str) -> HealthPart:
     """Evaluate packet errors or drops. A burst counts for a minute."""
     parent = f"{NETWORK}:{link.name}"
     verb = {"errors": "has errors in", "dropped": "drops"}[field]

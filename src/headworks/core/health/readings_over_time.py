@@ -45,7 +45,7 @@ class ReadingHistory(Struct, frozen=True):
         took_s = self.now.at_s - old.at_s
         return None if before is None or now is None or not took_s else max(0.0, now - before) / took_s
 
-    def lasts(self, holds: Callable[[Machine], bool]) -> bool:
+    def is_sustained(self, holds: Callable[[Machine], bool]) -> bool:
         """Whether a condition held in every reading for the `patience` period."""
         first = self.before(self.settings.patience_s)
         return first is not None and all(holds(reading) for reading in self.readings if reading.at_s >= first.at_s)
@@ -56,9 +56,9 @@ class ReadingHistory(Struct, frozen=True):
         return previous.lasting_state if previous is not None else HealthState.OK
 
 
-def with_reading(readings: Sequence[Machine], new: Machine, patience_s: float) -> list[Machine]:
+def with_reading(readings: Sequence[Machine], new: Machine, window_s: float) -> list[Machine]:
     """Append a reading, drop expired ones, and thin the older ones to about `KEPT` per window."""
-    look_back_s = max(patience_s, LINGER_S)
+    look_back_s = max(window_s, LINGER_S)
     apart_s = look_back_s / KEPT
     # `ReadingHistory.before` needs the newest reading outside the window.
     aged = sum(new.at_s - reading.at_s >= look_back_s for reading in readings)

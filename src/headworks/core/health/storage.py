@@ -20,13 +20,13 @@ WRITE_RATE_S_MIN = 30.0  # the kernel writes cached data in bursts
 DAY_S = 86400
 
 
-def storage(course: ReadingHistory) -> HealthPart:
+def storage(history: ReadingHistory) -> HealthPart:
     """Evaluate the `storage` group."""
-    if reason := course.now.unreadable.get("file_systems"):
+    if reason := history.now.unreadable.get("file_systems"):
         return group("", STORAGE, [part(STORAGE, "file systems", HealthState.UNKNOWN, reason, counted=False)], "")
-    parts = [_file_system(course, file_system) for file_system in course.now.file_systems]
-    fullest = max(course.now.file_systems, key=_used, default=None)
-    ok_reason = "no file systems found" if fullest is None else _fullness(fullest)
+    parts = [_file_system(history, file_system) for file_system in history.now.file_systems]
+    fullest = max(history.now.file_systems, key=_used, default=None)
+    ok_reason = "no file systems found" if fullest is None else _usage_text(fullest)
     return group("", STORAGE, parts, ok_reason)
 
 
@@ -35,17 +35,17 @@ def _file_system(history: ReadingHistory, fs: FileSystem) -> HealthPart:
         reason = f"file system {fs.path} has not responded for {span(fs.silent_s)}"
         reason = f"cannot read file system {fs.path}: {fs.error}" if fs.error else reason
         return part(STORAGE, fs.path, HealthState.FAILED, reason)
-    parts = [_space(history, fs), _files(history, fs), _writes(history, fs), _latency(history, fs)]
+    parts = [_space(history, fs), _files(history, fs), _writability(history, fs), _latency(history, fs)]
     parts.append(_write_rate(history, fs))
     values = {"used_ratio": round(_used(fs), 6), "free_bytes": float(fs.free_bytes)}
-    return group(STORAGE, fs.path, [child for child in parts if child is not None], _fullness(fs), **values)
+    return group(STORAGE, fs.path, [child for child in parts if child is not None], _usage_text(fs), **values)
 
 
 def _used(fs: FileSystem) -> float:
     return 1 - fs.free_bytes / fs.size_bytes if fs.size_bytes else 0.0
 
 
-def _fullness(fs: FileSystem) -> str:
+def _usage_text(fs: FileSystem) -> str:
     return f"{fs.path} is {percent(_used(fs))} full ({size(fs.free_bytes)} free)"
 
 
@@ -63,7 +63,7 @@ def _space(history: ReadingHistory, fs: FileSystem) -> HealthPart:
         f"{STORAGE}:{fs.path}",
         "space",
         state,
-        f"file system {_fullness(fs)}",
+        f"file system {_usage_text(fs)}",
         used_ratio=_used(fs),
         free_bytes=fs.free_bytes,
         size_bytes=fs.size_bytes,
@@ -84,7 +84,7 @@ def _files(history: ReadingHistory, fs: FileSystem) -> HealthPart | None:
     return part(parent, "inodes", state, reason, used_ratio=used, free=fs.free_files)
 
 
-def _writes(history: ReadingHistory, fs: FileSystem) -> HealthPart:
+def _writability(history: ReadingHistory, fs: FileSystem) -> HealthPart:
     """Evaluate writability. A read-only mount is healthy unless Headworks needs to write to it.
 
     One that has become read-only has failed: the kernel remounts it after disk errors.

@@ -12,7 +12,7 @@ from headworks.model.state import Instance
 from headworks.names import short, unit_of
 
 OOM_ALERT_S = 600.0  # OOM kills that are closer together share one alert
-THROTTLED_SHARE = 0.5
+THROTTLED_FRACTION = 0.5
 
 
 def explain_limits(instance: Instance, limits: ResourceLimits | None, usage: CgroupUsage | None) -> Iterator[str]:
@@ -43,7 +43,7 @@ def oom_faults(instance: Instance, now_steady: float) -> Iterator[Condition]:
 
 def saturation_faults(name: str, before: CgroupUsage, after: CgroupUsage, elapsed_s: float) -> Iterator[Condition]:
     """Report the CPU and process limits that constrained an instance between two samples."""
-    if after.throttled_s - before.throttled_s > THROTTLED_SHARE * elapsed_s:
+    if after.throttled_s - before.throttled_s > THROTTLED_FRACTION * elapsed_s:
         yield _fault(name, "cpus", "is throttled by its CPU limit most of the time", final=False)
     if after.forks_denied > before.forks_denied:
         yield _fault(name, "pids", "reached its limit of processes and threads", final=True)

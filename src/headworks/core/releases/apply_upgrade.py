@@ -27,7 +27,7 @@ from headworks.core.releases.release_tasks import run_once
 from headworks.core.releases.upgrade_gate import is_stopped, still_serving, tasks_done, unready_services
 from headworks.core.releases.upgrade_waves import changed_units, units_in_wave, waves
 from headworks.core.releases.upgrades import begin_queued, name_of, start_tasks, units_of_wave
-from headworks.core.supervision.operator_requests import forget_old, stop
+from headworks.core.supervision.operator_requests import prune_closed, stop
 from headworks.model import actions as a
 from headworks.model.assignments import BY
 from headworks.model.keys import deployment_key, release_key
@@ -47,7 +47,7 @@ def enter_wave(draft: Draft, decision: a.EnterWave, now: Now) -> None:
         old, new = (units_of(draft, decision.app, number) for number in (rollout.old, rollout.new))
         units |= {name for name in units_in_wave(old, new, decision.wave) if draft.unit(name) is None}
     done = tasks_done(draft, rollout) if decision.wave == rollout.wave else frozenset()
-    rollout = _change(
+    rollout = _update_rollout(
         draft,
         deployment,
         wave=decision.wave,
@@ -90,30 +90,30 @@ def roll_back(draft: Draft, decision: a.RollBack, now: Now) -> None:
     failed, previous = (name_of(draft, decision.app, number) for number in (rollout.new, rollout.old))
     text = f"rolling back {decision.app} from {failed} to {previous}: {decision.reason}"
     record_event(draft, "UpgradeFailed", decision.app, now, text, release=failed, reason=decision.reason)
-    _change(draft, deployment, is_back=True, reason=decision.reason, paused="")
+    _update_rollout(draft, deployment, is_back=True, reason=decision.reason, paused="")
     enter_wave(draft, a.EnterWave(decision.app, max(-1, rollout.wave - 1)), now)
 
 
 def pause_upgrade(draft: Draft, decision: a.PauseUpgrade, now: Now) -> None:
     """Pause a failed upgrade until an operator decides (`on_failure: pause`)."""
     deployment, rollout = _active_rollout(draft, decision.app)
-    _change(draft, deployment, paused=decision.reason)
+    _update_rollout(draft, deployment, paused=decision.reason)
     failed = name_of(draft, decision.app, rollout.new)
     text = f"deployment of {decision.app} {failed} is paused: {decision.reason}"
     record_event(draft, "UpgradePaused", decision.app, now, text, release=failed, reason=decision.reason)
 
 
-def note_progress(draft: Draft, decision: a.NoteProgress, now: Now) -> None:
+def record_progress(draft: Draft, decision: a.NoteProgress, now: Now) -> None:
     """Store the wave's elapsed time and completed tasks."""
     deployment, _ = _active_rollout(draft, decision.app)
-    _change(draft, deployment, spent_s=decision.spent_s, tasks_done=decision.tasks_done, counted_at=now.steady)
+    _update_rollout(draft, deployment, spent_s=decision.spent_s, tasks_done=decision.tasks_done, counted_at=now.steady)
 
 
 def end_upgrade(draft: Draft, decision: a.EndUpgrade, now: Now) -> None:
     """Finish a rollout or rollback, once all units are on the same release."""
     app = decision.app
     deployment, rollout = _active_rollout(draft, app)
-    current, files = rollout.old if rollout.is_back else rollout.new, _files(draft, app)
+    current, files = rollout.old if rollout.is_back else rollout.new, _file_config(draft, app)
     active = release_history.local_history(draft, app).active
     active = release_history.activated(active, current, is_rollback=rollout.is_back)
     put_deployment(draft, Deployment(app, current, blocked=deployment.blocked, earlier=active[:-1]))
@@ -141,7 +141,7 @@ def end_upgrade(draft: Draft, decision: a.EndUpgrade, now: Now) -> None:
     _close(draft, rollout, text, now, is_complete=not leftover)
     if deployment.queued is not None:
         begin_queued(draft, app, deployment.queued, now)
-    _forget_releases(draft, app)
+    _prune_releases(draft, app)
 
 
 def _not_restored(draft: Draft, app: str, rollout: Rollout) -> str:
@@ -171,7 +171,7 @@ def _active_rollout(draft: Draft, app: str) -> tuple[Deployment, Rollout]:
     return deployment, deployment.rollout
 
 
-def _change(draft: Draft, deployment: Deployment, **changes: Any) -> Rollout:
+def _update_rollout(draft: Draft, deployment: Deployment, **changes: Any) -> Rollout:
     """Update the rollout. `deployment` may be older than the draft."""
     current = draft.deployments[deployment.app]
     assert current.rollout is not None
@@ -182,7 +182,7 @@ def _change(draft: Draft, deployment: Deployment, **changes: Any) -> Rollout:
 
 def use_release(draft: Draft, app: str, now: Now) -> None:
     """Apply an app's current units; during an upgrade, this wave's mixture of both releases."""
-    files, deployment = _files(draft, app), draft.deployments[app]
+    files, deployment = _file_config(draft, app), draft.deployments[app]
     units, rollout = units_of(draft, app, deployment.current), deployment.rollout
     if rollout is not None:
         old_units, new_units = (units_of(draft, app, number) for number in (rollout.old, rollout.new))
@@ -198,7 +198,7 @@ def use_release(draft: Draft, app: str, now: Now) -> None:
             put_instance(draft, added, held=True)
 
 
-def _files(draft: Draft, app: str) -> PlatformSpec:
+def _file_config(draft: Draft, app: str) -> PlatformSpec:
     """The configuration from platform.yaml, or else an empty one with the platform name from the releases."""
     return from_files(draft) or PlatformSpec(next((release.spec.name for release in releases_of(draft, app)), ""), {})
 
@@ -212,10 +212,10 @@ def _close(draft: Draft, rollout: Rollout, text: str, now: Now, *, is_complete: 
     status = "done" if ok else "failed"
     put_request(draft, msgspec.structs.replace(request, status=status, result=text, ended_at=now.wall))
     record_event(draft, "RequestDone" if ok else "RequestFailed", request.id, now, f"{request.verb}: {text}")
-    forget_old(draft)
+    prune_closed(draft)
 
 
-def _forget_releases(draft: Draft, app: str) -> None:
+def _prune_releases(draft: Draft, app: str) -> None:
     """Delete the records of old releases, except those that users have marked."""
     history = release_history.local_history(draft, app)
     for number in release_history.expired_records(history, release_history.keep_of(draft, app, history.current)):

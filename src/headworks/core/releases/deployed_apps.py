@@ -116,7 +116,7 @@ def with_deployed(
         app_units = (changed or {}).get(app)
         if app_units is None:
             app_units = {name: unit for name, unit in current_units.items() if unit.app == app}
-        units |= {name: bindings.bound(_moved(unit, streams), provisions) for name, unit in app_units.items()}
+        units |= {name: bindings.bound(_with_streams(unit, streams), provisions) for name, unit in app_units.items()}
     topics = {
         name: topic for deployment in state.deployments.values() for name, topic in topics_of(state, deployment).items()
     }
@@ -142,7 +142,7 @@ def _rollout_clients(state: State) -> Iterator[Client]:
             yield from bindings.local_clients(units_of(state, app, number).values())
 
 
-def _moved(unit: UnitSpec, streams: str) -> UnitSpec:
+def _with_streams(unit: UnitSpec, streams: str) -> UnitSpec:
     return unit if unit.streams == streams or not unit.uses_topics else msgspec.structs.replace(unit, streams=streams)
 
 
@@ -152,15 +152,15 @@ def two_sources(state: State, files: PlatformSpec) -> Iterator[str]:
     for unit in files.units.values():
         if unit.app in state.deployments and unit.app not in reported:
             reported.add(unit.app)
-            location, source = _place(unit.origin), _source(state, unit.app)
+            location, source = _origin_text(unit.origin), _source(state, unit.app)
             yield f"app `{unit.app}` is declared in {location} but is already deployed ({source})"
     for app, deployment in state.deployments.items():
         for name in sorted(topics_of(state, deployment).keys() & files.topics):
-            location = _place(files.topics[name].origin)
+            location = _origin_text(files.topics[name].origin)
             yield f"topic `{name}` is declared both in {location} and by a deployed app ({_source(state, app)})"
 
 
-def _place(origin: str) -> str:
+def _origin_text(origin: str) -> str:
     return origin or "this configuration"
 
 

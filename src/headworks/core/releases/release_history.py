@@ -98,7 +98,7 @@ def local_history(state: State, app: str) -> History:
     return History(current, active, names, rejected.difference(active), frozenset(pending))
 
 
-def cluster_history(app: ClusterApp, releases: Mapping[int, ClusterRelease], wanted: Wanted | None = None) -> History:
+def cluster_history(app: ClusterApp, releases: Mapping[int, ClusterRelease], desired: Wanted | None = None) -> History:
     """Return the history of a cluster app."""
     active = tuple(_replay(app.ended, (number for number, release in releases.items() if release.alone)))
     if app.current:
@@ -106,7 +106,7 @@ def cluster_history(app: ClusterApp, releases: Mapping[int, ClusterRelease], wan
     last_results = {result.tried: result for result in app.ended}
     rejected = frozenset(number for number, result in last_results.items() if result.reason)
     pending = {app.rollout.old, app.rollout.new} if app.rollout is not None else set()
-    pending |= {wanted.release} if wanted is not None and wanted.request != app.taken else set()
+    pending |= {desired.release} if desired is not None and desired.request != app.taken else set()
     names = {number: release.name for number, release in releases.items()}
     return History(app.current, active, names, rejected.difference(active), frozenset(pending))
 

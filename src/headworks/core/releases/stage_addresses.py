@@ -52,8 +52,8 @@ def _with_servers(stage: StageSpec, client: Client, provision: Provision) -> Sta
 
 def _groups(unit: UnitSpec, stage: StageSpec) -> Iterator[str]:
     for target in filter(_SERVERS.search, stage.targets):
-        place, _, query = target.partition("?")
-        address = Address(place.partition(":")[0], place, dict(parse_qsl(query)).get("table", ""), {})
+        location, _, query = target.partition("?")
+        address = Address(location.partition(":")[0], location, dict(parse_qsl(query)).get("table", ""), {})
         yield group_of(stage.position_name(unit.app, unit.name), address)
 
 

@@ -95,7 +95,7 @@ def _likely_last(gate: Gate) -> tuple[float, int]:
     return gate.at or 1e18, zlib.crc32(gate.awaits.encode())
 
 
-def may_matter(state: State, deployment: Deployment, names: Iterable[str], now: Now) -> bool:
+def may_affect_gate(state: State, deployment: Deployment, names: Iterable[str], now: Now) -> bool:
     """Whether a change to these instances can end a wave's wait: one is awaited, has failed, or is a release task.
 
     Without this filter, each of thousands of starting units would cause a check of all the others.
@@ -109,7 +109,7 @@ def may_matter(state: State, deployment: Deployment, names: Iterable[str], now: 
         unit = state.unit(instance.unit)
         if unit is None or instance.unit not in rollout.units:
             continue
-        if unit.kind == "task" or _service(state, unit, instance, rollout, now).state == "failed":
+        if unit.kind == "task" or _service_gate(state, unit, instance, rollout, now).state == "failed":
             return True
     return False
 
@@ -196,7 +196,7 @@ def goes_back(state: State, instance: Instance, now: Now) -> bool:
     rollout = deployment.rollout if deployment is not None else None
     if unit is None or rollout is None or rollout.is_back or rollout.paused or instance.unit not in rollout.units:
         return False
-    return _service(state, unit, instance, rollout, now).state == "failed" and not pauses(state, rollout)
+    return _service_gate(state, unit, instance, rollout, now).state == "failed" and not pauses(state, rollout)
 
 
 def _gates(state: State, rollout: Rollout, now: Now) -> Iterator[tuple[str, Gate]]:
@@ -208,12 +208,12 @@ def _gates(state: State, rollout: Rollout, now: Now) -> Iterator[tuple[str, Gate
                     continue  # the old release does not start; `still_serving` reports that
                 instances.append(extra)
             for instance in instances:
-                gate = _service(state, unit, instance, rollout, now)
+                gate = _service_gate(state, unit, instance, rollout, now)
                 if instance is extra and gate.state == "passed":
                     gate = Gate("pending", f"waiting for the standby {instance.name} to stop")
                 yield instance.name, gate
         elif not rollout.is_back:
-            yield from ((name, _task(state, state.instances[name], rollout)) for name in run_once(unit))
+            yield from ((name, _task_gate(state, state.instances[name], rollout)) for name in run_once(unit))
 
 
 def still_serving(state: State, app: str) -> str:
@@ -263,7 +263,7 @@ def runs_though_held(state: State, instance: Instance) -> bool:
     return rollout.request in requests and is_stopped(state, deployment.app)
 
 
-def _task(state: State, instance: Instance, rollout: Rollout) -> Gate:
+def _task_gate(state: State, instance: Instance, rollout: Rollout) -> Gate:
     name, run, last = instance.name, instance.run, instance.last
     if succeeded_in(rollout, instance):
         return PASSED
@@ -283,10 +283,10 @@ def _task(state: State, instance: Instance, rollout: Rollout) -> Gate:
 def tasks_done(state: State, rollout: Rollout) -> frozenset[str]:
     """The tasks of this wave that have succeeded. The failure of a later run does not count."""
     names = [name for unit in _units(state, rollout) for name in run_once(unit)]
-    return frozenset(name for name in names if _task(state, state.instances[name], rollout) is PASSED)
+    return frozenset(name for name in names if _task_gate(state, state.instances[name], rollout) is PASSED)
 
 
-def _service(state: State, unit: UnitSpec, instance: Instance, rollout: Rollout, now: Now) -> Gate:
+def _service_gate(state: State, unit: UnitSpec, instance: Instance, rollout: Rollout, now: Now) -> Gate:
     name, run = instance.name, instance.run
     if instance.held or not instance.up or instance.status is Status.DONE:
         return PASSED
@@ -316,16 +316,16 @@ def _service(state: State, unit: UnitSpec, instance: Instance, rollout: Rollout,
     return _tested(state, unit, instance, now, now.steady - spent_s(rollout, now))
 
 
-def _tested(state: State, unit: UnitSpec, instance: Instance, now: Now, began: float) -> Gate:
+def _tested(state: State, unit: UnitSpec, instance: Instance, now: Now, started_at: float) -> Gate:
     """Whether a run of the new release has been healthy for long enough and has passed its smoke tests.
 
-    For a process that keeps running with a new health check, the time counts from when the wave `began`.
+    For a process that keeps running with a new health check, the time counts from the wave's start, `started_at`.
     """
     assert instance.run is not None
     upgrade, run = upgrade_of(unit), instance.run
     if run.smoke_ok is False:
         return Gate("failed", f"{instance.name} failed a smoke test: {run.smoke}")
-    until = max(instance.since_at, began) + upgrade.healthy_for_s
+    until = max(instance.since_at, started_at) + upgrade.healthy_for_s
     if now.steady < until:
         return Gate("pending", f"waiting for {instance.name} to stay healthy for {upgrade.healthy_for_s:g} s", until)
     if smoke_tests.due(state, instance):

@@ -30,14 +30,14 @@ def sequences(old: Units, new: Units) -> dict[str, int]:
     A unit without a number follows the release tasks and the units that it needs, but never comes after a unit that
     needs it: a database precedes its migration. A renamed unit is removed in the wave that adds its successor.
     """
-    numbers = {name: number for name, unit in new.items() if (number := _declared(unit)) is not None}
+    numbers = {name: number for name, unit in new.items() if (number := _declared_sequence(unit)) is not None}
     tasks = {numbers[name] for name, unit in new.items() if is_release_task(unit)}
     needed_by: dict[str, list[str]] = {}
     for name, unit in new.items():
         for other in needs(unit):
             needed_by.setdefault(other, []).append(name)
-    latest = _spread(numbers, {name: list(needs(unit)) for name, unit in new.items()}, highest=False)
-    earliest = _spread(numbers, needed_by, highest=True)
+    latest = _propagate_sequence(numbers, {name: list(needs(unit)) for name, unit in new.items()}, highest=False)
+    earliest = _propagate_sequence(numbers, needed_by, highest=True)
     for name in new.keys() - numbers.keys():
         limit = latest.get(name, sys.maxsize)
         after_tasks = max((number + 1 for number in tasks if number < limit), default=0)
@@ -45,14 +45,14 @@ def sequences(old: Units, new: Units) -> dict[str, int]:
     added = (numbers[name] for name in new.keys() - old.keys() if new[name].kind == "service")
     removal = min([max(tasks, default=-1) + 1, *added])  # an added service may need an undeclared port
     for name in old.keys() - new.keys():
-        declared = _declared(old[name])
+        declared = _declared_sequence(old[name])
         numbers[name] = removal if declared is None else declared
     for name, units in successors(old, new).items():
         numbers[name] = min(numbers[unit] for unit in units)
     return numbers
 
 
-def _declared(unit: UnitSpec) -> int | None:
+def _declared_sequence(unit: UnitSpec) -> int | None:
     """Return the sequence number of a unit; None if it depends on the other units."""
     upgrade = unit.upgrade
     if upgrade is not None and (upgrade.sequence or upgrade.first or is_release_task(unit)):
@@ -60,7 +60,9 @@ def _declared(unit: UnitSpec) -> int | None:
     return None
 
 
-def _spread(declared: Mapping[str, int], edges: Mapping[str, list[str]], *, highest: bool) -> dict[str, int]:
+def _propagate_sequence(
+    declared: Mapping[str, int], edges: Mapping[str, list[str]], *, highest: bool
+) -> dict[str, int]:
     """Return, for units without a number, the highest or lowest declared number that reaches them along `edges`."""
     reached: dict[str, int] = {}
     for source in sorted(declared, key=declared.__getitem__, reverse=highest):
@@ -96,14 +98,14 @@ def units_in_wave(old: Units, new: Units, wave: int, *, is_back: bool = False) -
         has_turn = numbers[name] in reached
         unit = new.get(name) if has_turn else old.get(name)
         if unit is not None:
-            is_now = has_turn and not is_back and numbers[name] == order[wave]
-            mixed[name] = _with_surge(unit, old.get(name)) if is_now else unit
+            is_current_wave = has_turn and not is_back and numbers[name] == order[wave]
+            mixed[name] = _with_surge(unit, old.get(name)) if is_current_wave else unit
     replaced = successors(old, new).keys() - mixed.keys()
     mixed |= _still_needed(old, new.keys() | replaced, mixed)
-    return {name: _without_needs(unit, replaced) for name, unit in mixed.items()}
+    return {name: _without_dependencies(unit, replaced) for name, unit in mixed.items()}
 
 
-def _without_needs(unit: UnitSpec, replaced: Set[str]) -> UnitSpec:
+def _without_dependencies(unit: UnitSpec, replaced: Set[str]) -> UnitSpec:
     """Drop an old unit's references to units that have already given way to their successors."""
     if not replaced or replaced.isdisjoint(needs(unit)):
         return unit

@@ -38,7 +38,7 @@ from headworks.model.releases import ASKED_BACK, CANCELLED, Deployment, Rollout
 from headworks.model.state import Instance, Now, Request, Start, State, Status
 from headworks.names import app_of, instance_of
 
-NOTE_S = 10.0  # interval for storing a wave's elapsed time, in case of power loss
+PROGRESS_INTERVAL_S = 10.0  # interval for storing a wave's elapsed time, in case of power loss
 DRAIN_STEP_S = 1.0  # the deadline restarts at most this often, since each restart is a write
 
 
@@ -143,7 +143,7 @@ def controlled(draft: Draft, event: UpgradeControlled, now: Now) -> None:
         record_event(draft, "UpgradePaused", event.app, now, f"deployment of {event.app} paused by {event.by}")
     elif event.word == "resume":
         changed = msgspec.structs.replace(changed, spent_s=0.0, drained_s=0.0)
-        _try_again(draft, changed, now)
+        _retry_wave(draft, changed, now)
         record_event(draft, "UpgradeResumed", event.app, now, f"deployment of {event.app} resumed by {event.by}")
     else:
         changed = msgspec.structs.replace(changed, reason=f"{CANCELLED}{event.by}")
@@ -154,7 +154,7 @@ def controlled(draft: Draft, event: UpgradeControlled, now: Now) -> None:
     draft.touched.add(rollout_name(event.app))
 
 
-def _try_again(draft: Draft, rollout: Rollout, now: Now) -> None:
+def _retry_wave(draft: Draft, rollout: Rollout, now: Now) -> None:
     """Retry this wave's failed smoke tests, tasks and services."""
     start_tasks(draft, rollout, now)
     for unit in rollout.units:
@@ -244,7 +244,7 @@ def next_steps(draft: Draft, names: set[str], now: Now) -> Iterator[Decision]:
             continue
         name, prefix = rollout_name(deployment.app), f"{deployment.app}/"
         app_names = [touched for touched in names if touched.startswith(prefix)]
-        if name not in names and not upgrade_gate.may_matter(draft, deployment, app_names, now):
+        if name not in names and not upgrade_gate.may_affect_gate(draft, deployment, app_names, now):
             continue
         step = _next_step(draft, deployment, now)
         if isinstance(step, upgrade_gate.Gate):
@@ -276,7 +276,7 @@ def _next_step(state: State, deployment: Deployment, now: Now) -> Decision | upg
     if gate.state == "failed":
         return (PauseUpgrade if upgrade_gate.pauses(state, rollout) else RollBack)(app, gate.reason)
     spent_s, done = upgrade_gate.spent_s(rollout, now), upgrade_gate.tasks_done(state, rollout)
-    note_at = rollout.counted_at + NOTE_S
+    note_at = rollout.counted_at + PROGRESS_INTERVAL_S
     if now.steady >= note_at or done != rollout.tasks_done:
         return NoteProgress(app, spent_s, done)
     return gate._replace(at=min(note_at, gate.at if gate.at is not None else note_at))

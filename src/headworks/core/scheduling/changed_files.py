@@ -31,7 +31,7 @@ def files_changed(draft: Draft, event: FilesChanged, now: Now) -> None:
     spec, trigger_state = draft.unit(event.unit), draft.trigger_states.get(event.unit)
     if spec is None or trigger_state is None or spec.watch != event.watch:
         return
-    watched, before = _watched(event.watch), trigger_state.watched_files
+    watched, before = _patterns_digest(event.watch), trigger_state.watched_files
     if before == f"{watched}:{event.digest}":
         return
     put_trigger_state(draft, msgspec.structs.replace(trigger_state, watched_files=f"{watched}:{event.digest}"))
@@ -59,10 +59,10 @@ def files_changed(draft: Draft, event: FilesChanged, now: Now) -> None:
 def is_known(state: State, unit: str, watch: Watch) -> bool:
     """Whether these files were reported before."""
     trigger_state = state.trigger_states.get(unit)
-    return trigger_state is not None and trigger_state.watched_files.startswith(f"{_watched(watch)}:")
+    return trigger_state is not None and trigger_state.watched_files.startswith(f"{_patterns_digest(watch)}:")
 
 
-def _watched(watch: Watch) -> str:
+def _patterns_digest(watch: Watch) -> str:
     """A hash of the patterns. Digests for different patterns are not comparable."""
     return hashlib.blake2b(msgspec.json.encode(watch.files), digest_size=8).hexdigest()
 

@@ -72,7 +72,7 @@ def updated_input(event: DataArrived, watched: WatchedInput, now: Now) -> Watche
     """The trigger's state after the event."""
     trigger = event.trigger
     positions = {key: at for key, at in watched.places.items() if key not in event.gone}
-    pending = tuple(item for item in watched.pending if _place(trigger, item) not in event.gone)
+    pending = tuple(item for item in watched.pending if _position_key(trigger, item) not in event.gone)
     if event.cut:
         positions |= event.cut
         pending = tuple(item for item in pending if item.number < event.cut.get(item.place, item.number + 1))
@@ -105,7 +105,7 @@ def _without_spilled(
     return msgspec.structs.replace(watched, older=spill.new), positions
 
 
-def _place(trigger: Data | File, item: InputItem) -> str:
+def _position_key(trigger: Data | File, item: InputItem) -> str:
     return item.place if isinstance(trigger, Data) else mark(item.number)
 
 
@@ -161,7 +161,7 @@ def fire(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState,
     if watched is None or trigger_state.paused_until is not None:
         return
     if trigger.absent_s is not None:
-        yield from _absent(state, spec, number, watched, now)
+        yield from _decide_absence(state, spec, number, watched, now)
         return
     arrivals = () if spec.skip else next_items(trigger, watched.pending, now.wall)
     names = idle_instances(state, spec, now) if arrivals else []
@@ -172,7 +172,7 @@ def fire(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState,
         yield from (RequestStart(name, start) for name in names)
 
 
-def _absent(state: State, spec: UnitSpec, number: int, watched: WatchedInput, now: Now) -> Iterator[Decision]:
+def _decide_absence(state: State, spec: UnitSpec, number: int, watched: WatchedInput, now: Now) -> Iterator[Decision]:
     trigger = spec.triggers[number]
     assert isinstance(trigger, Data | File) and trigger.absent_s is not None
     instances = [state.instances[name] for name in spec.instance_names()]
@@ -228,13 +228,13 @@ def carried_over(
         if not isinstance(trigger, Data | File):
             continue
         predecessors = [index for index, other in enumerate(old) if other == trigger]
-        predecessors += [index for index, other in enumerate(old) if other not in new and _succeeds(trigger, other)]
+        predecessors += [index for index, other in enumerate(old) if other not in new and _is_successor(trigger, other)]
         if predecessors and str(predecessors[0]) in watched:
             carried[str(number)] = watched[str(predecessors[0])]
     return carried
 
 
-def _succeeds(trigger: Data | File, other: object) -> bool:
+def _is_successor(trigger: Data | File, other: object) -> bool:
     return (
         isinstance(other, Data | File)
         and other.source == trigger.source

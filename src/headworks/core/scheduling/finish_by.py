@@ -13,7 +13,14 @@ from __future__ import annotations
 from datetime import datetime
 
 from headworks.core.draft import instances_of
-from headworks.core.scheduling.fire_times import Repeating, instants, is_plain, is_resting, last_instant, next_instant
+from headworks.core.scheduling.fire_times import (
+    Repeating,
+    instants,
+    is_plain,
+    is_relative_to_last_run,
+    last_instant,
+    next_instant,
+)
 from headworks.foundation.durations import span
 from headworks.model.actions import JudgeFinish
 from headworks.model.specs import FinishBy, UnitSpec
@@ -38,7 +45,7 @@ def judge(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) -
         return ()  # boot is about to report the exit time
     if not passed:
         since = trigger_state.late_since
-        has_caught_up = trigger_state.late and not why_unfinished(state, spec, (since, now.wall), now)
+        has_caught_up = trigger_state.late and not unfinished_reason(state, spec, (since, now.wall), now)
         return (JudgeFinish(name, judged_until, since),) if has_caught_up else ()
     earliest = passed[-1] - LOOK_BACK_S
     since = _last_instant(due.at, earliest, passed[-1]) or earliest
@@ -46,7 +53,7 @@ def judge(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) -
     if planned_at == 0 and due.at.days is None:
         return (JudgeFinish(name, passed[-1]),)
     since = planned_at or since
-    return (JudgeFinish(name, passed[-1], since, why_unfinished(state, spec, (since, passed[-1]), now)),)
+    return (JudgeFinish(name, passed[-1], since, unfinished_reason(state, spec, (since, passed[-1]), now)),)
 
 
 def next_at(spec: UnitSpec, trigger_state: TriggerState) -> float | None:
@@ -61,7 +68,7 @@ def _last_planned(state: State, spec: UnitSpec, between: tuple[float, float], se
     seen.add(spec.full_name)
     times: list[float | None] = []
     for trigger in spec.triggers:
-        if isinstance(trigger, Repeating) and not is_resting(trigger):
+        if isinstance(trigger, Repeating) and not is_relative_to_last_run(trigger):
             times.append(_last_instant(trigger, *between))
         elif isinstance(trigger, After):
             upstream = [unit for name in trigger.units if name not in seen and (unit := state.unit(name)) is not None]
@@ -80,12 +87,14 @@ def _last_instant(trigger: Repeating, after: float, until: float) -> float:
     return 0.0
 
 
-def why_unfinished(state: State, spec: UnitSpec, between: tuple[float, float], now: Now) -> str:
+def unfinished_reason(state: State, spec: UnitSpec, between: tuple[float, float], now: Now) -> str:
     """Why a task has not finished within a period; empty if it has. With `concurrency`, one success is enough."""
     trigger_state = state.trigger_states.get(spec.full_name)
     is_paused = trigger_state is not None and trigger_state.paused_until is not None
     idle = "the task is paused" if is_paused else "the task has not started"
-    reasons = [_why_unfinished(instance, between, now, idle) for instance in instances_of(state, spec.full_name)]
+    reasons = [
+        _instance_unfinished_reason(instance, between, now, idle) for instance in instances_of(state, spec.full_name)
+    ]
     busy = [
         reason
         for instance, reason in zip(instances_of(state, spec.full_name), reasons, strict=True)
@@ -96,7 +105,7 @@ def why_unfinished(state: State, spec: UnitSpec, between: tuple[float, float], n
     return next(filter(None, [*busy, *reasons]), "")
 
 
-def _why_unfinished(instance: Instance, between: tuple[float, float], now: Now, idle: str) -> str:
+def _instance_unfinished_reason(instance: Instance, between: tuple[float, float], now: Now, idle: str) -> str:
     """Why one instance has not finished. `idle` is the reason to give if it has not started."""
     run, last, shift_s = instance.run, instance.last, now.wall - now.steady
     if run is not None and run.intended_at + shift_s <= between[1]:

@@ -51,7 +51,7 @@ def all_fire(trigger: Repeating, after: float, until: float) -> bool:
     return next(cron_times.lost_times(_schedule(trigger).table, trigger.zone, low, high, trigger.clock), None) is None
 
 
-def is_resting(trigger: Repeating) -> bool:
+def is_relative_to_last_run(trigger: Repeating) -> bool:
     """Whether the trigger is relative to the last run, and so has no scheduled times."""
     return isinstance(trigger, Every) and trigger.pause
 
@@ -62,12 +62,12 @@ def next_instant(trigger: Repeating, after: float) -> float | None:
     if isinstance(trigger, Every):
         return (_periods(trigger, shifted) + 1) * trigger.every_s + trigger.offset_s
     at = _next_at(trigger, shifted)
-    while at is not None and _moved_into(trigger, at + trigger.offset_s):
+    while at is not None and _blackout_after_spread(trigger, at + trigger.offset_s):
         at = _next_at(trigger, at)
     return None if at is None else at + trigger.offset_s
 
 
-def _moved_into(trigger: Cron, at: float) -> str:
+def _blackout_after_spread(trigger: Cron, at: float) -> str:
     """Describe the blackout into which `spread` has shifted a time; empty if there is none."""
     blackout = blackout_at(trigger.blackouts, trigger.zone, at) if trigger.offset_s and trigger.blackouts else None
     return f"blackout {blackout.name}".rstrip() if blackout else ""
@@ -112,7 +112,7 @@ def firings(trigger: Repeating, after: float, until: float) -> Iterator[Firing]:
         return
     for firing in preview(_schedule(trigger), low, high):
         at = firing.at + trigger.offset_s
-        yield Firing(at, firing.suppressed or _moved_into(trigger, at))
+        yield Firing(at, firing.suppressed or _blackout_after_spread(trigger, at))
 
 
 def instants(trigger: Repeating, after: float, until: float, limit: int) -> tuple[float, ...]:

@@ -51,7 +51,7 @@ from headworks.schedules.day_rules import Firing
 
 INSTANTS_MAX = 1000  # per check; the next check covers the rest
 RECORD_AFTER_S = 60.0  # maximum delay in recording a suppressed time
-LATER_ONE = "missed while Headworks was down; only the latest is run (missed: latest)"
+SUPERSEDED_REASON = "missed while Headworks was down; only the latest is run (missed: latest)"
 ALREADY_RUN = "already run before the clock was set back"
 FALSE_GAP = "the clock was set ahead of the synchronised time"
 LOOK_AHEAD_S = 400 * 86_400.0
@@ -76,7 +76,7 @@ def fire(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) ->
     for number, trigger in enumerate(spec.triggers):
         if isinstance(trigger, Repeating) and _is_quiet(trigger, trigger_state.cursors.get(str(number)), now):
             continue  # the common case
-        decisions = list(_of_trigger(state, spec, number, trigger_state, now))
+        decisions = list(_decide_trigger(state, spec, number, trigger_state, now))
         requests = [decision for decision in decisions if isinstance(decision, RequestStart)]
         if requests and isinstance(trigger, After | StoreChange | Repeating):
             waiting.append((requests[-1].start.nominal_at or 0.0, -number, decisions))
@@ -142,7 +142,9 @@ def _is_quiet(trigger: Repeating, cursor: float | None, now: Now) -> bool:
     return at is None or at > now.wall + 1e-6
 
 
-def _of_trigger(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState, now: Now) -> Iterator[Decision]:
+def _decide_trigger(
+    state: State, spec: UnitSpec, number: int, trigger_state: TriggerState, now: Now
+) -> Iterator[Decision]:
     trigger = spec.triggers[number]
     if isinstance(trigger, OnStart):
         is_deferred = spec.on_apply and any(state.instances[name].held for name in spec.instance_names())
@@ -158,13 +160,13 @@ def _of_trigger(state: State, spec: UnitSpec, number: int, trigger_state: Trigge
     elif isinstance(trigger, Hours) and trigger_state.paused_until is None:
         yield from service_hours.fire(state, spec, number, trigger_state, now)
     elif isinstance(trigger, After) and trigger_state.paused_until is None:
-        yield from _after(state, spec, number, trigger_state, now)
+        yield from _decide_after(state, spec, number, trigger_state, now)
     elif isinstance(trigger, StoreChange) and trigger_state.paused_until is None:
-        yield from _change(state, spec, number, trigger_state, now)
+        yield from _decide_change(state, spec, number, trigger_state, now)
     elif isinstance(trigger, Data | File):
         yield from data_triggers.fire(state, spec, number, trigger_state, now)
     elif isinstance(trigger, Repeating):
-        yield from _timed(state, spec, number, trigger_state, now)
+        yield from _decide_timed(state, spec, number, trigger_state, now)
 
 
 def next_due(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now) -> float | None:
@@ -184,7 +186,7 @@ def next_due(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now
             is_deferred = clock_steps.defers_catch_up(trigger, cursor, now) or awaits_clock(
                 _pause_end(trigger_state), now
             )
-            candidates.append(settles_at if is_deferred else _look_at(trigger, cursor))
+            candidates.append(settles_at if is_deferred else _next_check_at(trigger, cursor))
         elif isinstance(trigger, Hours) and trigger_state.paused_until is None:
             candidates.append(service_hours.next_change_at(trigger, cursor))
         elif isinstance(trigger, Data | File):
@@ -197,7 +199,7 @@ def _pause_end(trigger_state: TriggerState) -> float:
     return math.inf if trigger_state.paused_until is None else trigger_state.paused_until
 
 
-def _look_at(trigger: Repeating, cursor: float) -> float | None:
+def _next_check_at(trigger: Repeating, cursor: float) -> float | None:
     """The time of the next check. Suppressed times must be recorded too, but may be recorded late."""
     at = next_instant(trigger, cursor)
     until = cursor + LOOK_AHEAD_S if at is None else at
@@ -209,7 +211,9 @@ def _look_at(trigger: Repeating, cursor: float) -> float | None:
     return first.at + RECORD_AFTER_S if at is None else min(at, first.at + RECORD_AFTER_S)
 
 
-def _after(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState, now: Now) -> Iterator[Decision]:
+def _decide_after(
+    state: State, spec: UnitSpec, number: int, trigger_state: TriggerState, now: Now
+) -> Iterator[Decision]:
     trigger = spec.triggers[number]
     assert isinstance(trigger, After)
     others = dict(remote_dependencies.followed(state, spec, trigger))
@@ -220,7 +224,7 @@ def _after(state: State, spec: UnitSpec, number: int, trigger_state: TriggerStat
         if (run := trigger_state.seen.get(f"{number}:{name}")) and _fresh(state, name, trigger, now)
     }
     for name, reached in others.items():
-        remote_run = remote_dependencies.unanswered_run(state, spec, trigger_state, reached)
+        remote_run = remote_dependencies.unhandled_run(state, spec, trigger_state, reached)
         if remote_run is not None and (trigger.within_s is None or now.wall - remote_run.at <= trigger.within_s):
             seen[name] = remote_run.run
     if not seen or (not trigger.any and len(seen) < len({*needed, *others})) or _all_held(state, spec):
@@ -239,7 +243,9 @@ def _fresh(state: State, name: str, trigger: After, now: Now) -> bool:
     return now.steady - last.ended_at <= trigger.within_s
 
 
-def _change(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState, now: Now) -> Iterator[Decision]:
+def _decide_change(
+    state: State, spec: UnitSpec, number: int, trigger_state: TriggerState, now: Now
+) -> Iterator[Decision]:
     trigger = spec.triggers[number]
     assert isinstance(trigger, StoreChange)
     seen = {
@@ -274,7 +280,9 @@ def after_pause(state: State, spec: UnitSpec, trigger: Every, now: Now) -> float
     return now.wall + (max(ended) + trigger.every_s - now.steady) if ended else now.wall
 
 
-def _timed(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState, now: Now) -> Iterator[Decision]:
+def _decide_timed(
+    state: State, spec: UnitSpec, number: int, trigger_state: TriggerState, now: Now
+) -> Iterator[Decision]:
     trigger = spec.triggers[number]
     assert isinstance(trigger, Repeating)
     if isinstance(trigger, Every) and trigger.pause:
@@ -316,8 +324,10 @@ def _start(
         for at in (firing.at for firing in group):
             start = Start(describe(trigger), now.steady, nominal_at=at, deadline_at=deadline_at)
             requests = [] if at in superseded else list(overlap(spec, instances, rule, start))
-            fate, reason = outcome_of(instances, requests, "late" if at in late else "on time")
-            yield RecordFirings(spec.full_name, number, at, at, 1, fate, LATER_ONE if at in superseded else reason)
+            outcome, reason = outcome_of(instances, requests, "late" if at in late else "on time")
+            yield RecordFirings(
+                spec.full_name, number, at, at, 1, outcome, SUPERSEDED_REASON if at in superseded else reason
+            )
             yield from requests
             instances = with_requested_starts(instances, requests)
 

@@ -4,8 +4,8 @@ The six policies are Temporal's. With `concurrency`, a unit has that many instan
 otherwise a firing starts every instance. The policies apply only to triggers, not to requests.
 
 A retry may wait for minutes while nothing runs. A triggered start therefore replaces a pending retry, unless
-`buffer_all` guarantees every run or the retry has work that no other start would do (`_gives_way`). A requested run
-never waits for a retry: it replaces it by the same rule, or goes first (`for_request`).
+`buffer_all` guarantees every run or the retry has work that no other start would do (`_is_replaceable_retry`). A
+requested run never waits for a retry: it replaces it by the same rule, or goes first (`for_request`).
 
 Called by core/scheduling/fire_triggers.py, core/scheduling/data_triggers.py, core/supervision/operator_requests.py,
 core/supervision/supervise.py and core/fold.py.
@@ -35,10 +35,10 @@ def is_busy(instance: Instance) -> bool:
 def is_replaced(instance: Instance, rule: Overlap) -> bool:
     """Whether the instance is idle and a triggered start would replace its pending retries."""
     idle = instance.run is None and bool(instance.starts)
-    return idle and rule != "buffer_all" and all(_gives_way(start) for start in instance.starts)
+    return idle and rule != "buffer_all" and all(_is_replaceable_retry(start) for start in instance.starts)
 
 
-def _gives_way(start: Start) -> bool:
+def _is_replaceable_retry(start: Start) -> bool:
     """Whether this is a retry that another start can replace."""
     return is_retry(start) and not _has_own_work(start)
 
@@ -56,7 +56,7 @@ def for_request(spec: UnitSpec, instance: Instance) -> tuple[bool, tuple[Start, 
     """Return whether a requested run precedes all pending starts, and the retries that it replaces."""
     if instance.run is not None or not all(map(is_retry, instance.starts)):
         return False, ()
-    return True, () if _promises_all(spec) else tuple(filter(_gives_way, instance.starts))
+    return True, () if _promises_all(spec) else tuple(filter(_is_replaceable_retry, instance.starts))
 
 
 def to_restart(spec: UnitSpec | None, instances: list[Instance]) -> list[Instance]:
@@ -123,19 +123,19 @@ def overlap(spec: UnitSpec, instances: list[Instance], rule: Overlap, start: Sta
     """Yield the start requests for one firing; none if it is skipped."""
     if spec.concurrency is None:
         for instance in instances:
-            yield from _one(instance, rule, start)
+            yield from _request_for_instance(instance, rule, start)
         return
     usable = [instance for instance in instances if not instance.held]
     free = next((instance for instance in usable if not is_busy(instance)), None)
     if free is None:
         free = next((instance for instance in usable if _replaces(start, instance, rule)), None)
     if free is not None:
-        yield from _one(free, rule, start)
+        yield from _request_for_instance(free, rule, start)
     elif usable and rule != "allow_all":
-        yield from _one(min(usable, key=lambda instance: len(instance.starts)), rule, start)
+        yield from _request_for_instance(min(usable, key=lambda instance: len(instance.starts)), rule, start)
 
 
-def _one(instance: Instance, rule: Overlap, start: Start) -> Iterator[RequestStart]:
+def _request_for_instance(instance: Instance, rule: Overlap, start: Start) -> Iterator[RequestStart]:
     if instance.held:
         return
     pending_count = sum(not is_retry(pending) for pending in instance.starts)  # a retry belongs to the previous run
@@ -169,7 +169,7 @@ Fate = Literal["started", "queued", "skipped"]
 def outcome_of(instances: list[Instance], requests: list[RequestStart], when: str) -> tuple[Fate, str]:
     """The outcome and reason to record for a firing."""
     if not requests:
-        return "skipped", _why_busy(instances)
+        return "skipped", _busy_reason(instances)
     if replaced := [request.instance for request in requests if request.for_retry]:
         run_ids = [
             instance.last.id for instance in instances if instance.name in replaced and instance.last is not None
@@ -182,10 +182,10 @@ def outcome_of(instances: list[Instance], requests: list[RequestStart], when: st
     ]
     if len(busy) < len(requests) or any(request.start.replace != "no" for request in requests):
         return "started", when
-    return "queued", f"{when}; {_why_busy(busy)}"
+    return "queued", f"{when}; {_busy_reason(busy)}"
 
 
-def _why_busy(instances: list[Instance]) -> str:
+def _busy_reason(instances: list[Instance]) -> str:
     for instance in instances:
         if instance.held:
             return f"{instance.name} is held"

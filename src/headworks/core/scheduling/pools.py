@@ -7,7 +7,7 @@ blocks no other.
 Slots and queue are derived from the stored instances; `State.pools` is only an index that avoids scanning them. A
 change to one instance touches at most one other, the next in the queue.
 
-Called by core/supervision/supervise.py (`has_turn`), core/draft.py (`note_change`) and core/apply_config.py
+Called by core/supervision/supervise.py (`has_turn`), core/draft.py (`update_pools`) and core/apply_config.py
 (`counted`). `system/views/pools.py` reports the state.
 """
 
@@ -89,7 +89,7 @@ def with_turn(state: State) -> list[str]:
     return [name for use in state.pools.values() for _, name in use.waiting[: use.free]]
 
 
-def note_change(state: State, copied: set[str], old: Instance | None, new: Instance) -> list[str]:
+def update_pools(state: State, copied: set[str], old: Instance | None, new: Instance) -> list[str]:
     """Update `state.pools` for a changed instance, and return the instances that may now have a slot.
 
     `copied` holds the pools that this turn has already copied.

@@ -127,7 +127,7 @@ def _incoming_release(state: State, app: str) -> str:
     return release.name if release is not None else ""
 
 
-def is_heard_of(state: State, spec: UnitSpec, target: UnitSpec) -> bool:
+def is_observed_remotely(state: State, spec: UnitSpec, target: UnitSpec) -> bool:
     """Whether the `after` triggers of a unit observe another unit through the cluster store."""
     return bool(target.awaited) and state.elsewhere.source != "none" and not same_placement(spec.node, target.node)
 
@@ -164,7 +164,7 @@ def ended_needs(state: State, spec: UnitSpec) -> str:
             continue
         instances, others = (
             [state.instances[instance_name] for instance_name in target.instance_names()],
-            others_of(state, target),
+            remote_instances_of(state, target),
         )
         if not others and len(instances) < ((target.instances or 1) if target.awaited else 1):
             continue  # remote state is unknown
@@ -179,7 +179,7 @@ def ended_needs(state: State, spec: UnitSpec) -> str:
     return ""
 
 
-def others_of(state: State, target: UnitSpec) -> tuple[OtherInstance, ...]:
+def remote_instances_of(state: State, target: UnitSpec) -> tuple[OtherInstance, ...]:
     """The remote instances of a unit that a local unit depends on."""
     return state.elsewhere.instances.get(target.full_name, ()) if DEPENDS in target.awaited else ()
 
@@ -238,25 +238,25 @@ def settled(state: State, spec: UnitSpec) -> bool:
     """Whether all dependencies hold, and no instance of a followed unit still waits for its update or restart."""
     followed = [unit for name in spec.follows if (unit := state.unit(name)) is not None]
     instances = (state.instances[name] for unit in followed for name in unit.instance_names())
-    others = (other for unit in followed for other in others_of(state, unit))
+    others = (other for unit in followed for other in remote_instances_of(state, unit))
     changing = any(map(is_changing, instances)) or any(other.is_changing for other in others)
     return not changing and unmet(state, spec) is None
 
 
 def _unmet(instance: Instance, condition: Condition, target: UnitSpec, platform_start: int) -> UnmetDependency:
-    why, hopeless = standing(instance, target, platform_start, is_to_fail=condition == "failed")
-    return UnmetDependency(f"{_requirement(instance.name, condition)}{why}", hopeless)
+    reason, hopeless = standing(instance, target, platform_start, expects_failure=condition == "failed")
+    return UnmetDependency(f"{_requirement(instance.name, condition)}{reason}", hopeless)
 
 
 def standing(
-    instance: Instance, target: UnitSpec, platform_start: int, *, is_to_fail: bool = False
+    instance: Instance, target: UnitSpec, platform_start: int, *, expects_failure: bool = False
 ) -> tuple[str, bool]:
     """Return why an instance misses a condition, as a sentence suffix, and whether that needs intervention."""
     is_old = instance.last is not None and instance.last.platform_start != platform_start
     follows = target.kind == "task" and any(isinstance(trigger, After) for trigger in target.triggers)
     if instance.status is Status.FAILED and is_old and follows and not instance.held:
         return " (not run since the platform started)", False
-    if instance.status in GIVEN_UP and not is_to_fail:
+    if instance.status in GIVEN_UP and not expects_failure:
         return f", but it {instance.status.phrase}: {instance.reason}", True
     if instance.held:
         return ", but it is held", True
@@ -309,23 +309,23 @@ def index(spec: PlatformSpec) -> Dependents:
     )
 
 
-def started_after(units: Mapping[str, UnitSpec], coming: Iterable[str]) -> set[str]:
-    """The units that `after` triggers start, transitively, once those in `coming` have started."""
+def started_after(units: Mapping[str, UnitSpec], starting: Iterable[str]) -> set[str]:
+    """The units that `after` triggers start, transitively, once those in `starting` have started."""
     followers: dict[str, list[tuple[str, After]]] = {}
     for name, spec in units.items():
         for trigger in spec.triggers:
             if isinstance(trigger, After) and OnStart() not in spec.triggers:
                 for unit in trigger.units:
                     followers.setdefault(unit, []).append((name, trigger))
-    coming = set(coming)
-    later, queue = set[str](), list(coming)
+    starting = set(starting)
+    later, queue = set[str](), list(starting)
     while queue:
         for name, trigger in followers.get(queue.pop(), ()):
             quantifier = any if trigger.any else all
-            if name not in later and quantifier(unit in coming for unit in trigger.units):
+            if name not in later and quantifier(unit in starting for unit in trigger.units):
                 later.add(name)
-                if name not in coming:
-                    coming.add(name)
+                if name not in starting:
+                    starting.add(name)
                     queue.append(name)
     return later
 

@@ -42,8 +42,8 @@ NEVER = 1e18  # a time that is never reached
 BACKFILL_MAX = 1000  # scheduled times per request
 CLOSED_REQUESTS_MAX = 500  # kept for queries; the journal has all of them
 CLOSED_TARGETS_MAX = 100_000  # across all closed requests; the newest is always kept
-WAITS = frozenset({Status.WAITING, Status.BACKOFF, Status.SKIPPED})
-NOT_COMING = frozenset({Status.BACKOFF, Status.RETRYING, Status.FAILED, Status.SKIPPED})
+WAITING_STATUSES = frozenset({Status.WAITING, Status.BACKOFF, Status.SKIPPED})
+STALLED_STATUSES = frozenset({Status.BACKOFF, Status.RETRYING, Status.FAILED, Status.SKIPPED})
 
 
 def requested(draft: Draft, event: Requested, now: Now) -> None:
@@ -52,7 +52,7 @@ def requested(draft: Draft, event: Requested, now: Now) -> None:
     if request.id in draft.requests:
         return
     if request.ttl < 0:
-        _cut(draft, request, now)
+        _reject_long_chain(draft, request, now)
         return
     instances = [draft.instances[name] for name in request.targets if name in draft.instances]
     standbys = {instance.name for instance in instances if standby.standby_of(draft, instance.unit) is instance}
@@ -120,7 +120,7 @@ def archived(draft: Draft, event: RecordsArchived, now: Now) -> None:
     record_event(draft, "RecordsArchived", "platform", now, text, name=event.name)
 
 
-def forget_old(draft: Draft) -> None:
+def prune_closed(draft: Draft) -> None:
     """Keep only the newest closed requests; the journal has all of them."""
     closed = [request for request in draft.requests.values() if request.status != "open"]
     targets = 0
@@ -136,7 +136,7 @@ def deadline_name(request_id: str) -> str:
     return f"?{request_id}"
 
 
-def _cut(draft: Draft, request: Request, now: Now) -> None:
+def _reject_long_chain(draft: Draft, request: Request, now: Now) -> None:
     """Reject and record a request whose chain is too long, so that a cycle of requests terminates."""
     cause = f"the request chain reached its limit of {len(request.ancestors)} ({' ← '.join(request.ancestors[:3])} …)"
     put_request(
@@ -176,7 +176,7 @@ def add_starts(draft: Draft, unit: str, request: Request, start: Start, now: Now
     spec = draft.unit(unit)
     instances = [instance for instance in _targets(draft, unit, request) if not instance.held]
     if spec is None or not instances:
-        return  # `_answer` reports this
+        return  # `_target_result` reports this
     if spec.concurrency is not None:
         instances = [
             min(
@@ -249,7 +249,7 @@ def _cancel(draft: Draft, unit: str, request: Request, now: Now) -> None:
     for waiting in _targets(draft, unit, request):
         if waiting.starts:
             instance = drop_starts(draft, waiting, waiting.starts, f"cancelled by {request.by}", now)
-            if instance.run is None and instance.status in WAITS:
+            if instance.run is None and instance.status in WAITING_STATUSES:
                 change_status(draft, instance, "rest", f"cancelled by {request.by}", now, again_at=None)
 
 
@@ -258,7 +258,7 @@ def _backfill(draft: Draft, unit: str, request: Request, now: Now) -> None:
     spec = draft.unit(unit)
     assert spec is not None
     first, last = float(request.args["first"]), min(float(request.args["last"]), now.wall)
-    planned = {at for trigger in spec.triggers for at in _planned(trigger, first, last)}
+    planned = {at for trigger in spec.triggers for at in _scheduled_times(trigger, first, last)}
     names = [instance.name for instance in _targets(draft, unit, request)]
     for index, at in enumerate(sorted(planned)[:BACKFILL_MAX]):
         start = Start(f"backfill requested by {request.by}", now.steady, at, request.id)
@@ -267,7 +267,7 @@ def _backfill(draft: Draft, unit: str, request: Request, now: Now) -> None:
             put_instance(draft, instance, starts=(*instance.starts, start))
 
 
-def _planned(trigger: Trigger, first: float, last: float) -> tuple[float, ...]:
+def _scheduled_times(trigger: Trigger, first: float, last: float) -> tuple[float, ...]:
     """A trigger's scheduled times from `first` to `last`. Triggers relative to the previous run have none."""
     if isinstance(trigger, Cron) or (isinstance(trigger, Every) and not trigger.pause):
         return instants(trigger, first - 1e-3, last, BACKFILL_MAX)
@@ -282,7 +282,7 @@ def _change(draft: Draft, instance: Instance, request: Request, now: Now) -> Non
     if spec is None:
         return
     if instance.held and request.verb in {"start", "run", "restart", "reload"}:
-        return  # `_answer` reports this
+        return  # `_target_result` reports this
     service = spec.kind == "service"
     start = Start(f"{request.verb} requested by {request.by}", now.steady, request=request.id)
     if request.verb == "reload":
@@ -302,7 +302,7 @@ def _change(draft: Draft, instance: Instance, request: Request, now: Now) -> Non
         if (
             instance.run is None
             and instance.status is not Status.INACTIVE
-            and (service or instance.status in NOT_COMING | WAITS)
+            and (service or instance.status in STALLED_STATUSES | WAITING_STATUSES)
         ):
             change_status(draft, instance, "rest", f"{request.verb} requested by {request.by}", now)
         elif instance.run is not None and instance.run.stop_at is None:
@@ -346,7 +346,7 @@ def signal_sent(draft: Draft, event: SignalSent, now: Now) -> None:
             record_event(draft, "SignalFailed", event.instance, now, event.error)
 
 
-def close_completed(draft: Draft, looked_at: set[str], now: Now) -> Iterator[CloseRequest]:
+def close_completed(draft: Draft, checked: set[str], now: Now) -> Iterator[CloseRequest]:
     """Find the open requests that are complete, among those with changed instances.
 
     `draft.incomplete_targets` has one incomplete target of each request: until it completes, the others need no check.
@@ -360,9 +360,9 @@ def close_completed(draft: Draft, looked_at: set[str], now: Now) -> Iterator[Clo
         )
         if index is not None and not late:
             continue
-        if not looked_at.intersection((*request.targets, deadline_name(request.id))):
+        if not checked.intersection((*request.targets, deadline_name(request.id))):
             continue
-        outcomes = [_answer(draft, request, name) for name in request.targets]
+        outcomes = [_target_result(draft, request, name) for name in request.targets]
         if None not in outcomes:
             draft.incomplete_targets.pop(request.id, None)
             failures = [text for ok, text in filter(None, outcomes) if not ok]
@@ -379,7 +379,7 @@ def _incomplete_target(draft: Draft, request: Request) -> int | None:
     """The position of an incomplete target: the last one found, or the next one after it."""
     first, count = draft.incomplete_targets.get(request.id, 0), len(request.targets)
     for index in chain(range(first, count), range(first)):
-        if _answer(draft, request, request.targets[index]) is None:
+        if _target_result(draft, request, request.targets[index]) is None:
             draft.incomplete_targets[request.id] = index
             return index
     return None
@@ -387,10 +387,10 @@ def _incomplete_target(draft: Draft, request: Request) -> int | None:
 
 def results(state: State, request: Request) -> dict[str, tuple[bool, str] | None]:
     """Each target's result as (success, message), or None while it is in progress."""
-    return {name: _answer(state, request, name) for name in request.targets}
+    return {name: _target_result(state, request, name) for name in request.targets}
 
 
-def _answer(state: State, request: Request, name: str) -> tuple[bool, str] | None:
+def _target_result(state: State, request: Request, name: str) -> tuple[bool, str] | None:
     """One target's result as (success, message), or None while it is in progress."""
     instance = state.instances.get(name)
     spec = None if instance is None else state.unit(instance.unit)
@@ -403,15 +403,15 @@ def _answer(state: State, request: Request, name: str) -> tuple[bool, str] | Non
         has_ended = instance.run is None or instance.run.number > request.runs.get(name, 0)
         return (True, f"{name} is stopped{_kill_note(spec, instance, request)}") if has_ended else None
     if request.verb == "reload" and spec is not None and (spec.kind == "task" or spec.reload_signal or not instance.up):
-        return _reload_answer(spec, instance, request)
+        return _reload_result(spec, instance, request)
     if instance.held:
         return False, f"{name} is held (release it with `hw unhold {name}`)"
     if spec is None or (request.verb == "unhold" and spec.kind == "task"):
-        return True, f"{name} is no longer held{_not_continued(state, spec, instance)}"
+        return True, f"{name} is no longer held{_interrupted_note(state, spec, instance)}"
     if request.verb == "unhold" and not instance.up:
         return True, f"{name} is no longer held but remains stopped (start it with `hw start {name}`)"
     if spec.kind == "task":
-        return _task_answer(state, instance, request)
+        return _task_result(state, instance, request)
     is_same_run = instance.run is not None and not instance.starts and instance.number == request.runs.get(name)
     if is_same_run and request.verb in {"restart", "reload"}:
         if cause := request.args.get(restart_order.CANCELLED):
@@ -421,7 +421,7 @@ def _answer(state: State, request: Request, name: str) -> tuple[bool, str] | Non
         return False, f"{name} is a temporary standby (use {instance.unit})"
     if extra is not None and not standby.is_needed(state, spec, extra):
         return None  # it is still draining
-    result = _service_answer(instance) or _blocked_restart_answer(state, spec, instance, request)
+    result = _service_result(instance) or _blocked_restart_result(state, spec, instance, request)
     return None if result is None else (result[0], result[1] + _kill_note(spec, instance, request))
 
 
@@ -436,7 +436,7 @@ def _kill_note(spec: UnitSpec | None, instance: Instance, request: Request) -> s
     return f" ({last.id} was killed because it did not exit within stop.grace)"
 
 
-def _blocked_restart_answer(
+def _blocked_restart_result(
     state: State, spec: UnitSpec, instance: Instance, request: Request
 ) -> tuple[bool, str] | None:
     """A request does not wait for a ready service to follow another unit's restart, if only a user can unblock that."""
@@ -448,7 +448,7 @@ def _blocked_restart_answer(
     return done, f"{instance.name} is ready, but its next restart is blocked: {unmet.reason}"
 
 
-def _not_continued(state: State, spec: UnitSpec | None, instance: Instance) -> str:
+def _interrupted_note(state: State, spec: UnitSpec | None, instance: Instance) -> str:
     """A suffix for the result if a hold interrupted a task run that will not be repeated, naming its followers."""
     last = instance.last
     if spec is None or last is None or last.ok or last.stop_kind != "asked" or not last.stop_cause.startswith("hold "):
@@ -465,7 +465,7 @@ def _not_continued(state: State, spec: UnitSpec | None, instance: Instance) -> s
     return f", but the interrupted run {last.id} will not be repeated{follows} (rerun it with {command})"
 
 
-def _reload_answer(spec: UnitSpec, instance: Instance, request: Request) -> tuple[bool, str] | None:
+def _reload_result(spec: UnitSpec, instance: Instance, request: Request) -> tuple[bool, str] | None:
     """The result of a reload that replaces no process."""
     name = instance.name
     if spec.kind == "task":
@@ -481,7 +481,7 @@ def _reload_answer(spec: UnitSpec, instance: Instance, request: Request) -> tupl
     return True, f"{name} is not running, so its next start will use the new configuration"
 
 
-def _is_paused(spec: UnitSpec) -> str:
+def _paused_text(spec: UnitSpec) -> str:
     effect = effect_of_pause(spec)
     return f"is paused: {effect}" if effect else "is paused, but has no schedules or triggers to suspend"
 
@@ -492,23 +492,23 @@ def _is_resumed(spec: UnitSpec) -> str:
 
 
 _UNIT_ANSWERS: dict[str, Callable[[UnitSpec], str]] = {
-    "pause": _is_paused,
+    "pause": _paused_text,
     "resume": _is_resumed,
     "cancel": lambda _: "has no pending starts left",
 }
 
 
-def _service_answer(instance: Instance) -> tuple[bool, str] | None:
+def _service_result(instance: Instance) -> tuple[bool, str] | None:
     if instance.status is Status.READY and not instance.starts:
         return True, f"{instance.name} is ready"
     if instance.status is Status.DONE and not instance.starts:  # it exited cleanly, and is not restarted
         return True, f"{instance.name} exited successfully"
-    if (instance.run is None and instance.status in NOT_COMING) or not instance.up:
+    if (instance.run is None and instance.status in STALLED_STATUSES) or not instance.up:
         return False, f"{instance.name} {instance.status.phrase}: {instance.reason}"
     return None
 
 
-def _task_answer(state: State, instance: Instance, request: Request) -> tuple[bool, str] | None:
+def _task_result(state: State, instance: Instance, request: Request) -> tuple[bool, str] | None:
     """A task's request follows the runs it causes (and their retries) to the end."""
     if request.id in state.trigger_states[instance.unit].booked:
         return None

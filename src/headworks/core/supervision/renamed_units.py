@@ -60,11 +60,11 @@ def _identity(unit: UnitSpec) -> list[str]:
 def successors(old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]) -> dict[str, set[str]]:
     """Map removed units to the units that take over their claims. Units that shared a claim before do not count."""
     removed = old.keys() - new.keys()
-    takers: dict[str, set[str]] = {}
+    claimants: dict[str, set[str]] = {}
     for name, unit in new.items() if removed else ():
         for claim in _conflicts(unit) - (_conflicts(old[name]) if name in old else set()):
-            takers.setdefault(claim, set()).add(name)
-    matches = {name: set[str]().union(*(takers.get(claim, ()) for claim in claims(old[name]))) for name in removed}
+            claimants.setdefault(claim, set()).add(name)
+    matches = {name: set[str]().union(*(claimants.get(claim, ()) for claim in claims(old[name]))) for name in removed}
     return {name: units for name, units in matches.items() if units}
 
 

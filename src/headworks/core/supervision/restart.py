@@ -23,7 +23,7 @@ from headworks.model.state import Exit, Instance, Now, Run, Start
 CLEAN_SIGNALS = frozenset({"HUP", "INT", "TERM", "PIPE"})
 ABORT_SIGNALS = frozenset({"ABRT", "SEGV", "BUS", "FPE", "ILL", "TRAP", "SYS", "QUIT", "XCPU", "XFSZ"})
 LONG_RUN_S = 1.0
-SPAWN_AGAIN_S = 1.0
+SPAWN_RETRY_S = 1.0
 
 
 class RestartLater(Struct, frozen=True):
@@ -69,11 +69,11 @@ def wanted_again(rule: Restart, end: Exit, ok: bool) -> bool:
     }[rule.policy]
 
 
-def delay_s(rule: Restart, run: Run, in_a_row: int) -> float:
-    """Seconds to wait after `in_a_row` consecutive exits (1 for the first)."""
-    if in_a_row <= 1 and (run.ran_s or 0.0) >= LONG_RUN_S:
+def delay_s(rule: Restart, run: Run, consecutive: int) -> float:
+    """Seconds to wait after `consecutive` consecutive exits (1 for the first)."""
+    if consecutive <= 1 and (run.ran_s or 0.0) >= LONG_RUN_S:
         return 0.0
-    wait_s = min(rule.backoff_max_s, rule.backoff_s * rule.factor ** min(max(0, in_a_row - 2), 64))
+    wait_s = min(rule.backoff_max_s, rule.backoff_s * rule.factor ** min(max(0, consecutive - 2), 64))
     fraction = zlib.crc32(run.id.encode()) / 0xFFFFFFFF
     return wait_s * (1 + rule.jitter * fraction)
 
@@ -88,7 +88,7 @@ def retry_s(spec: UnitSpec, last: Run, failures: int) -> float:
         return delay_s(spec.restart, last, last.attempt + 1)
     quick = Restart(factor=spec.restart.factor, jitter=spec.restart.jitter)
     if never_began(last):
-        return max(SPAWN_AGAIN_S, delay_s(quick, last, failures))
+        return max(SPAWN_RETRY_S, delay_s(quick, last, failures))
     return delay_s(quick, last, last.attempt + 1)
 
 
@@ -188,7 +188,7 @@ def restart(spec: UnitSpec, instance: Instance) -> RestartLater | NoRestart:
         )
     wait_s = delay_s(rule, last, instance.failures)
     if last.exit.cause == "spawn":  # a missing program, directory or port may become available at any time
-        wait_s = max(SPAWN_AGAIN_S, wait_s)
+        wait_s = max(SPAWN_RETRY_S, wait_s)
         return RestartLater(last.ended_at + wait_s, f"{last.exit}; retrying after {_wait_text(wait_s)}", slow=True)
     streak = f" ({instance.failures} exits in a row)" if instance.failures > 1 else ""
     return RestartLater(last.ended_at + wait_s, f"{last.exit}{streak}; restarting after {_wait_text(wait_s)}")

@@ -63,16 +63,18 @@ def begin(draft: Draft, old: PlatformSpec, name: str, now: Now) -> None:
     has_cover = len(unit.instance_names()) > 1 or bool(unit.standby_name and before.standby_name)
     is_spared = (has_cover or bool(rejected)) and before.kind == unit.kind == "service"
     is_spared = is_spared and not waits_for_restart(draft, unit)
-    is_spared = is_spared and not any(_collide(previous.unit, unit) for previous in specs.values())
+    is_spared = is_spared and not any(_has_address_conflict(previous.unit, unit) for previous in specs.values())
     for instance in list(instances_of(draft, name)):
         digest = instance.keeps or old_digest
         if instance.run is not None and standby.is_serving(instance):  # `instances:` may have promoted a standby
             digest = instance.run.digest
         is_settled = old_digest == applied  # by an earlier call
         keeps = (
-            digest if is_spared and digest != applied and (is_settled or _works(instance, digest, before, now)) else ""
+            digest
+            if is_spared and digest != applied and (is_settled or _was_working(instance, digest, before, now))
+            else ""
         )
-        if is_spared and freed and not instance.keeps and _rejects(draft, instance, before, applied, now):
+        if is_spared and freed and not instance.keeps and _update_failure(draft, instance, before, applied, now):
             keeps = freed.pop()
         put_instance(draft, instance, keeps=keeps)
     keep_previous(
@@ -99,9 +101,11 @@ def _scaled_down(draft: Draft, before: UnitSpec, now: Now) -> tuple[str, list[st
     ]
     remaining = {instance.name for instance in instances_of(draft, name)}
     removed = [instance for instance in instances if instance.name not in remaining]
-    freed = [instance.keeps for instance in removed if instance.keeps and _works(instance, instance.keeps, before, now)]
+    freed = [
+        instance.keeps for instance in removed if instance.keeps and _was_working(instance, instance.keeps, before, now)
+    ]
     for instance in instances if freed else removed:
-        if failure := _rejects(draft, instance, before, applied, now):
+        if failure := _update_failure(draft, instance, before, applied, now):
             return (
                 f"{instance.name} failed with the new configuration before the unit was scaled down: {failure}",
                 freed,
@@ -111,16 +115,16 @@ def _scaled_down(draft: Draft, before: UnitSpec, now: Now) -> tuple[str, list[st
     return next((previous.rejected for previous in draft.previous.get(name, {}).values()), ""), []
 
 
-def _rejects(draft: Draft, instance: Instance, spec: UnitSpec, applied: str, now: Now) -> str:
+def _update_failure(draft: Draft, instance: Instance, spec: UnitSpec, applied: str, now: Now) -> str:
     """Describe an updated instance's failure with the applied configuration; empty if there is none."""
-    progress = None if instance.keeps else _on_trial(draft, instance, spec, applied, now)
+    progress = None if instance.keeps else _trial_progress(draft, instance, spec, applied, now)
     if progress is None:
         return ""
     fails = progress.state == "stopped" or instance.failures > 0  # the exit of its last run may be unknown
     return _failure(instance, applied) or (instance.reason if fails else "")
 
 
-def _collide(before: UnitSpec, unit: UnitSpec) -> bool:
+def _has_address_conflict(before: UnitSpec, unit: UnitSpec) -> bool:
     """Whether all instances must release an address before the new one is free, as with `0.0.0.0` → `127.0.0.1`."""
     if (before.proxy is None) != (unit.proxy is None):  # the port passes between the program and the proxy
         return True
@@ -132,7 +136,7 @@ def _collide(before: UnitSpec, unit: UnitSpec) -> bool:
     return not ports[0].isdisjoint(ports[1] - {"0"})
 
 
-def _works(instance: Instance, digest: str, spec: UnitSpec, now: Now) -> bool:
+def _was_working(instance: Instance, digest: str, spec: UnitSpec, now: Now) -> bool:
     """Whether an instance should be up and worked with its configuration. Repeated failures count as not working."""
     run = instance.run
     runs = [candidate for candidate in (run, instance.last) if candidate is not None and candidate.digest == digest]
@@ -165,7 +169,7 @@ def update_progress(state: State, instance: Instance, now: Now) -> Progress | No
     for other in instances_of(state, instance.unit):
         if other.keeps or other.name == instance.name:
             continue
-        progress = _on_trial(state, other, spec, state.index.digests[instance.unit], now)
+        progress = _trial_progress(state, other, spec, state.index.digests[instance.unit], now)
         if progress is not None and progress.state == "stopped":
             return progress
         pending = pending or progress
@@ -174,7 +178,7 @@ def update_progress(state: State, instance: Instance, now: Now) -> Progress | No
     previous = state.previous.get(instance.unit, {}).get(instance.keeps)
     if previous is not None and previous.rejected and not tried:
         return Progress("stopped", previous.rejected)
-    pending = pending or _lasted(tried, now, _first_s(spec), from_ready=deployment is not None)
+    pending = pending or _uptime_progress(tried, now, _first_s(spec), from_ready=deployment is not None)
     return pending or _replacement_blocker(state, instance, spec) or Progress("next")
 
 
@@ -190,7 +194,7 @@ def _standby_progress(state: State, instance: Instance, trial_s: float, now: Now
         return Progress("stopped", f"the standby {extra.name} failed: {failure}", extra.name)
     if extra.status not in HEALTHY:
         return Progress("pending", f"{extra.name} {extra.status.phrase}: {extra.reason}", extra.name)
-    return _lasted([extra], now, trial_s, from_ready=True)
+    return _uptime_progress([extra], now, trial_s, from_ready=True)
 
 
 def _started_at(instance: Instance, now: Now) -> float:
@@ -198,7 +202,7 @@ def _started_at(instance: Instance, now: Now) -> float:
     return min(now.steady, started_at or now.steady)  # a wrong clock must not delay an update for years
 
 
-def _on_trial(state: State, other: Instance, spec: UnitSpec, applied: str, now: Now) -> Progress | None:
+def _trial_progress(state: State, other: Instance, spec: UnitSpec, applied: str, now: Now) -> Progress | None:
     """What an updated instance must still pass; None if it is healthy or irrelevant."""
     run, failure = other.run, _failure(other, applied)
     if other.held or not other.up:  # an operator stopped it, perhaps because it failed
@@ -211,7 +215,7 @@ def _on_trial(state: State, other: Instance, spec: UnitSpec, applied: str, now: 
     if run.smoke_ok is False:
         return Progress("stopped", f"{other.name} failed a smoke test: {run.smoke}", other.name)
     wait_s = restart.reset_after_s(spec.restart) if failure else _each_s(spec)
-    progress = _lasted([other], now, wait_s, from_ready=spec.app in state.deployments)
+    progress = _uptime_progress([other], now, wait_s, from_ready=spec.app in state.deployments)
     if progress is None and smoke_tests.due(state, other):
         return Progress("pending", f"running smoke tests on {other.name}", other.name)
     return progress
@@ -297,10 +301,10 @@ def restart_progress(state: State, instance: Instance, start: Start, now: Now) -
         if first is instance
         else Progress("pending", f"waiting for {first.name} to restart", first.name)
     )
-    return _lasted(restarted, now) or turn
+    return _uptime_progress(restarted, now) or turn
 
 
-def _lasted(
+def _uptime_progress(
     tried: Sequence[Instance], now: Now, for_s: float = FIRST_S, *, from_ready: bool = False
 ) -> Progress | None:
     """Wait until one of these healthy instances has been running, or ready, for `for_s`; None once it has."""

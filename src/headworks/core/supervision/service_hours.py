@@ -52,7 +52,7 @@ def next_change_at(trigger: Hours, after: float) -> float | None:
     return None if change is None else change.at
 
 
-def _fate(kind: str, names: list[str]) -> tuple[Literal["done", "skipped"], str]:
+def _outcome(kind: str, names: list[str]) -> tuple[Literal["done", "skipped"], str]:
     return ("done", f"service hours ({kind})") if names else ("skipped", "the service is held")
 
 
@@ -88,7 +88,7 @@ def fire(state: State, spec: UnitSpec, number: int, trigger_state: TriggerState,
         edges.append(change)
     last = edges[-1]
     is_repeated = has_run(trigger_state.histories.get(key), last.at)
-    yield RecordFirings(spec.full_name, number, edges[0].at, last.at, len(edges), *_fate(last.kind, free))
+    yield RecordFirings(spec.full_name, number, edges[0].at, last.at, len(edges), *_outcome(last.kind, free))
     for name in names:
         if not is_open(trigger.window, now.wall):
             yield WithdrawStart(name, "service hours ended")

@@ -60,7 +60,7 @@ def is_skipped(state: State, spec: UnitSpec, start: Start) -> bool:
     return start.request is None or (rollout is not None and start.request == rollout.request)
 
 
-def in_skipped_circle(state: State, spec: UnitSpec) -> bool:
+def in_skipped_cycle(state: State, spec: UnitSpec) -> bool:
     """Whether a task is part of a cycle of `after` triggers in which every task has `skip`."""
     reached, todo = set[str](), [spec.full_name]
     while todo and spec.full_name not in reached:

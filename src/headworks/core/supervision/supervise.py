@@ -19,7 +19,7 @@ from headworks.core.releases import smoke_tests
 from headworks.core.releases.upgrade_gate import goes_back, runs_though_held
 from headworks.core.scheduling import overlap, pools
 from headworks.core.supervision import dependencies, renamed_units, restart, rollout, standby
-from headworks.core.supervision.start_blockers import StartBlocker, in_skipped_circle, is_skipped, start_blocker
+from headworks.core.supervision.start_blockers import StartBlocker, in_skipped_cycle, is_skipped, start_blocker
 from headworks.model.actions import (
     AddStandby,
     Decision,
@@ -37,10 +37,10 @@ from headworks.model.state import NOT_READY, Instance, Now, Run, Start, State, S
 
 RESTARTS_PER_S = 50.0  # rate limit for restarts after failures, per node
 RESTARTS_BURST = 200.0
-OUTLIVES_S = 0.1  # poll interval while a removed instance waits for its dependents to exit
+DEPENDENTS_POLL_S = 0.1  # poll interval while a removed instance waits for its dependents to exit
 PREDECESSOR_POLL_S = 0.1  # while a start waits for a removed instance to exit
 HANDOVER_POLL_S = 0.5  # while an outdated instance is the only one behind the proxy
-SKIP_AGAIN_S = 1.0  # between rounds in a cycle of skipped tasks
+SKIP_CYCLE_DELAY_S = 1.0  # between rounds in a cycle of skipped tasks
 AUTOMATIC_RESTART = "automatic restart"  # prefix of the cause of a start by the restart policy
 FAILED = frozenset({Status.BACKOFF, Status.RETRYING, Status.FAILED})
 
@@ -81,7 +81,7 @@ def supervise(state: State, instance: Instance, now: Now) -> Decision | CheckAga
     else:
         verdict = CheckAgain()
     if isinstance(verdict, CheckAgain) and instance.run is not None and (turn_at := _turn_at(case)) is not None:
-        return CheckAgain(_sooner(turn_at, verdict.at))
+        return CheckAgain(_earliest(turn_at, verdict.at))
     return verdict
 
 
@@ -92,7 +92,7 @@ def _removed(state: State, instance: Instance, now: Now) -> Decision | CheckAgai
         is_standby = standby.standby_of(state, instance.unit) is instance
         return StopRun(instance.name, "no longer needed" if is_standby else "removed from the configuration")
     may_wait = instance.unit in state.index.dependents  # their exits touch only configured instances
-    return CheckAgain(now.steady + OUTLIVES_S if may_wait else None)
+    return CheckAgain(now.steady + DEPENDENTS_POLL_S if may_wait else None)
 
 
 # --- an instance with a run
@@ -113,7 +113,7 @@ def _is_stopping(case: Situation) -> Verdict:
     return CheckAgain()
 
 
-def _not_wanted(case: Situation) -> Verdict:
+def _stop_if_undesired(case: Situation) -> Verdict:
     if case.instance.held and not runs_though_held(case.state, case.instance):
         return StopRun(case.instance.name, "held by an operator")
     if case.spec.kind == "service" and not case.instance.up:
@@ -121,7 +121,7 @@ def _not_wanted(case: Situation) -> Verdict:
     return None
 
 
-def _ends_with_others(case: Situation) -> Verdict:
+def _stop_with_dependency(case: Situation) -> Verdict:
     """Stop a service along with a dependency that it follows. It starts again when the dependency recovers."""
     if case.spec.kind != "service" or not (reason := dependencies.ended_needs(case.state, case.spec)):
         return None
@@ -141,7 +141,7 @@ def _needs_standby(case: Situation) -> Verdict:
     return AddStandby(instance.unit, name)
 
 
-def _makes_room(case: Situation) -> Verdict:
+def _stop_for_replacement(case: Situation) -> Verdict:
     first = case.instance.starts[0] if case.instance.starts else None
     if first is None or first.replace == "no":
         return None
@@ -159,7 +159,7 @@ def _makes_room(case: Situation) -> Verdict:
     return StopRun(case.instance.name, cause, signal="KILL" if first.replace == "kill" else None)
 
 
-def _changed(case: Situation) -> Verdict:
+def _replace_if_outdated(case: Situation) -> Verdict:
     """Replace a service whose process runs with another configuration than the applied one, when its turn comes."""
     instance, digest = case.instance, _run(case).digest
     if case.spec.kind == "task" or digest == (instance.keeps or case.state.index.digests[instance.unit]):
@@ -212,7 +212,7 @@ def _check_readiness(case: Situation) -> Verdict:
     wait_s = ready.alive_s if is_timed else ready.within_s + (ready.alive_s if ready.kind == "alive" else 0)
     until = run.started_at + wait_s if is_timed else max(run.started_at + wait_s, run.more_until)
     if case.now.steady < until:
-        return CheckAgain(_sooner(until, _deadline(case)))
+        return CheckAgain(_earliest(until, _deadline(case)))
     if is_timed:
         return SetStatus(case.instance.name, Status.READY, f"stayed up for {wait_s:g} s")
     detail = f": {run.status.removeprefix(NOT_READY)}" if run.status.startswith(NOT_READY) else ""
@@ -232,10 +232,10 @@ def _check_notified_state(case: Situation) -> Verdict:
         late = StopRun(case.instance.name, "reported that it was stopping but did not exit in time", kind="timeout")
     else:
         return None
-    return CheckAgain(_sooner(until, _deadline(case))) if case.now.steady < until else late
+    return CheckAgain(_earliest(until, _deadline(case))) if case.now.steady < until else late
 
 
-def _too_long(case: Situation) -> Verdict:
+def _check_timeout(case: Situation) -> Verdict:
     deadline = _deadline(case)
     if deadline is None:
         return None
@@ -261,7 +261,7 @@ def _deadline(case: Situation) -> float | None:
     return max(started_at + case.spec.timeout_s, _run(case).more_until)
 
 
-def _sooner(at: float, other: float | None) -> float:
+def _earliest(at: float, other: float | None) -> float:
     return at if other is None else min(at, other)
 
 
@@ -284,7 +284,7 @@ def _is_rebuilt(case: Situation) -> Verdict:
     if deployment is None or not deployment.blocked or not (case.instance.up or case.instance.starts):
         return None
     reason = deployment.blocked.get((case.state.unit(case.instance.unit) or case.spec).version)
-    return _marked(case, Status.WAITING, reason) if reason else None
+    return _ensure_status(case, Status.WAITING, reason) if reason else None
 
 
 def _pending_start(case: Situation) -> Verdict:
@@ -299,45 +299,49 @@ def _pending_start(case: Situation) -> Verdict:
         start, blocker = requested, None
     if start.deadline_at is not None and case.now.steady >= start.deadline_at:
         return DropStart(case.instance.name, start, f"start deadline exceeded ({case.instance.reason})")
-    verdict = _not_yet(case, start, blocker)
+    verdict = _delay_start(case, start, blocker)
     if isinstance(verdict, CheckAgain) and start.deadline_at is not None:
-        return CheckAgain(_sooner(start.deadline_at, verdict.at))
+        return CheckAgain(_earliest(start.deadline_at, verdict.at))
     return verdict or StartRun(case.instance.name, start)
 
 
-def _not_yet(case: Situation, start: Start, blocker: StartBlocker | None) -> Verdict:
+def _delay_start(case: Situation, start: Start, blocker: StartBlocker | None) -> Verdict:
     if start.not_before_at is not None and case.now.steady < start.not_before_at:
-        return _marked(case, Status.BACKOFF, start.cause, start.not_before_at)
+        return _ensure_status(case, Status.BACKOFF, start.cause, start.not_before_at)
     if blocker is not None:
-        verdict = _marked(case, Status.WAITING, blocker.reason)
+        verdict = _ensure_status(case, Status.WAITING, blocker.reason)
         return CheckAgain(blocker.until) if isinstance(verdict, CheckAgain) else verdict
     unmet = dependencies.unmet(case.state, case.spec)
     if unmet is not None:
-        return _marked(case, Status.SKIPPED if unmet.hopeless else Status.WAITING, unmet.reason)
+        return _ensure_status(case, Status.SKIPPED if unmet.hopeless else Status.WAITING, unmet.reason)
     if predecessor := renamed_units.running_predecessor(case.state, case.instance):
-        verdict = _marked(case, Status.WAITING, f"its predecessor {predecessor} is still stopping")
+        verdict = _ensure_status(case, Status.WAITING, f"its predecessor {predecessor} is still stopping")
         return CheckAgain(case.now.steady + PREDECESSOR_POLL_S) if isinstance(verdict, CheckAgain) else verdict
     if is_skipped(case.state, case.spec, start):
-        return _skipped(case, start)
+        return _skip_run(case, start)
     pool = pools.pool_of(case.state, case.instance)
     if pool and not pools.has_turn(case.state, case.instance, pool):
-        return _marked(case, Status.WAITING, pools.waiting_reason(pool))
+        return _ensure_status(case, Status.WAITING, pools.waiting_reason(pool))
     return None
 
 
-def _skipped(case: Situation, start: Start) -> Verdict:
+def _skip_run(case: Situation, start: Start) -> Verdict:
     """Skip a run, throttling cycles: skipped runs take no time, so a cycle would keep the turn from ending.
 
     Other skipped tasks are not delayed, because they would be busy and miss the runs that they follow.
     """
     last, now = case.instance.last, case.now.steady
     ended_at = last.ended_at if start.after and last is not None and last.exit and last.exit.skipped else None
-    if ended_at is not None and ended_at <= now < ended_at + SKIP_AGAIN_S and in_skipped_circle(case.state, case.spec):
-        return CheckAgain(ended_at + SKIP_AGAIN_S)
+    if (
+        ended_at is not None
+        and ended_at <= now < ended_at + SKIP_CYCLE_DELAY_S
+        and in_skipped_cycle(case.state, case.spec)
+    ):
+        return CheckAgain(ended_at + SKIP_CYCLE_DELAY_S)
     return SkipRun(case.instance.name, start)
 
 
-def _updated_at_rest(case: Situation) -> Verdict:
+def _update_before_start(case: Situation) -> Verdict:
     """Give an instance that is about to start the applied configuration, if it is its turn."""
     return _update_if_next(case) if case.instance.keeps and (case.instance.up or case.instance.starts) else None
 
@@ -352,7 +356,7 @@ def _reconfigured(case: Situation) -> Verdict:
     return RequestStart(instance.name, Start(_update_cause(case, last), case.now.steady))
 
 
-def _service_again(case: Situation) -> Verdict:
+def _restart_service(case: Situation) -> Verdict:
     """Apply the restart policy to a service that should be up but has exited."""
     instance = case.instance
     if case.spec.kind != "service" or not instance.up:
@@ -366,15 +370,15 @@ def _service_again(case: Situation) -> Verdict:
         return RequestStart(instance.name, Start(cause, case.now.steady))
     outcome = restart.restart(case.spec, instance)
     if isinstance(outcome, restart.NoRestart):
-        return _marked(case, Status.FAILED if outcome.failed else Status.DONE, outcome.reason)
+        return _ensure_status(case, Status.FAILED if outcome.failed else Status.DONE, outcome.reason)
     now, promised = case.now.steady, instance.again_at
     at = outcome.at if promised is None else min(outcome.at, promised)  # never postponed, even if the clock changes
     if now < at:
         at = min(at, now + 2 * case.spec.restart.backoff_max_s)  # a clock that was wrong must not delay it for years
-        return _marked(case, Status.RETRYING if outcome.slow else Status.BACKOFF, outcome.reason, at)
+        return _ensure_status(case, Status.RETRYING if outcome.slow else Status.BACKOFF, outcome.reason, at)
     unmet = dependencies.unmet(case.state, case.spec)
     if unmet is not None:
-        return _marked(case, Status.SKIPPED if unmet.hopeless else Status.WAITING, unmet.reason)
+        return _ensure_status(case, Status.SKIPPED if unmet.hopeless else Status.WAITING, unmet.reason)
     if goes_back(case.state, instance, case.now):
         return CheckAgain()
     start = Start(f"{AUTOMATIC_RESTART} ({instance.last.exit})", now)
@@ -402,7 +406,7 @@ def _rate_limited_restart(case: Situation, later: restart.RestartLater, start: S
         Status.RETRYING if later.slow else Status.BACKOFF,
         f"{later.reason}; delayed by the node's restart rate limit",
     )
-    return _marked(case, status, reason, turn_at, uses_budget=not has_turn)
+    return _ensure_status(case, status, reason, turn_at, uses_budget=not has_turn)
 
 
 def _task_retry(case: Situation) -> Verdict:
@@ -429,35 +433,35 @@ def _task_retry(case: Situation) -> Verdict:
     )
 
 
-def _marked(
-    case: Situation, status: Status, reason: str, again_at: float | None = None, *, uses_budget: bool = False
+def _ensure_status(
+    case: Situation, status: Status, reason: str, recheck_at: float | None = None, *, uses_budget: bool = False
 ) -> Decision | CheckAgain:
     """Set the status, or wait if it is already set."""
-    same = case.instance.status is status and case.instance.reason == reason and case.instance.again_at == again_at
-    return CheckAgain(again_at) if same else SetStatus(case.instance.name, status, reason, again_at, uses_budget)
+    same = case.instance.status is status and case.instance.reason == reason and case.instance.again_at == recheck_at
+    return CheckAgain(recheck_at) if same else SetStatus(case.instance.name, status, reason, recheck_at, uses_budget)
 
 
 Rule = Callable[[Situation], Verdict]
 _ALIVE: tuple[Rule, ...] = (
     _is_stopping,
     _not_spawned,
-    _not_wanted,
-    _ends_with_others,
+    _stop_if_undesired,
+    _stop_with_dependency,
     _needs_standby,
-    _makes_room,
-    _changed,
+    _stop_for_replacement,
+    _replace_if_outdated,
     _unhealthy,
     _check_readiness,
     _check_notified_state,
-    _too_long,
+    _check_timeout,
 )
 _AT_REST: tuple[Rule, ...] = (
     _is_held,
     _is_rebuilt,
-    _updated_at_rest,
+    _update_before_start,
     _needs_standby,
     _task_retry,
     _pending_start,
     _reconfigured,
-    _service_again,
+    _restart_service,
 )

@@ -131,14 +131,14 @@ class _Guard:
         self._allowed = {f"uid:{os.getuid()}", "uid:0"}
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
-        who = (scope.get("client") or ("nobody", 0))[0]
-        if who in self._allowed or is_for_units(scope.get("path", "")):
+        caller = (scope.get("client") or ("nobody", 0))[0]
+        if caller in self._allowed or is_for_units(scope.get("path", "")):
             await self.app(scope, receive, send)
         else:
             error = Denied(
                 "cannot access the platform: it belongs to another user",
                 hint="run the command as its owner or as root",
-                who=who,
+                who=caller,
             )
             await _refuse(error, scope, receive, send)
 

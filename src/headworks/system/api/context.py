@@ -36,10 +36,10 @@ class ApiContext(SystemContext, frozen=True):
         now, state = self.clock.now(), self.controller.state
         only = names.resolve_all(of, state.instances) if usage and of else None
         used = await self.meter.sample(state, now.steady, only) if usage else {}
-        trouble = self.state_store.trouble  # if set, the state may be missing the exit of a run
-        gone = await self.boot_connection.gone(state) if trouble else frozenset()
+        problem = self.state_store.trouble  # if set, the state may be missing the exit of a run
+        gone = await self.boot_connection.gone(state) if problem else frozenset()
         counts = self.log_subscriptions.output.statistics()
         dropped = {name: count["dropped_bytes"] for name, count in counts.items() if count["dropped_bytes"]}
         return Snapshot(
-            state, now, self.boot_connection.up, used, dropped, trouble, gone, self.meter.cgroups if usage else {}
+            state, now, self.boot_connection.up, used, dropped, problem, gone, self.meter.cgroups if usage else {}
         )

@@ -20,10 +20,10 @@ async def long_poll(
     context: ApiContext,
     http: Http,
     changed: Callable[[], asyncio.Event],
-    look: Callable[[], Awaitable[Answer]],
+    poll: Callable[[], Awaitable[Answer]],
     is_new: Callable[[Answer], object],
 ) -> Answer:
-    """Call `look` until its result is new or the query's `wait` seconds have passed, and return that result.
+    """Call `poll` until its result is new or the query's `wait` seconds have passed, and return that result.
 
     `changed` returns an event that is set at the next change.
     """
@@ -32,7 +32,7 @@ async def long_poll(
         change = changed()  # before reading, so that no change is missed
         left_s = 0.0 if context.unit_data.over else until - time.monotonic()
         try:
-            response = await look()
+            response = await poll()
             if left_s <= 0 or is_new(response):
                 return response
         except NotFound:  # it may still be created

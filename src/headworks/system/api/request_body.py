@@ -11,7 +11,7 @@ import msgspec
 from starlette.requests import ClientDisconnect, HTTPConnection
 
 from headworks.errors import Refused
-from headworks.nodes.calls import ASKED_BY
+from headworks.nodes.calls import ON_BEHALF_HEADER
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http
 from headworks.system.unit_data.unit_data import CallingRun
@@ -52,8 +52,8 @@ def read_as(shape: type[T], data: bytes) -> T:
         ) from None
 
 
-def number(http: Http, name: str, default: float, most: float) -> float:
-    """Return a numeric query parameter, capped at `most`. A trailing `s` is allowed, as in `wait=30s`."""
+def number(http: Http, name: str, default: float, maximum: float) -> float:
+    """Return a numeric query parameter, capped at `maximum`. A trailing `s` is allowed, as in `wait=30s`."""
     text = http.query_params.get(name)
     if text is None:
         return default
@@ -63,7 +63,7 @@ def number(http: Http, name: str, default: float, most: float) -> float:
         value = -1.0
     if not 0 <= value < float("inf"):
         raise Refused(f"cannot use {name}={text!r}: expected a non-negative number")
-    return min(value, most)
+    return min(value, maximum)
 
 
 def is_set(http: Http, name: str) -> bool:
@@ -79,7 +79,7 @@ def is_for_units(path: str) -> bool:
 def unit_of(context: ApiContext, http: HTTPConnection) -> CallingRun:
     """Return the run that owns the request's bearer token, or raise Denied."""
     scheme, _, token = http.headers.get("authorization", "").partition(" ")
-    return context.unit_data.tokens.run_with(token.strip() if scheme.lower() == "bearer" else "")
+    return context.unit_data.tokens.run_for_token(token.strip() if scheme.lower() == "bearer" else "")
 
 
 def calling_node(http: Http) -> str | None:
@@ -99,7 +99,7 @@ async def caller_of(http: Http) -> str:
     if http.client is None:
         return "nobody"
     if (node := calling_node(http)) is not None:
-        return f"{unquote(http.headers.get(ASKED_BY, ''))}@{node}"
+        return f"{unquote(http.headers.get(ON_BEHALF_HEADER, ''))}@{node}"
     uid = http.client.host.removeprefix("uid:")
     if uid not in _users:
         _users[uid] = await asyncio.to_thread(_user, uid)  # the lookup may go over the network

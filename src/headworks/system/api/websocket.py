@@ -31,7 +31,7 @@ class WebSocketConnection:
     def __init__(self, context: ApiContext, socket: WebSocket) -> None:
         self._context, self._socket = context, socket
         self._queue: deque[dict[str, Any]] = deque()
-        self._lost = 0  # messages dropped since the client was last notified
+        self._dropped = 0  # messages dropped since the client was last notified
         self._wake = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -89,7 +89,7 @@ class WebSocketConnection:
         """Queue a message, dropping the oldest if the queue is full."""
         if len(self._queue) >= QUEUE_MAX:
             self._queue.popleft()
-            self._lost += 1
+            self._dropped += 1
         self._queue.append(message)
         self._wake.set()
 
@@ -97,7 +97,7 @@ class WebSocketConnection:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            lost, self._lost = self._lost, 0
+            lost, self._dropped = self._dropped, 0
             updates = await self.updates(lost)
             queue, self._queue = self._queue, deque()
             for message in (*updates, *queue):

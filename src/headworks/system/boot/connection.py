@@ -31,8 +31,8 @@ from headworks.system.journals.boot_journal import BootJournal
 from headworks.system.journals.runtime_plans import RuntimePlans
 from headworks.system.loop.controller import Controller
 
-REVIVE_TRIES = 5  # failed connection attempts before boot is presumed dead: about a second
-AGAIN_S, AGAIN_S_MAX = 0.02, 1.0
+ATTEMPTS_BEFORE_RESTART = 5  # failed connection attempts before boot is presumed dead: about a second
+RETRY_S, RETRY_S_MAX = 0.02, 1.0
 
 
 def _restored_start(home: str) -> int | None:
@@ -93,9 +93,9 @@ class BootConnection:
                 boot = await BootClient.connect(self._home)
             except Unavailable:
                 tries += 1
-                await asyncio.sleep(backoff_s(tries, AGAIN_S, AGAIN_S_MAX))
-                if tries % REVIVE_TRIES == 0:
-                    await self._revive()
+                await asyncio.sleep(backoff_s(tries, RETRY_S, RETRY_S_MAX))
+                if tries % ATTEMPTS_BEFORE_RESTART == 0:
+                    await self._restart_boot()
                 continue
             try:
                 await self._follow(boot)
@@ -110,9 +110,9 @@ class BootConnection:
             else:  # connected, but the handshake failed
                 log(f"cannot communicate with the boot process: {problem}")
                 tries += 1
-                await asyncio.sleep(backoff_s(tries, AGAIN_S, AGAIN_S_MAX))
+                await asyncio.sleep(backoff_s(tries, RETRY_S, RETRY_S_MAX))
 
-    async def _revive(self) -> None:
+    async def _restart_boot(self) -> None:
         """Restart a killed boot process, unless systemd does. The new process adopts the children."""
         if self.leaving or self.hello.get("guarded"):
             return

@@ -26,7 +26,7 @@ from headworks.system.loop.tasks import start_task
 
 RUNS_PER_FRAME_MAX = 1000
 Settings = dict[str, Any]
-TELL_S = 5.0
+SEND_TIMEOUT_S = 5.0
 OLD_BOOT = (
     "the running boot process is outdated: it ignores `stop: {to: main}`, and at shutdown it uses the `stop:` "
     "settings that each unit was started with; run `hw down` and `hw up` to replace it"
@@ -57,10 +57,10 @@ class StopSettings:
         self._boot: BootClient | None = None
         self._sent: dict[str, Settings] = {}
         self._unasked: frozenset[str] = frozenset()  # runs that a new boot process has not started to stop
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._tasks: set[asyncio.Task[None]] = set()
         self.behind = False  # boot is too old to accept changes
-        self._runs_commands = True  # False if boot is too old for stop commands
+        self._supports_stop_commands = True  # False if boot is too old for stop commands
         self.command_of: Callable[[State, str], tuple[list[str], dict[str, str]]]  # set by `EffectRunner`
 
     async def boot_seen(self, boot: BootClient, alive: set[str]) -> None:
@@ -71,7 +71,7 @@ class StopSettings:
         listed = (await boot.call("list"))["runs"]
         self._unasked = frozenset(run["run"] for run in listed if run["state"] == "running")
         self._sent = {run["run"]: run["stop"] for run in listed if "stop" in run and "command" not in run["stop"]}
-        self._runs_commands = "stop_command" in await boot.call("hello", wire=1)
+        self._supports_stop_commands = "stop_command" in await boot.call("hello", wire=1)
         try:
             await boot.call("set_stop", runs={})
             self.behind = False
@@ -96,7 +96,7 @@ class StopSettings:
 
     async def send_changes(self) -> None:
         """Send the changed settings to boot. Does nothing while disconnected: reconnecting compares all runs."""
-        async with self._turn:
+        async with self._lock:
             boot, outdated = self._boot, self._outdated(self._controller.state)
             while boot is not None and not self.behind and (batch := dict(islice(outdated, RUNS_PER_FRAME_MAX))):
                 self._sent |= batch
@@ -110,7 +110,7 @@ class StopSettings:
 
     async def _send(self, boot: BootClient, batch: dict[str, Settings]) -> None:
         """Send each run with a command separately, as its environment may be large, and the rest in one request."""
-        plain = {run: stop for run, stop in batch.items() if "command" not in stop or not self._runs_commands}
+        plain = {run: stop for run, stop in batch.items() if "command" not in stop or not self._supports_stop_commands}
         if plain:
             await boot.call("set_stop", runs=plain)
         for run in batch.keys() - plain:
@@ -124,7 +124,7 @@ class StopSettings:
     async def applied(self, old: PlatformSpec | None, new: PlatformSpec) -> str:
         """Wait until boot has the settings. Return a warning for the user if boot is too old to accept them."""
         with suppress(TimeoutError):  # a busy boot gets the settings a little later
-            async with asyncio.timeout(TELL_S):
+            async with asyncio.timeout(SEND_TIMEOUT_S):
                 await self.send_changes()
         before = old.units if old is not None else {}
         changed = (
@@ -132,7 +132,11 @@ class StopSettings:
         )
         if self.behind and any(changed):
             return OLD_BOOT
-        return NO_COMMANDS if not self._runs_commands and any(unit.stop.command for unit in new.units.values()) else ""
+        return (
+            NO_COMMANDS
+            if not self._supports_stop_commands and any(unit.stop.command for unit in new.units.values())
+            else ""
+        )
 
     def _outdated(self, state: State, names: Iterable[str] | None = None) -> Iterator[tuple[str, Settings]]:
         """Yield the live runs whose settings in boot differ from the applied configuration."""

@@ -28,11 +28,11 @@ from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import repeat
 
 OUTPUT_BYTES_MIN = 2 << 20  # per instance: two segments of the minimum size
-UNREAD_SHARE = 0.03  # of the limit, for each backlog of unread output
+UNREAD_FRACTION = 0.03  # of the limit, for each backlog of unread output
 UNREAD_BYTES_MIN = 4 << 20  # lower bound for that share
 HISTORY_BYTES_MIN = 32 << 20  # per journal
 NAMED_MAX = 5
-WHAT = {  # display names for the parts of a home; the first matching prefix applies
+DISPLAY_NAMES = {  # display names for the parts of a home; the first matching prefix applies
     f"{Layout.UNITS}/": "output",
     f"{Layout.TOPICS}": "topics",
     f"{Layout.APPS}/": "apps",
@@ -67,7 +67,7 @@ class DiskCleaner:
         self._controller, self._history = context.controller, context.history
         self._output, self.retention = context.log_subscriptions.output, ReleaseRetention(context)
         self._changed = asyncio.Event()
-        self._controller.on_commit.append(self._committed)
+        self._controller.on_commit.append(self._on_commit)
 
     @property
     def limit(self) -> int | None:
@@ -75,7 +75,7 @@ class DiskCleaner:
         spec = self._controller.state.spec
         return spec.disk_limit_bytes if spec is not None else None
 
-    def _committed(self, _: State, keys: set[str]) -> None:
+    def _on_commit(self, _: State, keys: set[str]) -> None:
         if PLATFORM_KEY in keys:
             self._changed.set()
 
@@ -85,27 +85,27 @@ class DiskCleaner:
 
     async def measure(self) -> DiskUse:
         """Measure the current usage."""
-        began = time.monotonic()
+        started_at = time.monotonic()
         sizes = await asyncio.to_thread(used_bytes, self.home)
-        return DiskUse(sizes, began, time.monotonic() - began)
+        return DiskUse(sizes, started_at, time.monotonic() - started_at)
 
     async def _turn(self) -> float | None:
         limit = self.limit
         if limit is None:
             self.latest, self.trouble = None, ""
-            self._shorten_output(math.inf, None)
+            self._trim_output(math.inf, None)
             return None
-        self._shorten_output(self.output_bytes_max, limit)
+        self._trim_output(self.output_bytes_max, limit)
         before, now = self.latest, await self.measure()
         excess = cleanup.excess_bytes(now.used, limit)
         remaining = await self._clean(now, excess) if excess else 0
-        self.trouble = self._why_full(now, limit) if remaining and now.used > limit else ""
-        if now.used < limit * cleanup.FREE_SHARE:
-            self._shorten_output(math.inf, limit)
+        self.trouble = self._full_reason(now, limit) if remaining and now.used > limit else ""
+        if now.used < limit * cleanup.FREE_FRACTION:
+            self._trim_output(math.inf, limit)
             await asyncio.to_thread(self._history.shorten, math.inf)
         self.latest = now
         if excess and not remaining:
-            return cleanup.LOOK_S_MIN  # check whether that was enough
+            return cleanup.CHECK_INTERVAL_S_MIN  # check whether that was enough
         previous = before or now
         return cleanup.next_look_s(now.used, previous.used, now.at - previous.at, limit, now.took_s)
 
@@ -127,7 +127,7 @@ class DiskCleaner:
             allowed = min(cleanup.log_bytes_max(logs, excess, OUTPUT_BYTES_MIN), self.output_bytes_max)
             excess -= sum(max(0, used - int(allowed)) for used in logs)
             names += ["old output"] if math.isinf(self.output_bytes_max) else []
-            self._shorten_output(allowed, self.limit)
+            self._trim_output(allowed, self.limit)
         if excess > 0:
             journals = await asyncio.to_thread(self._history.sizes)
             allowed = cleanup.log_bytes_max(journals, excess, HISTORY_BYTES_MIN)
@@ -137,8 +137,8 @@ class DiskCleaner:
             self._report(names, usage.used)
         return max(0, excess)
 
-    def _shorten_output(self, bytes_max: float, limit: int | None) -> None:
-        unread_max = max(limit * UNREAD_SHARE, UNREAD_BYTES_MIN) if limit is not None else math.inf
+    def _trim_output(self, bytes_max: float, limit: int | None) -> None:
+        unread_max = max(limit * UNREAD_FRACTION, UNREAD_BYTES_MIN) if limit is not None else math.inf
         if self._shortened != (bytes_max, unread_max):
             self.output_bytes_max, self._shortened = bytes_max, (bytes_max, unread_max)
             self._output.shorten(bytes_max, unread_max)
@@ -150,7 +150,7 @@ class DiskCleaner:
         text = f"removed {summary} because disk usage reached {size(used)} of {size(self.limit)}"
         self._controller.report(HistoryEvent("DiskCleaned", "platform", time.time(), text, {"removed": names[:1000]}))
 
-    def _why_full(self, usage: DiskUse, limit: int) -> str:
+    def _full_reason(self, usage: DiskUse, limit: int) -> str:
         sizes = by_kind(usage.sizes)
         largest = ", ".join(
             f"{name} {size(used)}" for name, used in sorted(sizes.items(), key=lambda item: -item[1])[:3]
@@ -163,7 +163,7 @@ class DiskCleaner:
 
 def by_kind(sizes: Mapping[str, int]) -> dict[str, int]:
     """Sum the sizes by category: topics, output, apps and so on."""
-    totals = dict.fromkeys([*WHAT.values(), "other"], 0)
+    totals = dict.fromkeys([*DISPLAY_NAMES.values(), "other"], 0)
     for part, used in sizes.items():
-        totals[next((name for prefix, name in WHAT.items() if part.startswith(prefix)), "other")] += used
+        totals[next((name for prefix, name in DISPLAY_NAMES.items() if part.startswith(prefix)), "other")] += used
     return totals

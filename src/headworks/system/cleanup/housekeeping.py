@@ -36,7 +36,7 @@ UNUSED_PACKAGE_S = 30 * 86_400.0
 PERMANENT_PACKAGES = ("nginx",)  # `proxy:` uses it without a pin
 
 
-async def keep_house(home: Path, controller: Controller) -> None:
+async def run_housekeeping(home: Path, controller: Controller) -> None:
     """Run until cancelled."""
     turn = 0
     while True:

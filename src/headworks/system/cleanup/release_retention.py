@@ -65,7 +65,7 @@ class ReleaseRetention:
     def _history(self, state: State, app: str) -> History | None:
         """Return None for an app that may be a cluster app until the cluster store has responded."""
         cluster = self._nodes.apps
-        if cluster is None or cluster.has_own(app):
+        if cluster is None or cluster.has_local_app(app):
             return release_history.local_history(state, app)
         registry = cluster.registry
         if registry.mirror.place is None:

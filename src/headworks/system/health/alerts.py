@@ -22,9 +22,9 @@ from headworks.system.health.survey import ConditionSurvey
 from headworks.system.loop.controller import Controller
 from headworks.system.notifications.notifier import Notifier
 
-TOGETHER_S = 1.0  # changes within this time are examined together
-URGENT_S = 0.02  # the same after a permanent failure
-BUSY_SHARE = 0.1  # of the event loop's time, at most
+DEBOUNCE_S = 1.0  # changes within this time are examined together
+URGENT_DEBOUNCE_S = 0.02  # the same after a permanent failure
+BUSY_FRACTION = 0.1  # of the event loop's time, at most
 
 
 class AlertWatch:
@@ -53,11 +53,11 @@ class AlertWatch:
         """Run until cancelled."""
         await self._controller.first_turn_done.wait()
         while True:
-            began = time.monotonic()
+            started_at = time.monotonic()
             wait_s = await self._check()
-            rest_s = min(TOGETHER_S, max(URGENT_S, (time.monotonic() - began) / BUSY_SHARE))
+            rest_s = min(DEBOUNCE_S, max(URGENT_DEBOUNCE_S, (time.monotonic() - started_at) / BUSY_FRACTION))
             await _until(self._changed, wait_s)
-            await _until(self._urgent, TOGETHER_S - rest_s)
+            await _until(self._urgent, DEBOUNCE_S - rest_s)
             await asyncio.sleep(rest_s)
             self._changed.clear()
             self._urgent.clear()

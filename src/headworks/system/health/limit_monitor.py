@@ -17,7 +17,7 @@ from headworks.model.state import Instance, State
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
 
-EVERY_S = 15.0
+INTERVAL_S = 15.0
 
 
 class LimitMonitor:
@@ -55,7 +55,7 @@ class LimitMonitor:
                 faults += saturation_faults(instance.name, before, samples[run.id], now - self._sampled_at)
         self._samples, self._sampled_at = samples, now
         self._controller.conditions.set("limits", faults)
-        return EVERY_S if services else None
+        return INTERVAL_S if services else None
 
     def _read(self, runs: list[str]) -> dict[str, CgroupUsage]:
         return {run: usage for run in runs if (usage := usage_of(group_of(self._home, run)))}

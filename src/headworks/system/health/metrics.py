@@ -79,10 +79,10 @@ def _compute(machine: Machine) -> Iterator[Sample]:
     for resource, waited in machine.pressure.items():
         for scope, seconds in (("some", waited.some_s), ("all", waited.full_s)):
             yield "headworks_pressure_waiting_seconds_total", {"resource": resource, "programs": scope}, seconds
-    for name, stocks in (("open_files", machine.files), ("processes", machine.processes)):
-        for stock in {entry.owner: entry for entry in stocks}.values():
-            yield f"headworks_{name}", {"owner": stock.owner}, stock.used
-            yield f"headworks_{name}_max", {"owner": stock.owner}, stock.limit
+    for name, resources in (("open_files", machine.files), ("processes", machine.processes)):
+        for usage in {entry.owner: entry for entry in resources}.values():
+            yield f"headworks_{name}", {"owner": usage.owner}, usage.used
+            yield f"headworks_{name}_max", {"owner": usage.owner}, usage.limit
 
 
 def _file_system(file_system: FileSystem) -> Iterator[Sample]:

@@ -40,12 +40,12 @@ from headworks.system.loop.state_store import StateStore
 from headworks.system.processes.broker import Broker
 from headworks.system.views.snapshot import Snapshot
 
-EVERY_S = 60.0  # between records in the history
+INTERVAL_S = 60.0  # between records in the history
 FRESH_S = 1.0
 RECORD_AFTER_S = 5.0  # changes are recorded no more often
 PARTS_MAX = 100  # units with problems in a report
-FOLDERS_MAX = 1000
-WHOLE = "platform"
+DIRECTORIES_MAX = 1000
+OVERALL = "platform"
 
 
 class Watched(Struct, frozen=True):
@@ -72,10 +72,10 @@ class HealthMonitor:
         self._readings: list[Machine] = []
         self._previous: dict[str, HealthPart] = {}  # the parts of the last report, by id
         self._report: HealthReport | None = None
-        self._looked_at, self._recorded_at = -EVERY_S, -EVERY_S
+        self._measured_at, self._recorded_at = -INTERVAL_S, -INTERVAL_S
         self._recorded: dict[str, HealthState] = {}  # the states in the newest record of the history
-        self._folders: tuple[PlatformSpec | None, tuple[str, ...]] = (None, ())
-        self._one = asyncio.Lock()
+        self._directories: tuple[PlatformSpec | None, tuple[str, ...]] = (None, ())
+        self._lock = asyncio.Lock()
         self._conditions, self._revision = watched.controller.conditions, -1
         self._measured: list[HealthPart] = []  # the groups without the conditions
 
@@ -113,10 +113,10 @@ class HealthMonitor:
 
     async def measure(self) -> HealthReport:
         """Return the current report, which may be up to `FRESH_S` old."""
-        async with self._one:
+        async with self._lock:
             if not self.settings.enabled:
-                return self._off()
-            is_fresh = time.monotonic() - self._looked_at < FRESH_S and self._folders[0] is self._spec
+                return self._disabled_report()
+            is_fresh = time.monotonic() - self._measured_at < FRESH_S and self._directories[0] is self._spec
             if self._report is None or not is_fresh or self._revision != self._conditions.revision:
                 report = await self._measure(reuse=is_fresh and self._report is not None)
                 self._report_changes(report)
@@ -125,7 +125,7 @@ class HealthMonitor:
                 self._report = report
             return self._report
 
-    def _off(self) -> HealthReport:
+    def _disabled_report(self) -> HealthReport:
         self._report, self.machine, self._readings, self._previous = None, None, [], {}
         self._conditions.set("health", [])
         spec, now = self._spec, self._watched.clock.now()
@@ -137,14 +137,16 @@ class HealthMonitor:
         if not reuse:
             snapshot, store = await self.snapshot(), await self._watched.store.measure()
             machine = await asyncio.get_running_loop().run_in_executor(self._thread, self._read, snapshot)
-            self._measured, self._looked_at = [*machine, store, topics_health(self._watched.broker)], time.monotonic()
+            self._measured, self._measured_at = [*machine, store, topics_health(self._watched.broker)], time.monotonic()
             self._conditions.set("health", _threshold_conditions(self._measured))
         parts, self._revision = with_conditions(self._measured, self._conditions.all()), self._conditions.revision
-        (whole,) = with_since(
-            [group("", WHOLE, map(shortened, parts), "all components are healthy")], self._previous, now.wall
+        (overall,) = with_since(
+            [group("", OVERALL, map(shortened, parts), "all components are healthy")], self._previous, now.wall
         )
         name, at = spec.name if spec is not None else None, round(now.wall, 3)
-        return HealthReport(name, at, whole.state, whole.reason, whole.since_at, counts=whole.counts, parts=whole.parts)
+        return HealthReport(
+            name, at, overall.state, overall.reason, overall.since_at, counts=overall.counts, parts=overall.parts
+        )
 
     def _read(self, snapshot: Snapshot) -> list[HealthPart]:
         """Take all readings in one worker thread, since each thread switch is another wakeup on an idle machine."""
@@ -161,17 +163,19 @@ class HealthMonitor:
 
     async def snapshot(self) -> Snapshot:
         """The last committed state."""
-        watched, trouble = self._watched, self._watched.state_store.trouble
+        watched, problem = self._watched, self._watched.state_store.trouble
         state = watched.controller.state
-        gone = await watched.boot_connection.gone(state) if trouble else frozenset()
-        return Snapshot(state, watched.clock.now(), watched.boot_connection.up, trouble=trouble, gone=gone)
+        gone = await watched.boot_connection.gone(state) if problem else frozenset()
+        return Snapshot(state, watched.clock.now(), watched.boot_connection.up, trouble=problem, gone=gone)
 
     def _directories_of(self, spec: PlatformSpec | None) -> tuple[str, ...]:
         """Return the directories that the configuration refers to."""
-        if self._folders[0] is not spec:
-            unique = dict.fromkeys(path for path in _folders(spec) if path.startswith("/")) if spec is not None else {}
-            self._folders = spec, tuple(unique)[:FOLDERS_MAX]
-        return self._folders[1]
+        if self._directories[0] is not spec:
+            unique = (
+                dict.fromkeys(path for path in _directories(spec) if path.startswith("/")) if spec is not None else {}
+            )
+            self._directories = spec, tuple(unique)[:DIRECTORIES_MAX]
+        return self._directories[1]
 
     def _report_changes(self, report: HealthReport) -> None:
         """Report an event for each interface, file system and so on that changed. Units and faults have their own."""
@@ -191,7 +195,7 @@ class HealthMonitor:
         """Add the report to the history once a minute, and soon after a change."""
         states = {id: component.state for id, component in _by_id(report).items()}
         since_s = time.monotonic() - self._recorded_at
-        if since_s >= EVERY_S - FRESH_S or (states != self._recorded and since_s >= RECORD_AFTER_S):
+        if since_s >= INTERVAL_S - FRESH_S or (states != self._recorded and since_s >= RECORD_AFTER_S):
             self._recorded_at, self._recorded = time.monotonic(), states
             self.history.put(report)
 
@@ -212,21 +216,21 @@ def _threshold_conditions(groups: list[HealthPart]) -> Iterator[Condition]:
                 )
 
 
-def shortened(health_part: HealthPart, most: int = PARTS_MAX) -> HealthPart:
-    """Truncate a group to `most` parts."""
+def shortened(health_part: HealthPart, limit: int = PARTS_MAX) -> HealthPart:
+    """Truncate a group to `limit` parts."""
     return structs.replace(
         health_part,
-        parts=health_part.parts[:most],
-        more=sum(health_part.counts.values()) - len(health_part.parts[:most]),
+        parts=health_part.parts[:limit],
+        more=sum(health_part.counts.values()) - len(health_part.parts[:limit]),
     )
 
 
 def _by_id(report: HealthReport) -> dict[str, HealthPart]:
-    whole = HealthPart(WHOLE, WHOLE, report.state, report.reason, report.since_at, parts=report.parts)
-    return {component.id: component for component in all_parts([whole])}
+    overall = HealthPart(OVERALL, OVERALL, report.state, report.reason, report.since_at, parts=report.parts)
+    return {component.id: component for component in all_parts([overall])}
 
 
-def change(health_part: HealthPart, was: HealthState, at: float) -> HistoryEvent:
+def change(health_part: HealthPart, previous: HealthState, at: float) -> HistoryEvent:
     """Build the event for a component whose state changed."""
     kind = {
         HealthState.OK: "HealthRecovered",
@@ -236,11 +240,11 @@ def change(health_part: HealthPart, was: HealthState, at: float) -> HistoryEvent
     }[health_part.state]
     text = f"recovered: {health_part.reason}" if health_part.state is HealthState.OK else health_part.reason
     return HistoryEvent(
-        kind, health_part.id, at, text, {"state": health_part.state.value, "was": was.value, **health_part.values}
+        kind, health_part.id, at, text, {"state": health_part.state.value, "was": previous.value, **health_part.values}
     )
 
 
-def _folders(spec: PlatformSpec) -> Iterator[str]:
+def _directories(spec: PlatformSpec) -> Iterator[str]:
     yield from spec.health.folders
     yield spec.root
     for unit in spec.units.values():

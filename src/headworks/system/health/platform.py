@@ -77,11 +77,11 @@ class StoreHealth:
             state = HealthState.DEGRADED if self._disk.trouble else HealthState.OK
             parts.append(part(STORE, "disk-limit", state, reason, used_bytes=usage.used, limit_bytes=limit))
         if self.unit_data is not None and self.unit_data.shares_values:
-            trouble = self.unit_data.values_trouble()
-            state = HealthState.DEGRADED if trouble else HealthState.OK
+            problem = self.unit_data.values_error()
+            state = HealthState.DEGRADED if problem else HealthState.OK
             dropped = self.unit_data.dropped_values().get("redis")
             reason = "Redis is up to date" + (f"; {dropped:,} earlier readings were dropped" if dropped else "")
-            parts.append(part(STORE, "values", state, trouble or reason))
+            parts.append(part(STORE, "values", state, problem or reason))
         if self.shared_trouble() is not None:
             parts.append(part(STORE, "shared", HealthState.OK, "the cluster store is available"))
         return group("", STORE, parts, f"the store is writable and holds {size(status.size_bytes)}")
@@ -107,7 +107,7 @@ def topics_health(broker: Broker) -> HealthPart:
     else:
         reason = BROKER_STATES.get(state, "the broker is running")
         if crashed_s < CRASH_S:
-            again = "and was restarted" if state == "up" else "and is restarting"
-            health, reason = HealthState.DEGRADED, f"the broker exited unexpectedly in the last minute {again}"
+            restart_text = "and was restarted" if state == "up" else "and is restarting"
+            health, reason = HealthState.DEGRADED, f"the broker exited unexpectedly in the last minute {restart_text}"
         measured = part(TOPICS, "broker", health, reason, up=float(state == "up"), restarts=process.restarts)
     return group("", TOPICS, [measured], measured.reason)

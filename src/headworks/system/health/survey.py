@@ -37,8 +37,8 @@ from headworks.system.journals.damage_scan import DamageScan
 from headworks.system.views.snapshot import Snapshot
 
 EVERY_S = 60.0
-FIRST_AFTER_S = 3.0  # stays out of the way during startup
-REST_S = 2.0  # between surveys that a change requests
+INITIAL_DELAY_S = 3.0  # stays out of the way during startup
+INTERVAL_S_MIN = 2.0  # between surveys that a change requests
 OUTCOMES = {"retention:": "the records were read or have expired", "faults:stage:": "acknowledged"}  # not repaired
 INLINE_MAX = 500  # instances; more are examined in a thread
 SUBJECTS_MAX = 100_000  # conditions of units, stages or nodes, whose number the configuration bounds
@@ -75,7 +75,7 @@ class ConditionSurvey:
     async def follow(self) -> None:
         """Survey once a minute, and soon after `request`, until cancelled."""
         await self._health.restore()
-        await asyncio.sleep(FIRST_AFTER_S)
+        await asyncio.sleep(INITIAL_DELAY_S)
         while True:
             self._requested.clear()
             await self.current()
@@ -85,7 +85,7 @@ class ConditionSurvey:
             try:
                 async with asyncio.timeout(EVERY_S):
                     await self._requested.wait()
-                await asyncio.sleep(REST_S)
+                await asyncio.sleep(INTERVAL_S_MIN)
             except TimeoutError:
                 pass
 
@@ -203,6 +203,6 @@ def _own_conditions(snapshot: Snapshot) -> Iterator[Condition]:
     if not snapshot.boot_up:
         text = "the boot process is not responding, so units cannot be started or stopped"
         yield Condition(BOOT, text, kind=Kind.HEALTH, failed=True, halts=True)
-    if trouble := snapshot.trouble:
-        text = f"the platform cannot persist its state: {trouble}"
+    if problem := snapshot.trouble:
+        text = f"the platform cannot persist its state: {problem}"
         yield Condition("store:writes", text, "free disk space", kind=Kind.STORE, failed=True, halts=True)

@@ -10,8 +10,8 @@ from headworks.core.supervision import rollout
 from headworks.model.health import HealthPart, HealthState, group
 from headworks.model.state import Instance, Status
 from headworks.names import short
-from headworks.system.views.hanging_tasks import why_hanging
-from headworks.system.views.snapshot import GONE, Snapshot, counts, found_of, is_met, why_idle, why_late
+from headworks.system.views.hanging_tasks import hanging_reason
+from headworks.system.views.snapshot import GONE, Snapshot, actual_state, counts, idle_reason, is_met, late_reason
 
 UNITS = "units"
 TRANSITION_S_MAX = 900.0  # an instance that starts, waits or stops for longer needs attention
@@ -24,15 +24,15 @@ STATES = {
 }
 
 
-def units(snapshot: Snapshot, *, all_of_them: bool = False) -> HealthPart:
-    """Build the `units` group. Healthy instances are listed only with `all_of_them`."""
+def units(snapshot: Snapshot, *, include_healthy: bool = False) -> HealthPart:
+    """Build the `units` group. Healthy instances are listed only with `include_healthy`."""
     unhealthy: list[HealthPart] = []
     healthy: list[HealthPart] = []
     for name, instance in snapshot.state.instances.items():
         state, reason = health_of(snapshot, instance)
         if state is not HealthState.OK:
             unhealthy.append(_part(snapshot, name, state, reason))
-        elif all_of_them:
+        elif include_healthy:
             healthy.append(_part(snapshot, name, state, reason or _status_text(instance, instance.status)))
     unhealthy, healthy = sorted(unhealthy, key=_name), sorted(healthy, key=_name)
     total, statuses = len(snapshot.state.instances), counts(snapshot)
@@ -61,7 +61,7 @@ def _part(snapshot: Snapshot, name: str, state: HealthState, reason: str) -> Hea
 
 def health_of(snapshot: Snapshot, instance: Instance) -> tuple[HealthState, str]:
     """Return an instance's health, and the reason as the predicate of a sentence."""
-    state, status = snapshot.state, found_of(snapshot, instance)
+    state, status = snapshot.state, actual_state(snapshot, instance)
     if status is Status.UNKNOWN:
         is_gone = instance.run is not None and instance.run.id in snapshot.gone
         return (
@@ -91,11 +91,11 @@ def unmet_reason(snapshot: Snapshot, instance: Instance) -> str:
 def _impediment(snapshot: Snapshot, instance: Instance) -> str:
     """The problem of an instance whose status is the desired one."""
     state = snapshot.state
-    if idle := why_idle(state, instance):
+    if idle := idle_reason(state, instance):
         return f"cannot start runs: {idle}"
-    if hangs := why_hanging(state, instance, snapshot.now):
+    if hangs := hanging_reason(state, instance, snapshot.now):
         return f"hangs: {hangs}"
-    if late := why_late(state, instance):
+    if late := late_reason(state, instance):
         return f"is late: {late}"
     update = rollout.update_progress(state, instance, snapshot.now)
     if update is not None and update.state == "stopped":

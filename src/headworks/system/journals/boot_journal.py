@@ -32,13 +32,13 @@ LATE_S = 0.5
 class BootJournal:
     """Writes both journals."""
 
-    def __init__(self, folder: Path) -> None:
-        self._journals = [Journal.open(folder / name, KEEP) for name in ("data", "requests")]
+    def __init__(self, directory: Path) -> None:
+        self._journals = [Journal.open(directory / name, KEEP) for name in ("data", "requests")]
         self._heard, self._asked = (
             JournalWriter(partial(_append, journal), late_s=LATE_S, waiting_max=WAITING_MAX, log=log)
             for journal in self._journals
         )
-        with JournalReader(folder / "data") as reader:
+        with JournalReader(directory / "data") as reader:
             last = reader.last_record()
         self._last_seq = int(last.key or b"0") if last else 0
 

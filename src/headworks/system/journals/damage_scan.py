@@ -31,8 +31,8 @@ from headworks.streams.log.recovery.quarantine import REQUEST_NAME
 from headworks.streams.log.segment import base_offsets
 
 FIRST_AFTER_S = 5.0  # avoids competing with startup
-BUSY_SHARE = 0.1  # maximum fraction of one CPU
-LIST_SHARE = 0.01  # limits how often the list is rebuilt
+BUSY_FRACTION = 0.1  # maximum fraction of one CPU
+LIST_FRACTION = 0.01  # limits how often the list is rebuilt
 SEGMENTS_MAX = 2000  # scanned per start
 
 
@@ -44,7 +44,7 @@ class DamageScan:
         self._known: list[Damage] = []
         self._fresh_until = 0.0
         self._logged: set[str] = set()
-        self._ends = False
+        self._is_cancelled = False
 
     @property
     def latest(self) -> list[Damage]:
@@ -54,9 +54,9 @@ class DamageScan:
     async def known(self) -> list[Damage]:
         """Return all corruption found so far, and log new findings."""
         if time.monotonic() >= self._fresh_until:
-            began = time.monotonic()
+            started_at = time.monotonic()
             self._known = await asyncio.to_thread(find_damage, self._home)
-            self._fresh_until = time.monotonic() + (time.monotonic() - began) / LIST_SHARE
+            self._fresh_until = time.monotonic() + (time.monotonic() - started_at) / LIST_FRACTION
             for damage in self._known:
                 if damage.text not in self._logged:
                     self._logged.add(damage.text)
@@ -71,7 +71,7 @@ class DamageScan:
             await self._check_history()
             await self._scan_journals()
         finally:
-            self._ends = True
+            self._is_cancelled = True
 
     async def _check_history(self) -> None:
         damaged = await asyncio.to_thread(self._damaged_history)
@@ -90,14 +90,14 @@ class DamageScan:
         for directory in await asyncio.to_thread(lambda: list(journals(self._home))):
             for base in base_offsets(directory)[-remaining:] if remaining else ():
                 remaining -= 1
-                began = time.monotonic()
+                started_at = time.monotonic()
                 await asyncio.to_thread(self._check_segment, directory, base)
-                await asyncio.sleep((time.monotonic() - began) / BUSY_SHARE)
+                await asyncio.sleep((time.monotonic() - started_at) / BUSY_FRACTION)
 
     def _check_segment(self, directory: Path, base: int) -> None:
         """Runs in a thread, which stops early once the scan is cancelled."""
         with Reader(directory) as reader:
-            _, error = reader.check_segment(base, enough=lambda: self._ends)
+            _, error = reader.check_segment(base, enough=lambda: self._is_cancelled)
         if error is not None:
             with suppress(OSError, Conflict, Unavailable):  # disk full: the next start checks again
                 problem = error.message.removeprefix("cannot read ")

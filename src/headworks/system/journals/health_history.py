@@ -33,8 +33,8 @@ VALID_S = 150.0  # a report is valid until the next one, but at most this long
 class HealthHistory:
     """Writes and reads the journal. The first write creates its directory."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
         self._journal: Journal | None = None
         self._writer = JournalWriter(self._write, waiting_max=WAITING_MAX, log=log)
         self._writer.executor = ThreadPoolExecutor(1, "health-history")
@@ -49,7 +49,7 @@ class HealthHistory:
 
     def _write(self, reports: Iterable[HealthReport]) -> None:
         if self._journal is None:
-            self._journal = Journal.open(self._folder, KEEP)
+            self._journal = Journal.open(self._directory, KEEP)
         for report in reports:
             data = zlib.compress(msgspec.json.encode(report))
             self._journal.append([Record(None, data, timestamp_ms=int(report.at * 1000))], durable=False)
@@ -66,9 +66,9 @@ class HealthHistory:
         return await asyncio.to_thread(self._newest)
 
     def _newest(self) -> HealthReport | None:
-        if not self._folder.exists():
+        if not self._directory.exists():
             return None
-        with JournalReader(self._folder) as reader:
+        with JournalReader(self._directory) as reader:
             last = reader.last_record()
         return _report(last) if last is not None else None
 
@@ -79,8 +79,8 @@ class HealthHistory:
 
     def _at(self, at: float) -> HealthReport:
         latest: Record | None = None
-        if self._folder.exists():
-            with JournalReader(self._folder) as reader:
+        if self._directory.exists():
+            with JournalReader(self._directory) as reader:
                 offset = reader.find(int((at - VALID_S) * 1000))
                 while records := reader.read(offset):
                     older = [record for record in records if record.timestamp_ms <= at * 1000]

@@ -41,7 +41,7 @@ SYNC_AFTER_S = 2.0
 RETAIN_EVERY_S = 3600.0
 TURNS_WAITING_MAX = 20_000  # while the journals cannot be written: about 40 MB
 OUTBOX_TURNS_MAX = 100  # how many of those also stay in the store
-CLOCK_S = 60.0  # tolerance for clock corrections, which leave events slightly out of timestamp order
+CLOCK_TOLERANCE_S = 60.0  # tolerance for clock corrections, which leave events slightly out of timestamp order
 
 
 class Batch(msgspec.Struct, frozen=True):
@@ -71,11 +71,11 @@ class NewestEntries(list[HistoryEntry]):
 class History:
     """Writes both journals and caches the newest entries."""
 
-    def __init__(self, folder: Path) -> None:
-        self._notes = Journal.open(folder / "data", KEEP)
-        self._requests = Journal.open(folder / "requests", KEEP)
+    def __init__(self, directory: Path) -> None:
+        self._notes = Journal.open(directory / "data", KEEP)
+        self._requests = Journal.open(directory / "requests", KEEP)
         self._appends = JournalWriter(self._append, waiting_max=TURNS_WAITING_MAX, then=self._show, log=log)
-        self._lost = 0  # consecutive turns dropped because the queue was full
+        self._dropped_turns = 0  # consecutive turns dropped because the queue was full
         self._fresh: list[HistoryEntry] = []  # appended, but not yet visible to readers
         self.synced: set[str] = set()  # outbox entries that the next commit may delete
         self._syncs = JournalWriter(self._sync, late_s=SYNC_AFTER_S, then=self.synced.update)
@@ -84,8 +84,8 @@ class History:
         self.grew = asyncio.Event()  # set and replaced whenever entries are added
         self._retained_at = -math.inf  # apply retention soon after each start, as this process may be short-lived
         self.moving = asyncio.Lock()  # serializes segment moves, and suspends retention during them
-        self.last_turn = self._load_recent(folder / "data")
-        self._last_request_turn = max(self.last_turn, _last_turn(folder / "requests"))  # they are written first
+        self.last_turn = self._load_recent(directory / "data")
+        self._last_request_turn = max(self.last_turn, _last_turn(directory / "requests"))  # they are written first
 
     def _load_recent(self, directory: Path) -> int:
         """Fill the cache from the end of the journal, and return the number of its last turn."""
@@ -115,13 +115,15 @@ class History:
         if self._appends.put(turn):
             if self._appends.trouble and len(self._appends) > OUTBOX_TURNS_MAX:
                 self.synced.update(turn.keys)  # only in memory: the store needs its headroom for the state
-            if self._lost:
-                log(f"{self._lost} commits are missing from the history because it was unwritable for too long")
-            self._lost = 0
+            if self._dropped_turns:
+                log(
+                    f"{self._dropped_turns} commits are missing from the history because it was unwritable for too long"
+                )
+            self._dropped_turns = 0
             return
-        if not self._lost:
+        if not self._dropped_turns:
             log(f"cannot write the history: {TURNS_WAITING_MAX} commits are queued, and later ones will be omitted")
-        self._lost += 1
+        self._dropped_turns += 1
         self.synced.update(turn.keys)  # otherwise the store would grow instead of the queue
 
     async def run(self) -> None:
@@ -247,13 +249,14 @@ class History:
         return matches[:limit]
 
     async def latest(
-        self, limit: int, matches: Callable[[HistoryEvent], bool], about: Iterable[str] = (), since: float = 0.0
+        self, limit: int, matches: Callable[[HistoryEvent], bool], subjects: Iterable[str] = (), since: float = 0.0
     ) -> NewestEntries:
         """Return the newest `limit` matching events, oldest first.
 
-        `about` and `since` only narrow the scan: each match must contain one of the names and be no older than `since`.
+        `subjects` and `since` only narrow the scan: each match must contain one of the names and be no older than
+        `since`.
         """
-        return await self._latest(limit, matches, [msgspec.json.encode(name)[1:-1] for name in about], since)
+        return await self._latest(limit, matches, [msgspec.json.encode(name)[1:-1] for name in subjects], since)
 
     async def latest_about(self, limit: int, names: Collection[str]) -> NewestEntries:
         """Return the newest `limit` events about exactly these names.
@@ -268,7 +271,7 @@ class History:
     ) -> NewestEntries:
         matches = [entry for entry in self.recent if predicate(entry.note)][-limit:] if limit else []
         is_fully_cached = not self.recent or self.recent[0].seq <= self._notes.first_offset + 1
-        if len(matches) >= limit or is_fully_cached or self.recent[0].note.at < since - CLOCK_S:
+        if len(matches) >= limit or is_fully_cached or self.recent[0].note.at < since - CLOCK_TOLERANCE_S:
             return NewestEntries(matches)
         return await asyncio.to_thread(newest_entries, self._notes.folder, limit, predicate, names, since)
 
@@ -276,39 +279,44 @@ class History:
         """Return statistics of the journals and the write queue."""
         return {
             "waiting": len(self._appends),
-            "lost": self._lost,
+            "lost": self._dropped_turns,
             "data": self._notes.statistics(),
             "requests": self._requests.statistics(),
         }
 
 
 def newest_entries(
-    folder: Path, limit: int, wanted: Callable[[HistoryEvent], bool], names: Sequence[bytes], since: float = 0.0
+    directory: Path, limit: int, predicate: Callable[[HistoryEvent], bool], names: Sequence[bytes], since: float = 0.0
 ) -> NewestEntries:
-    """Search the journal in `folder` backwards from its end.
+    """Search the journal in `directory` backwards from its end.
 
     Each match must contain one of the JSON-encoded `names` and be no older than `since`; other events are not decoded.
     The search is bounded, because the last event of a quiet unit may be far back.
     """
     matches: list[HistoryEntry] = []
     seen, more = 0, False
-    with JournalReader(folder) as reader:
+    with JournalReader(directory) as reader:
         for block in reader.backward():
             if seen >= LOOK_BACK_MAX:
                 more = True
                 break
-            candidates = [batch.data for batch in block if _has(batch.data, names)]
+            candidates = [batch.data for batch in block if _contains_any(batch.data, names)]
             entries = [
-                _entry(record) for data in candidates for record in unpack(data) if _has(record.value or b"", names)
+                _entry(record)
+                for data in candidates
+                for record in unpack(data)
+                if _contains_any(record.value or b"", names)
             ]
-            matches = [entry for entry in entries if wanted(entry.note)] + matches
+            matches = [entry for entry in entries if predicate(entry.note)] + matches
             seen += sum(batch.header.records for batch in block)
-            if len(matches) >= limit or (block and block[0].header.max_timestamp_ms < (since - CLOCK_S) * 1000):
+            if len(matches) >= limit or (
+                block and block[0].header.max_timestamp_ms < (since - CLOCK_TOLERANCE_S) * 1000
+            ):
                 break
     return NewestEntries(matches[-limit:] if limit else [], more=more)
 
 
-def _has(data: bytes, names: Sequence[bytes]) -> bool:
+def _contains_any(data: bytes, names: Sequence[bytes]) -> bool:
     return not names or any(name in data for name in names)
 
 

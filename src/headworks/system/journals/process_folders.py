@@ -37,10 +37,10 @@ BATCH_BYTES_MAX = 512 << 10
 class ProcessTable:
     """The view of one journal, and its only writer. Not thread-safe."""
 
-    def __init__(self, folder: Path, keep: Keep = KEEP) -> None:
-        self.folder, self._keep = folder, keep
-        self._journal = Journal.open(folder, keep)
-        self.entries = entries(folder)
+    def __init__(self, directory: Path, keep: Keep = KEEP) -> None:
+        self.folder, self._keep = directory, keep
+        self._journal = Journal.open(directory, keep)
+        self.entries = entries(directory)
         self._fresh_bytes = keep.bytes_max if self.entries else 0  # since the last refresh; assume many if unknown
         if not self.entries:
             self._journal.retain()  # all records are obsolete, and `put` may never write enough to trigger retention
@@ -92,58 +92,58 @@ class ProcessTable:
         self._journal.close(durable=durable)
 
 
-def records(folder: Path) -> Iterator[Record]:
+def records(directory: Path) -> Iterator[Record]:
     """Yield all records of a journal, which may have an active writer."""
-    with JournalReader(folder) as reader:
+    with JournalReader(directory) as reader:
         offset = reader.first_offset()
         while batch := reader.read(offset):
             yield from batch
             offset = batch[-1].offset + 1
 
 
-def entries(folder: Path) -> dict[str, Any]:
+def entries(directory: Path) -> dict[str, Any]:
     """The newest value of each key in a journal."""
     values: dict[str, Any] = {}
     try:
-        for record in records(folder):
+        for record in records(directory):
             key = (record.key or b"").decode()
             if record.value is None:
                 values.pop(key, None)
             else:
                 values[key] = msgspec.json.decode(record.value)
     except NotFound:  # retention removed old records during the read; the live ones were rewritten first
-        return entries(folder)
+        return entries(directory)
     return values
 
 
-def begin_segment(folder: Path) -> None:
+def begin_segment(directory: Path) -> None:
     """Roll a closed journal, so that the next record starts a new segment."""
-    with JournalReader(folder) as reader:
-        path_of(folder, reader.next_offset()).touch()
-    files.sync(folder)
+    with JournalReader(directory) as reader:
+        path_of(directory, reader.next_offset()).touch()
+    files.sync(directory)
 
 
-def move_segments(folder: Path, to: Path) -> None:
+def move_segments(directory: Path, to: Path) -> None:
     """Move all segments but the newest, the oldest first."""
     to.mkdir(mode=0o700, parents=True, exist_ok=True)
-    for base in base_offsets(folder)[:-1]:
+    for base in base_offsets(directory)[:-1]:
         for suffix in (INDEX, TIMES, LOG):
-            if (path := path_of(folder, base, suffix)).exists():
+            if (path := path_of(directory, base, suffix)).exists():
                 os.replace(path, to / path.name)
     files.sync_tree(to)
-    sync_folder(folder)
+    sync_folder(directory)
 
 
-def restore_segments(away: Path, folder: Path) -> None:
+def restore_segments(source: Path, directory: Path) -> None:
     """Move segments back, the newest first, so that a reader never sees a gap."""
-    if not (bases := base_offsets(away)):
-        raise NotFound(f"cannot restore from {away}: no archive found", code="no_such_archive")
+    if not (bases := base_offsets(source)):
+        raise NotFound(f"cannot restore from {source}: no archive found", code="no_such_archive")
     for base in reversed(bases):
         for suffix in (INDEX, TIMES, LOG):
-            if (path := path_of(away, base, suffix)).exists():
-                os.replace(path, folder / path.name)
-    sync_folder(folder)
-    away.rmdir()
+            if (path := path_of(source, base, suffix)).exists():
+                os.replace(path, directory / path.name)
+    sync_folder(directory)
+    source.rmdir()
 
 
 def _encoded(value: Any) -> bytes | None:

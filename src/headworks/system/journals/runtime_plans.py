@@ -51,12 +51,12 @@ class RuntimePlans:
         }
         self._writer = JournalWriter(self._write, late_s=LATE_S, waiting_max=WAITING_MAX, log=log)
         self._newest: dict[tuple[Place, str], Any] = {}  # latest values of the keys queued in the writer
-        self._changing = threading.Lock()  # guards `_newest`
+        self._newest_lock = threading.Lock()  # guards `_newest`
 
     def put(self, process: str, name: str, key: str, value: Any) -> None:
         """Set a plan, or delete it with None. A callable is evaluated at write time."""
         plan = ((process, name), key)
-        with self._changing:
+        with self._newest_lock:
             if plan in self._newest or self._writer.put(plan):
                 self._newest[plan] = value
 
@@ -110,20 +110,20 @@ class RuntimePlans:
     def _write(self, plans: list[tuple[Place, str]]) -> None:
         """Write the plans, repeating for those that change during the write."""
         while plans:
-            with self._changing:
+            with self._newest_lock:
                 values = {plan: self._newest[plan] for plan in plans}
             try:
                 self._write_tables(values)
             except Refused:  # the writer drops them
-                with self._changing:
+                with self._newest_lock:
                     for plan in plans:
                         del self._newest[plan]
                 raise
-            with self._changing:
+            with self._newest_lock:
                 plans = [plan for plan, value in values.items() if self._newest[plan] is not value]
                 for plan in values.keys() - set(plans):
                     del self._newest[plan]
-        self._note_views()
+        self._record_view_offsets()
 
     def _write_tables(self, values: Mapping[tuple[Place, str], Any]) -> None:
         waiting: dict[Place, dict[str, Any]] = {}
@@ -135,7 +135,7 @@ class RuntimePlans:
             for batch in cut(changed):
                 table.put(dict(batch), time.time())
 
-    def _note_views(self) -> None:
+    def _record_view_offsets(self) -> None:
         """Record which journal each view reflects, and up to which offset."""
         views = [
             {"view": f"runtime.{process}.{name}", "topic": f"runtime.{process}.{name}", "offset": table.next_offset}
@@ -150,7 +150,7 @@ class RuntimePlans:
     def close(self) -> None:
         """Write the remaining plans and close the journals."""
         self._writer.close()
-        self._note_views()
+        self._record_view_offsets()
         for table in self._tables.values():
             table.close(durable=False)
 

@@ -35,8 +35,8 @@ RETAIN_EVERY_S = 3600.0  # also when nothing changes
 class StoreJournal:
     """Writes the journal. The first change creates its directory."""
 
-    def __init__(self, store: Store, folder: Path) -> None:
-        self._store, self._folder = store, folder
+    def __init__(self, store: Store, directory: Path) -> None:
+        self._store, self._directory = store, directory
         self._journal: Journal | None = None
         self._writer = JournalWriter(self._write, log=log)
         self._retained_at = time.monotonic()
@@ -47,7 +47,7 @@ class StoreJournal:
 
     async def _follow(self) -> None:
         token = (await self._store.status()).token
-        last = await asyncio.to_thread(_last_revision, self._folder)
+        last = await asyncio.to_thread(_last_revision, self._directory)
         since = Token(token.store_id, token.epoch, last if last <= token.rev else 0)  # 0: this is another store
         while True:
             try:
@@ -81,7 +81,7 @@ class StoreJournal:
 
     def _write(self, batches: list[list[Record]]) -> None:
         if self._journal is None:
-            self._journal = Journal.open(self._folder, KEEP)
+            self._journal = Journal.open(self._directory, KEEP)
         for records in filter(None, batches):
             self._journal.append(records, durable=False)
         self._journal.retain()

@@ -28,7 +28,7 @@ from headworks.system.loop.state_store import StateStore
 INBOX_MAX = 100_000
 WAITERS_MAX = 1000
 RECORD_S = 10.0
-AGAIN = "requests with an ID can be retried safely"
+RETRY_HINT = "requests with an ID can be retried safely"
 
 
 class PerformsEffects(Protocol):
@@ -66,8 +66,8 @@ class Controller:
         self._boot_seen = False
         self._turns_taken = self._turn_published = 0  # turns that took events from the inbox
         self._waiters: dict[asyncio.Future[None], Callable[[State], bool]] = {}
-        self._askers: set[asyncio.Future[None]] = set()  # the waiters whose own event is not committed yet
-        state_store.on_trouble = self._on_trouble
+        self._uncommitted_waiters: set[asyncio.Future[None]] = set()  # the waiters whose own event is not committed yet
+        state_store.on_trouble = self._on_store_error
 
     # --- for the host and users
 
@@ -95,7 +95,7 @@ class Controller:
         if len(self._inbox) >= INBOX_MAX:
             raise Unavailable("cannot accept the request: the queue is full")
         if self._state_store.trouble:
-            raise _not_written(self._state_store.trouble)
+            raise _commit_error(self._state_store.trouble)
         self.report(event)
         return await self.until(done, timeout_s, asking=True)
 
@@ -118,30 +118,32 @@ class Controller:
             future = asyncio.get_running_loop().create_future()
             self._waiters[future] = done
             if asking:
-                self._askers.add(future)
+                self._uncommitted_waiters.add(future)
             try:
                 async with asyncio.timeout(timeout_s):
                     await future
             finally:
                 self._waiters.pop(future, None)
-                self._askers.discard(future)
+                self._uncommitted_waiters.discard(future)
         return self.state
 
     def release_waiters(self) -> None:
         """Fail all waiters because this process is exiting. Callers can retry with the next one."""
-        self._refuse(Unavailable("cannot persist the change: the system process is being replaced", hint=AGAIN))
+        self._fail_waiters(
+            Unavailable("cannot persist the change: the system process is being replaced", hint=RETRY_HINT)
+        )
         for future in self._waiters:
             if not future.done():
                 future.set_exception(TimeoutError())
 
-    def _on_trouble(self, trouble: str) -> None:
+    def _on_store_error(self, problem: str) -> None:
         self.stuck.set()
         self.conditions.notify()
-        self._refuse(_not_written(trouble))
+        self._fail_waiters(_commit_error(problem))
 
-    def _refuse(self, error: Unavailable) -> None:
+    def _fail_waiters(self, error: Unavailable) -> None:
         """Raise `error` in the callers whose request is not committed yet."""
-        for future in self._askers:
+        for future in self._uncommitted_waiters:
             if not future.done():
                 future.set_exception(error)
 
@@ -194,6 +196,6 @@ class Controller:
         self.effects.perform(turn.state, turn.effects)
 
 
-def _not_written(trouble: str) -> Unavailable:
-    hint = f"free up disk space; {AGAIN}"
-    return Unavailable(f"cannot persist the change: {trouble}", hint=hint, code="not_committed")
+def _commit_error(problem: str) -> Unavailable:
+    hint = f"free up disk space; {RETRY_HINT}"
+    return Unavailable(f"cannot persist the change: {problem}", hint=hint, code="not_committed")

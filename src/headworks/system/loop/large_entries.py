@@ -31,7 +31,7 @@ from headworks.model.keys import CHUNKS, entry_of_chunk
 from headworks.store import Delete, Op, Put
 
 CHUNK_BYTES = 64 * 1024
-_BEGINNING = b'{"chunks":'  # no other value of the platform's own begins like this
+_HEADER_PREFIX = b'{"chunks":'  # no other value of the platform's own begins like this
 QUEUE_BYTES_MIN = 16 * 1024
 STARTS_PER_CHUNK = 8  # on average
 QUEUE_CHUNKS_MAX = 4000  # with as many empty ones, their numbers still have four digits
@@ -52,7 +52,7 @@ def prefix_of(key: str) -> str:
 
 def is_chunked(value: bytes) -> bool:
     """Whether this value refers to chunks."""
-    return value.startswith(_BEGINNING)
+    return value.startswith(_HEADER_PREFIX)
 
 
 def joined(key: str, value: bytes, chunks: Mapping[str, bytes]) -> bytes:
@@ -60,10 +60,10 @@ def joined(key: str, value: bytes, chunks: Mapping[str, bytes]) -> bytes:
     if not is_chunked(value):
         return value
     contents = msgspec.json.decode(value, type=Contents)
-    whole = b"".join(chunks.get(_chunk_key(key, index), b"") for index in range(contents.chunks))
-    if len(whole) != contents.size_bytes:
-        raise Corrupt(f"cannot read the entry {key}: found {len(whole)} of {contents.size_bytes} bytes")
-    return whole
+    joined = b"".join(chunks.get(_chunk_key(key, index), b"") for index in range(contents.chunks))
+    if len(joined) != contents.size_bytes:
+        raise Corrupt(f"cannot read the entry {key}: found {len(joined)} of {contents.size_bytes} bytes")
+    return joined
 
 
 class Chunks:
@@ -92,10 +92,10 @@ class Chunks:
         """The operations that set or delete an entry; they belong in one transaction."""
         old = self._digests.pop(key, [])
         chunks = (
-            _cut_queue(value, old) if value is not None and len(value) > QUEUE_BYTES_MIN and _QUEUE in value else []
+            _split_queue(value, old) if value is not None and len(value) > QUEUE_BYTES_MIN and _QUEUE in value else []
         )
         if not chunks and value is not None and len(value) > self._value_bytes_max:
-            chunks = _cut(value)
+            chunks = _split(value)
         new = [_digest(chunk) for chunk in chunks]
         ops: list[Op] = [
             Put(_chunk_key(key, index), chunk)
@@ -111,11 +111,11 @@ class Chunks:
         return [*ops, Put(key, value)]
 
 
-def _cut(value: bytes) -> list[bytes]:
+def _split(value: bytes) -> list[bytes]:
     return [value[offset : offset + CHUNK_BYTES] for offset in range(0, len(value), CHUNK_BYTES)]
 
 
-def _cut_queue(value: bytes, old: list[bytes]) -> list[bytes]:
+def _split_queue(value: bytes, old: list[bytes]) -> list[bytes]:
     """Content-defined chunks, aligned with the digests of the stored ones. Empty if there would be too many."""
     head, *starts = value.split(_START)
     groups = [[head]]
@@ -123,7 +123,7 @@ def _cut_queue(value: bytes, old: list[bytes]) -> list[bytes]:
         if zlib.crc32(start) % STARTS_PER_CHUNK == 0:
             groups.append([b""])
         groups[-1].append(start)
-    chunks = [chunk for group in groups for chunk in _cut(_START.join(group))]
+    chunks = [chunk for group in groups for chunk in _split(_START.join(group))]
     if len(chunks) > QUEUE_CHUNKS_MAX:
         return []
     old_indexes = {digest: index for index, digest in enumerate(old)}

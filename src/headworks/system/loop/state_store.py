@@ -63,7 +63,7 @@ class StateStore:
         self._outbox: deque[Batch] = deque()  # batches for `publish` to pass to the journals
         self._format = max(store.limits.format, FORMAT)
         self.trouble = ""  # why commits are currently failing
-        self.on_trouble: Callable[[str], None] = lambda trouble: None
+        self.on_trouble: Callable[[str], None] = lambda problem: None
         self.commits = 0
         self.commit_s = 0.0  # total time spent in commits
 
@@ -141,7 +141,7 @@ class StateStore:
         yield ops
 
     async def _commit(self, write: Callable[[], Awaitable[object]]) -> None:
-        began_at, not_sent = time.monotonic(), 0
+        started_at, not_sent = time.monotonic(), 0
         while True:
             try:
                 await write()
@@ -159,7 +159,7 @@ class StateStore:
             log("the store is writable again")
             self.trouble = ""
         self.commits += 1
-        self.commit_s += time.monotonic() - began_at
+        self.commit_s += time.monotonic() - started_at
 
 
 def _batch(number: int, parts: dict[str, Part]) -> Batch:

@@ -14,7 +14,7 @@ from typing import Any
 from headworks.errors import Error
 from headworks.host.process_log import log, log_error
 
-AGAIN_S = 1.0
+RETRY_S = 1.0
 
 
 def start_task(work: Coroutine[Any, Any, None], among: set[asyncio.Task[None]] | None = None) -> asyncio.Task[None]:
@@ -41,7 +41,7 @@ async def repeat(turn: Callable[[], Awaitable[float | None]], wake: asyncio.Even
             wait_s = await turn()
         except (Error, OSError) as error:
             log(f"{error}; retrying")
-            wait_s = AGAIN_S
+            wait_s = RETRY_S
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 await wake.wait()

@@ -31,8 +31,8 @@ from headworks.store import Store
 from headworks.system.nodes.members import Member, joining_key, update
 from headworks.system.nodes.peers import Membership, Peers, Question
 
-LOOK_S = 2.0
-TELL_S = 3.0  # the timeout of a notification
+POLL_INTERVAL_S = 2.0
+NOTIFY_TIMEOUT_S = 3.0  # the timeout of a notification
 PAUSE_S_MIN, PAUSE_S_MAX = 2.0, 300.0  # backoff between notifications to a node that is down
 FIRST_PATH = "/v1/nodes/first"
 
@@ -50,7 +50,7 @@ class Addresses:
 
     def __init__(self, nodes: _Nodes) -> None:
         self._nodes = nodes
-        self._has_arrived = False  # whether this process has registered in the store
+        self._is_registered = False  # whether this process has registered in the store
         self._address = ""  # at the previous check
         self._announcements: dict[str, tuple[float, int]] = {}  # by node: time of the next attempt, and attempt count
 
@@ -59,8 +59,8 @@ class Addresses:
         while True:
             if (identity := self._nodes.identity) is not None:
                 try:
-                    if identity.follows and not own_address.is_here(host_and_port(identity.address)[0]):
-                        host = await asyncio.to_thread(host_seen_by, self._others(identity))
+                    if identity.follows and not own_address.is_local_address(host_and_port(identity.address)[0]):
+                        host = await asyncio.to_thread(host_seen_by, self._peer_addresses(identity))
                         log(f"the address of this machine changed to {host}")
                         self._take(host)
                     await self.announce()
@@ -68,7 +68,7 @@ class Addresses:
                     pass  # the cluster store or the network is unavailable
                 if identity.first:
                     await asyncio.gather(*(self._send_address(name) for name in self._due_for_notification(identity)))
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
     def _take(self, host: str) -> None:
         """Save a new host for this node, keeping the port."""
@@ -80,7 +80,7 @@ class Addresses:
         """Replace the guessed address with the one at which the first joining machine reached this node."""
         identity, members, host = self._nodes.identity, self._nodes.members, host_and_port(address)[0]
         is_first = identity is not None and identity.follows and members is not None and len(members.seen) <= 1
-        if is_first and own_address.is_here(host) and not is_loopback(host):
+        if is_first and own_address.is_local_address(host) and not is_loopback(host):
             self._take(host)
             await self.announce()
 
@@ -91,7 +91,7 @@ class Addresses:
             return
         known = members.seen.get(identity.name)
         is_current = known is not None and known.member.address == identity.address and known.member.knows_edges
-        if self._has_arrived and (is_current or identity.edge):
+        if self._is_registered and (is_current or identity.edge):
             return
         new = Member(identity.address, identity.serial, time.time()) if identity.first else None
         with suppress(NotFound):  # this node was removed
@@ -103,7 +103,7 @@ class Addresses:
                     new,
                 )
             await shared.delete(joining_key(identity.name))
-            self._has_arrived = True
+            self._is_registered = True
 
     async def find_first(self, identity: Identity, address: str) -> Identity:
         """Save a new address for the first node. Raises an error if that node does not respond there."""
@@ -115,7 +115,7 @@ class Addresses:
         await asyncio.to_thread(lambda: call(identity, first, "GET", "/v1/nodes"))
         return self._nodes.save(first_address=first.address)
 
-    def _others(self, identity: Identity) -> list[str]:
+    def _peer_addresses(self, identity: Identity) -> list[str]:
         """The addresses of the nodes that connect to this one."""
         if identity.first_address and not identity.first:
             return [identity.first_address]
@@ -133,8 +133,8 @@ class Addresses:
             self._nodes.peers.close()  # connections from the old address are dead
         due = []
         for name in down:
-            again_at, tries = self._announcements.get(name, (0.0, 0))
-            if name != identity.name and now >= again_at and not self._nodes.peers.is_edge(name):
+            retry_at, tries = self._announcements.get(name, (0.0, 0))
+            if name != identity.name and now >= retry_at and not self._nodes.peers.is_edge(name):
                 self._announcements[name] = now + backoff_s(tries + 1, PAUSE_S_MIN, PAUSE_S_MAX), tries + 1
                 due.append(name)
         return due
@@ -144,7 +144,7 @@ class Addresses:
         if identity is not None:
             body = json.dumps({"first": identity.address}).encode()
             try:
-                await self._nodes.peers.ask(name, Question("PUT", FIRST_PATH, body), TELL_S)
+                await self._nodes.peers.ask(name, Question("PUT", FIRST_PATH, body), NOTIFY_TIMEOUT_S)
             except Error:
                 pass  # the node is down
 
@@ -156,7 +156,7 @@ def host_seen_by(others: list[str]) -> str:
     hosts = []
     for other in others:
         with suppress(OSError):  # no route
-            hosts.append(own_address.on_the_way_to(other))
+            hosts.append(own_address.source_address_for(other))
     if not hosts:
         raise OSError("no other node is reachable")
     return min(hosts, key=is_loopback)  # some nodes may run on this machine

@@ -30,7 +30,7 @@ from headworks.model.keys import name_in
 from headworks.nodes import own_address
 from headworks.nodes.certificates import made
 from headworks.nodes.identity import EDGE, Identity, checked_name, host_and_port, require_server
-from headworks.nodes.invitation import VALID_S, Invitation, digest_of_authority, new_token
+from headworks.nodes.invitation import VALID_S, Invitation, ca_fingerprint, new_token
 from headworks.store import CreateRev, Delete, Entry, NotExists, Put, Store
 from headworks.system.nodes.members import ALIVE, JOINING, NODES, Alive, Member, joining_key, node_key
 from headworks.system.nodes.mirror import decode
@@ -116,7 +116,7 @@ async def invite(identity: Identity, shared: Store, by: str, *, edge: bool = Fal
     lease = await shared.lease(VALID_S, keep=False)
     lease.release()  # nothing renews it
     await shared.put(_key(token.hex()) + EDGE_SUFFIX * edge, msgspec.json.encode(Invited(by)), lease=lease.id)
-    authority = digest_of_authority((Path(identity.home) / Layout.NODE_AUTHORITY).read_text())
+    authority = ca_fingerprint((Path(identity.home) / Layout.NODE_AUTHORITY).read_text())
     address = identity.address
     if identity.follows and len((await shared.list(NODES)).entries) <= 1:  # no other node has confirmed the address
         port = host_and_port(address)[1]
@@ -149,7 +149,7 @@ async def add_node(identity: Identity, shared: Store, new: NewNode) -> Admitted:
         raise Denied(f"cannot join {identity.platform}: {reason}", hint=hint, code="bad_invitation")
     checked_name(new.name)
     if (await shared.get(node_key(new.name))).entry is not None:
-        raise _taken(new.name, identity)
+        raise _name_taken_error(new.name, identity)
     key, edge = entry.key, entry.key.endswith(EDGE_SUFFIX)
     await _check_role(shared, new, f"join {identity.platform}", edge=edge)
     if new.check:
@@ -226,7 +226,7 @@ async def _undo_interrupted(shared: Store, invitation: str, machine: str) -> Non
             await shared.txn((CreateRev(entry.key, entry.create_rev),), (Delete(entry.key), Delete(member), restore))
 
 
-def _taken(name: str, identity: Identity) -> Conflict:
+def _name_taken_error(name: str, identity: Identity) -> Conflict:
     hint = "choose another name with --node NAME"
     if name != identity.first_node:
         hint += f", or remove the existing node with `hw node rm {name}` on {identity.name}"

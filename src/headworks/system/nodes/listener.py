@@ -28,7 +28,7 @@ from headworks.home import Layout
 from headworks.host.boot_client_blocking import ask, return_listener, take_listener
 from headworks.nodes.calls import EDGE_TIMEOUT_S, with_own_keys
 from headworks.nodes.identity import PORT, Identity, certified_node, host_and_port
-from headworks.nodes.topic_calls import GREETING_BYTES_MAX, asks_for_topics
+from headworks.nodes.topic_calls import GREETING_BYTES_MAX, offers_topic_protocol
 from headworks.streams import handover
 from headworks.system.boot.messages import NODE_SOCKET
 
@@ -39,7 +39,7 @@ SILENT_MAX = HANDSHAKES_MAX = GUESTS_MAX = 100
 HANDSHAKE_S = 5.0
 GUEST_S = 30.0  # a joining machine sends one request per connection
 SHUTDOWN_S = 2.0
-PAUSE_S = 1.0  # after an error, such as too many open files
+ACCEPT_RETRY_S = 1.0  # after an error, such as too many open files
 PORTS = 100  # ports to try when none is configured
 BOOT_S = 5.0
 KEEP_ALIVE = {socket.TCP_KEEPIDLE: 15, socket.TCP_KEEPINTVL: 5, socket.TCP_KEEPCNT: 3}  # detects dead links
@@ -59,7 +59,7 @@ def open_socket(home: str, listen: str) -> tuple[socket.socket, str]:
     host, port = host_and_port(listen)
     for number in [port] if port else range(PORT, PORT + PORTS):
         try:
-            return _bound(host, number), joined(host, number)
+            return _bind(host, number), joined(host, number)
         except OSError as error:
             reason = str(error.strerror or error).partition(" (")[0].lower()  # Python appends the address
     target = f"port {port or PORT}" if not host else joined(host, port or PORT)
@@ -67,7 +67,7 @@ def open_socket(home: str, listen: str) -> tuple[socket.socket, str]:
     raise Unavailable(f"cannot listen on {target}: {reason}", hint=hint)
 
 
-def _bound(host: str, port: int) -> socket.socket:
+def _bind(host: str, port: int) -> socket.socket:
     if not host and socket.has_dualstack_ipv6():
         return socket.create_server(("", port), family=socket.AF_INET6, backlog=BACKLOG, dualstack_ipv6=True)
     return socket.create_server(
@@ -106,7 +106,7 @@ class NodeListener:
         self._server, self._is_member = server, is_member
         self._context, self._link = _context(identity), Path(identity.home, Layout.LINK_SOCKET)
         self._silent: dict[socket.socket, asyncio.TimerHandle] = {}  # all three are ordered oldest first
-        self._greeted: dict[asyncio.Task[None], None] = {}
+        self._handshakes: dict[asyncio.Task[None], None] = {}
         self._guests: dict[asyncio.Transport, asyncio.TimerHandle] = {}
         sock.setblocking(False)
         self._accepting = asyncio.get_running_loop().create_task(self._accept())
@@ -117,12 +117,12 @@ class NodeListener:
             try:
                 client, _ = await loop.sock_accept(self.sock)
             except OSError:
-                await asyncio.sleep(PAUSE_S)
+                await asyncio.sleep(ACCEPT_RETRY_S)
                 continue
             if len(self._silent) >= SILENT_MAX:
-                self._hang_up(next(iter(self._silent)))
+                self._disconnect(next(iter(self._silent)))
             silence_s = EDGE_TIMEOUT_S if self.has_edges() else HANDSHAKE_S
-            self._silent[client] = loop.call_later(silence_s, self._hang_up, client)
+            self._silent[client] = loop.call_later(silence_s, self._disconnect, client)
             loop.add_reader(client, self._begin, client)
             await asyncio.sleep(0)  # `sock_accept` does not yield while connections are queued
 
@@ -130,7 +130,7 @@ class NodeListener:
         self._silent.pop(client).cancel()
         asyncio.get_running_loop().remove_reader(client)
 
-    def _hang_up(self, client: socket.socket) -> None:
+    def _disconnect(self, client: socket.socket) -> None:
         self._unwatch(client)
         client.close()
 
@@ -138,23 +138,23 @@ class NodeListener:
         """Dispatch a connection once it has sent data or closed."""
         try:
             greeting = client.recv(GREETING_BYTES_MAX, socket.MSG_PEEK)
-            if is_for_link := asks_for_topics(greeting):
+            if is_for_link := offers_topic_protocol(greeting):
                 handover.send(self._link, client)
         except OSError:
             greeting, is_for_link = b"", False
         if not greeting or is_for_link:
-            self._hang_up(client)
+            self._disconnect(client)
             return
         self._unwatch(client)
-        if len(self._greeted) >= HANDSHAKES_MAX:
-            oldest = next(iter(self._greeted))
-            del self._greeted[oldest]
+        if len(self._handshakes) >= HANDSHAKES_MAX:
+            oldest = next(iter(self._handshakes))
+            del self._handshakes[oldest]
             oldest.cancel()
-        task = asyncio.get_running_loop().create_task(self._greet(client))
-        self._greeted[task] = None
-        task.add_done_callback(lambda done: self._greeted.pop(done, None))
+        task = asyncio.get_running_loop().create_task(self._authenticate(client))
+        self._handshakes[task] = None
+        task.add_done_callback(lambda done: self._handshakes.pop(done, None))
 
-    async def _greet(self, client: socket.socket) -> None:
+    async def _authenticate(self, client: socket.socket) -> None:
         """Authenticate the client and pass the connection to the server."""
         with suppress(OSError):  # the client disconnected or failed the handshake
             transport = await self._handshake(client)
@@ -219,8 +219,8 @@ class NodeListener:
         """Stop accepting and wait briefly for requests in progress. Boot may still hold the socket."""
         self._accepting.cancel()
         for client in list(self._silent):
-            self._hang_up(client)
-        for task in list(self._greeted):
+            self._disconnect(client)
+        for task in list(self._handshakes):
             task.cancel()
         self.sock.close()
         await self._server.close()

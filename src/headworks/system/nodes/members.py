@@ -31,8 +31,8 @@ NODES, ALIVE, JOINING = "/node", "/alive", "/joining"
 ALIVE_S = 6.0
 EDGE_ALIVE_S = 300.0  # TCP backoff on a congested link can stall a connection and its successor for minutes
 CHALLENGE_S = 10.0  # for a running edge node to restore its deleted heartbeat
-AGAIN_S = 1.0
-SOON_S = 0.1
+RETRY_S = 1.0
+FAST_RETRY_S = 0.1
 LEAVE_S = 1.0
 Value = TypeVar("Value")
 
@@ -96,12 +96,17 @@ def last_seen(home: Path) -> dict[str, Seen]:
 
 
 class Members:
-    """This node's view of the members, and its own heartbeat, which `about` supplies."""
+    """This node's view of the members, and its own heartbeat, which `make_heartbeat` supplies."""
 
     def __init__(
-        self, home: Path, name: str, store: Store, about: Callable[[], Alive], alive_s: float = ALIVE_S
+        self, home: Path, name: str, store: Store, make_heartbeat: Callable[[], Alive], alive_s: float = ALIVE_S
     ) -> None:
-        self._file, self._name, self._store, self._about = home / Layout.NODE_MEMBERS, name, store, about
+        self._file, self._name, self._store, self._make_heartbeat = (
+            home / Layout.NODE_MEMBERS,
+            name,
+            store,
+            make_heartbeat,
+        )
         self._alive_s, self._lease = alive_s, -1
         self._copied_at = 0.0  # when another home was first seen running as this node
         self._entries: dict[str, dict[str, bytes]] = {}  # the store's current entries, by prefix
@@ -167,7 +172,7 @@ class Members:
                         self._update()
             except Error:
                 pass  # `stay_alive` reports the outage
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
 
     def _update(self) -> None:
         """Rebuild `seen` from the store's entries. `since_at` changes when a node goes up or down."""
@@ -207,13 +212,13 @@ class Members:
         while True:
             try:
                 await self._hold_lease()
-                self._lost("cannot reach the cluster store: no response")
+                self._on_disconnected("cannot reach the cluster store: no response")
             except LeaseNotFound:  # the store was moved
-                await asyncio.sleep(SOON_S)
+                await asyncio.sleep(FAST_RETRY_S)
                 continue
             except Error as error:
-                self._lost(error.message)
-            await asyncio.sleep(AGAIN_S)
+                self._on_disconnected(error.message)
+            await asyncio.sleep(RETRY_S)
 
     async def _hold_lease(self) -> None:
         lease = await self._store.lease(self._alive_s)
@@ -242,47 +247,48 @@ class Members:
         """Write the heartbeat. Raises Conflict while a copy of this home is running, which would duplicate its work."""
         if self._alive_s > CHALLENGE_S and not self._connected_at and not self._copied_at:
             await self._challenge()
-        if copy := await self._copy():
+        if copy := await self._duplicate_heartbeat():
             text = f"cannot run as {self._name}: a copy of this home is running as {self._name} on {copy.host}"
             raise Conflict(text, hint="stop one of them", code="copy_runs")
-        key, about = f"{ALIVE}/{self._name}", self._about()
+        key, heartbeat = f"{ALIVE}/{self._name}", self._make_heartbeat()
         entry = (await self._store.get(key)).entry
         # A delayed write must not move the entry from a newer lease to the old one, with which it would expire.
         same = (CreateRev(key, 0),) if entry is None else (CreateRev(key, entry.create_rev), LeaseIs(key, entry.lease))
-        if not (await self._store.txn(same, (Put(key, msgspec.json.encode(about), lease),))).ok:
+        if not (await self._store.txn(same, (Put(key, msgspec.json.encode(heartbeat), lease),))).ok:
             await self._write_heartbeat(lease)  # the old entry has just expired
 
     async def _challenge(self) -> None:
         """Delete a heartbeat from before a reboot instead of waiting for a long lease. A running copy restores it."""
         key = f"{ALIVE}/{self._name}"
         entry = (await self._store.get(key)).entry
-        if entry is not None and _decoded(entry.value, Alive).place != self._about().place:
+        if entry is not None and _decoded(entry.value, Alive).place != self._make_heartbeat().place:
             self._copied_at = time.monotonic()
             await self._store.txn((CreateRev(key, entry.create_rev),), (Delete(key),))
             await asyncio.sleep(CHALLENGE_S)
 
-    async def _copy(self) -> Alive | None:
+    async def _duplicate_heartbeat(self) -> Alive | None:
         """The heartbeat of another home that runs as this node. This home's own heartbeat from before a power failure
         looks the same, but expires soon.
         """
-        own = self._about().place
+        own_location = self._make_heartbeat().place
         while True:
             value = (await self._store.get(f"{ALIVE}/{self._name}")).value
             other = _decoded(value, Alive) if value is not None else None
-            if other is None or other.place == own:
+            if other is None or other.place == own_location:
                 self._copied_at = 0.0
                 return None
             self._copied_at = self._copied_at or time.monotonic()
-            is_here = other.place.partition(":")[0] == own.partition(":")[0]  # same boot id, so no power failure
-            if is_here or time.monotonic() > self._copied_at + self._alive_s + AGAIN_S:
+            # same boot id, so no power failure
+            is_here = other.place.partition(":")[0] == own_location.partition(":")[0]
+            if is_here or time.monotonic() > self._copied_at + self._alive_s + RETRY_S:
                 return other
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
 
     async def has_copy(self) -> bool:
         """Whether this home is a copy of the node, and the original runs."""
-        return await self._copy() is not None
+        return await self._duplicate_heartbeat() is not None
 
-    def _lost(self, reason: str) -> None:
+    def _on_disconnected(self, reason: str) -> None:
         if not self.trouble:
             log(f"{reason}; this node keeps running independently and will retry")
             self.on_connection()

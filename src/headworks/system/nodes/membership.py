@@ -75,7 +75,7 @@ if TYPE_CHECKING:
     from headworks.system.transport.server import Server
 
 JOINED_S = 30.0  # for a new node to reach the cluster store
-AGAIN_S = 5.0
+RETRY_S = 5.0
 ONE_NODE = "add a node with `hw node invite`"
 SEEN_S = 5.0  # for this node to observe its own change
 PROPAGATION_S = 1.0  # for a change to reach the affected nodes
@@ -157,7 +157,7 @@ class JoinedNode:
 class Nodes:
     """This home's cluster membership. On a standalone platform, `joined` and the shortcuts to its fields are None."""
 
-    def __init__(self, home: str, own: Store, controller: Controller, boot: BootConnection) -> None:
+    def __init__(self, home: str, local_store: Store, controller: Controller, boot: BootConnection) -> None:
         self.joined: JoinedNode | None = None
         self.stage_targets: Callable[[], dict[str, list[TargetState]]] = dict
         self.on_routes_changed: Callable[[], None] = lambda: None
@@ -166,13 +166,13 @@ class Nodes:
         self.member_turn: Callable[[Request], Awaitable[str]]  # set by `serving.py`
         self.removed_from = ""  # the cluster that has removed this node
         self.trouble = ""  # why other nodes cannot reach this one
-        self._home, self._own, self._controller, self._boot = home, own, controller, boot
+        self._home, self._local_store, self._controller, self._boot = home, local_store, controller, boot
         self._server: Callable[[], Server]
         self._listener: NodeListener | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._listening: asyncio.Task[None]
         self._permits = StartPermits(lambda: self.apps, controller)
-        self._turn = asyncio.Lock()  # serialises membership changes
+        self._change_lock = asyncio.Lock()  # serialises membership changes
         self._started_at = time.time()
 
     @property
@@ -222,9 +222,9 @@ class Nodes:
         if identity is not None:
             self._begin(identity)
         else:
-            self._report_alone()
+            self._report_standalone()
 
-    def _report_alone(self) -> None:
+    def _report_standalone(self) -> None:
         self._controller.report(ALONE)
         if (spec := self._controller.state.spec) is not None and remote_clients(spec.units):
             self._controller.report(RemoteClientsSeen(()))
@@ -241,9 +241,9 @@ class Nodes:
         from headworks.system.nodes.store.store_server import serving_units
 
         self.trouble = self.removed_from = ""
-        cluster_store = ClusterStore(self._home, self._own, self, identity.first_node)
+        cluster_store = ClusterStore(self._home, self._local_store, self, identity.first_node)
         alive_s = EDGE_ALIVE_S if identity.edge else ALIVE_S
-        members = Members(Path(self._home), identity.name, cluster_store.store, self._about, alive_s)
+        members = Members(Path(self._home), identity.name, cluster_store.store, self._heartbeat, alive_s)
         members.on_change, members.on_connection = self._members_changed, self._controller.conditions.notify
         this_node = ThisNode(
             self._home, identity.name, cluster_store.store, members, self._controller, self._boot, edge=identity.edge
@@ -285,15 +285,15 @@ class Nodes:
                 self._listener.knows_members = lambda: not members.cut_off_at
                 self._listener.has_edges = lambda: any(map(members.is_edge, members.seen))
             except (Unavailable, OSError) as error:  # another program has the port, or a certificate is missing
-                trouble = (
+                problem = (
                     f"cannot accept connections from other nodes: {error}"
                     if isinstance(error, OSError)
                     else error.message
                 )
-                if trouble != self.trouble:
-                    log(f"{trouble}; retrying")
-                self.trouble = trouble
-                await asyncio.sleep(AGAIN_S)
+                if problem != self.trouble:
+                    log(f"{problem}; retrying")
+                self.trouble = problem
+                await asyncio.sleep(RETRY_S)
         self.trouble = ""
         await asyncio.to_thread(keep_in_boot, self._home, identity.listen, self._listener.sock)
 
@@ -304,7 +304,7 @@ class Nodes:
 
             await asyncio.to_thread(keep_in_boot, self._home, self.identity.listen, self._listener.sock)
 
-    async def _end(self, *, is_over: bool) -> None:
+    async def _stop_components(self, *, is_over: bool) -> None:
         """Stop the components. With `is_over`, also tell the other nodes at once that this one is down."""
         if (node := self.joined) is None:
             return
@@ -330,9 +330,9 @@ class Nodes:
         if self.identity is not None:
             from headworks.system.nodes.listener import is_closing
 
-            await self._end(is_over=await asyncio.to_thread(is_closing, self._home))
+            await self._stop_components(is_over=await asyncio.to_thread(is_closing, self._home))
 
-    def _about(self) -> Alive:
+    def _heartbeat(self) -> Alive:
         spec = self._controller.state.spec
         units, location = len(spec.units) if spec is not None else 0, f"{boot_id()}:{self._home}"
         return Alive(headworks.__version__, units, self._started_at, socket.gethostname(), location)
@@ -345,7 +345,7 @@ class Nodes:
             start_task(self._retire())
 
     async def _retire(self) -> None:
-        async with self._turn:
+        async with self._change_lock:
             if self.joined is not None and self.removed_from:  # unless it has rejoined meanwhile
                 await self._disconnect(self.joined)
 
@@ -379,7 +379,7 @@ class Nodes:
         """Issue a join token. The first one creates the cluster, with this node as its first node."""
         from headworks.system.nodes import admission
 
-        async with self._turn:
+        async with self._change_lock:
             if (node := self.joined) is None:
                 node = await self._become_first(settings)
             else:
@@ -400,11 +400,11 @@ class Nodes:
 
             await move_store(self.shared_store, configured)
 
-    def store_trouble(self) -> str | None:
+    def store_error(self) -> str | None:
         """Why the cluster store is unavailable; empty if it is available, and None on a standalone platform."""
         return self.shared_store.trouble() if self.shared_store is not None else None
 
-    def store_arrived(self, keeper: Peer, new_place: str) -> None:
+    def on_store_switched(self, keeper: Peer, new_place: str) -> None:
         """Handle a switch to the store. `keeper` becomes the first node; `new_place` is set after a migration."""
         if new_place:
             text = f"the cluster store moved to {new_place}"
@@ -428,7 +428,7 @@ class Nodes:
         platform = (spec.name if spec is not None else "") or former.platform or Path(self._home).name
         settings = settings.with_defaults(former)
         name = checked_name(settings.node or usual_name())
-        await discard_moved_store(self._own, name)
+        await discard_moved_store(self._local_store, name)
         address, listen, sock = await self._open(settings, own_address.usual)
         assert sock is not None
         try:
@@ -445,16 +445,16 @@ class Nodes:
         await self.label(name, settings.labels)
         return node
 
-    async def join(self, word: str, settings: Settings) -> None:
-        """Join a cluster with the token `word`. Waits for this node's heartbeat to appear in the store."""
+    async def join(self, join_token: str, settings: Settings) -> None:
+        """Join a cluster with the token `join_token`. Waits for this node's heartbeat to appear in the store."""
         from headworks.nodes import joining, own_address
         from headworks.nodes.certificates import made
         from headworks.nodes.invitation import read
         from headworks.system.nodes.store.store_location import StoreLocation, save_store_location
         from headworks.system.nodes.store.store_move import store_of_invitation
 
-        invitation = await asyncio.to_thread(joining.located, read(word))
-        async with self._turn:
+        invitation = await asyncio.to_thread(joining.located, read(join_token))
+        async with self._change_lock:
             await asyncio.to_thread(joining.check_home, self._home, invitation)
             settings = settings.with_defaults(former_membership.load(self._home))
             name = checked_name(settings.node or usual_name())
@@ -467,7 +467,9 @@ class Nodes:
                 await self._disconnect(self.joined)
             if may_join.get("edge") and not settings.listen:  # only its tunnels connect
                 settings = msgspec.structs.replace(settings, listen="127.0.0.1")
-            address, listen, sock = await self._open(settings, lambda: own_address.on_the_way_to(invitation.address))
+            address, listen, sock = await self._open(
+                settings, lambda: own_address.source_address_for(invitation.address)
+            )
             assert sock is not None
             try:
                 csr = await asyncio.to_thread(lambda: made("request", name=name))
@@ -497,9 +499,9 @@ class Nodes:
 
         host, port = host_and_port(settings.address)
         host = host or await asyncio.to_thread(usual_host)
-        given, given_port = host_and_port(settings.listen)
+        given_host, given_port = host_and_port(settings.listen)
         given_port = given_port or port or host_and_port(before)[1]
-        listen = joined(given if settings.listen else host if is_loopback(host) else "", given_port)
+        listen = joined(given_host if settings.listen else host if is_loopback(host) else "", given_port)
         sock = None
         if listen != before:
             sock, listen = await asyncio.to_thread(open_socket, self._home, listen)
@@ -507,7 +509,7 @@ class Nodes:
 
     async def change(self, settings: Settings, first_address: str = "") -> None:
         """Change this node's address, or the address at which it reaches the first node."""
-        async with self._turn:
+        async with self._change_lock:
             node = self._require_joined()
             if first_address and not node.identity.first:
                 await node.addresses.find_first(node.identity, first_address)
@@ -536,15 +538,19 @@ class Nodes:
             if self._listener is not None:
                 await self._listener.close()
                 self._listener = None
-            await self._give_up(before)
+            await self._release_listener(before)
             self._listening = start_task(self._listen(identity, node.members, sock))
 
     async def remove(self, name: str, *, force: bool = False) -> None:
         """Remove a node from the cluster. The other nodes reject it from then on, but its units keep running. With
         `force`, this node leaves even if the cluster store is unavailable.
         """
-        async with self._turn:
-            if self.removed_from and (own := identities.load(self._home)) is not None and own.name == name:
+        async with self._change_lock:
+            if (
+                self.removed_from
+                and (own_identity := identities.load(self._home)) is not None
+                and own_identity.name == name
+            ):
                 identities.remove(self._home)
                 self.removed_from = ""
                 return
@@ -577,10 +583,10 @@ class Nodes:
             await node.deregister(force=force)
         former_membership.save(self._home, former)
         await node.published.stop()
-        await self._end(is_over=False)
+        await self._stop_components(is_over=False)
         identities.remove(self._home)
         self.removed_from = ""  # it may have observed its own removal meanwhile
-        await self._give_up(node.identity.listen)
+        await self._release_listener(node.identity.listen)
 
     async def _disconnect(self, node: JoinedNode) -> None:
         """Stop acting as a member after another node has removed this one."""
@@ -589,13 +595,13 @@ class Nodes:
         except OSError as error:
             log(f"cannot record the settings of this node: {error.strerror}")
         await node.published.stop()
-        await self._end(is_over=False)
-        await self._give_up(node.identity.listen)
+        await self._stop_components(is_over=False)
+        await self._release_listener(node.identity.listen)
 
-    async def _give_up(self, listen: str) -> None:
+    async def _release_listener(self, listen: str) -> None:
         from headworks.system.nodes.listener import give_up
 
-        self._report_alone()
+        self._report_standalone()
         self.on_changed()
         await asyncio.to_thread(give_up, self._home, listen)
 

@@ -19,7 +19,7 @@ from headworks.errors import Corrupt, Error
 from headworks.host.process_log import log
 from headworks.store import Entry, Store, Token
 
-AGAIN_S = 1.0
+RETRY_S = 1.0
 PLAIN_BYTES_MAX = 32 * 1024  # larger values are compressed
 VALUE_BYTES_MAX = 64 << 20  # uncompressed
 Value = TypeVar("Value")
@@ -43,16 +43,16 @@ def decode(data: bytes, kind: type[Value]) -> Value:
 
 
 class Mirror(Generic[Value]):
-    """The values under a prefix, by key relative to it. `wants` filters these names."""
+    """The values under a prefix, by key relative to it. `key_filter` filters these names."""
 
     def __init__(
-        self, store: Store, prefix: str, read: Callable[[str, bytes], Value], wants: Callable[[str], bool] = bool
+        self, store: Store, prefix: str, read: Callable[[str, bytes], Value], key_filter: Callable[[str], bool] = bool
     ) -> None:
         self.values: dict[str, Value] = {}
         self.revisions: dict[str, int] = {}
         self.place: Token | None = None  # the position of the watch; None before the first response
         self.on_change: list[Callable[[], None]] = []
-        self._store, self._prefix, self._read, self._wants = store, prefix, read, wants
+        self._store, self._prefix, self._read, self._key_filter = store, prefix, read, key_filter
 
     @property
     def history(self) -> tuple[str, int] | None:
@@ -67,7 +67,7 @@ class Mirror(Generic[Value]):
             except Error as error:
                 if self.place is None:
                     log(f"{error.message}; retrying")
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
 
     async def _follow(self) -> None:
         revision = -1
@@ -78,10 +78,12 @@ class Mirror(Generic[Value]):
                 revision, before, self.revisions = listing.rev, self.values, {}
                 self.values = {}
                 for entry in listing.entries:
-                    if self._wants(self._name(entry.key)):
+                    if self._key_filter(self._name(entry.key)):
                         self._put(entry, before)
             events = [
-                event for event in batch.events if event.entry.mod_rev > revision and self._wants(self._name(event.key))
+                event
+                for event in batch.events
+                if event.entry.mod_rev > revision and self._key_filter(self._name(event.key))
             ]
             for event in events:
                 if event.deleted:

@@ -25,7 +25,7 @@ import msgspec
 from headworks.errors import NODE_AWAY, Corrupt, Error, NotFound, Unavailable, from_dict
 from headworks.foundation.http_client import receive_head, request_head
 from headworks.nodes import host_addresses
-from headworks.nodes.calls import ASKED_BY, CONNECT_S, EDGE_TIMEOUT_S, context_of, unreachable
+from headworks.nodes.calls import CONNECT_S, EDGE_TIMEOUT_S, ON_BEHALF_HEADER, context_of, unreachable
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name
 from headworks.system.loop.tasks import start_task
 from headworks.system.nodes.members import not_found
@@ -39,15 +39,15 @@ if TYPE_CHECKING:
 
 ANSWER_S = 1.5  # for an interactive response to begin, and between its chunks
 BUSY_S = 4.0  # the same for a live node, which can stall this long and keep its lease
-AT_ONCE_MAX = 100  # concurrent nodes; this many handshakes take under a second
+CONCURRENCY_MAX = 100  # concurrent nodes; this many handshakes take under a second
 SILENT_S = 0.25  # the timeout for a node that has just timed out
 FORGIVEN_S = 30.0
 TICK_S = 0.125
 IDLE_S = 20.0  # the server closes idle connections after 30 s
 IDLE_MAX = 4  # connections to one node
-ADDRESS_S = 60.0  # how long resolved addresses are cached
+ADDRESS_TTL_S = 60.0  # how long resolved addresses are cached
 LOOKUPS_MAX = 8
-ANSWER_BYTES_MAX = 256 << 20
+RESPONSE_BYTES_MAX = 256 << 20
 PART_BYTES = 1 << 18
 
 _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -96,7 +96,7 @@ class Peers:
     def __init__(self, nodes: Membership) -> None:
         self._nodes = nodes
         self._idle: dict[Peer, list[_Connection]] = {}
-        self._silent: dict[str, float] = {}  # nodes that timed out, and when
+        self._timed_out: dict[str, float] = {}  # nodes that timed out, and when
         self._probes: set[asyncio.Task[None]] = set()
         self._context: tuple[Identity, ssl.SSLContext] | None = None
         self._addresses: dict[str, tuple[float, list[str]]] = {}  # of host names
@@ -105,9 +105,9 @@ class Peers:
     @property
     def names(self) -> list[str]:
         """The other servers."""
-        return [name for name in self._others() if not self.is_edge(name)]
+        return [name for name in self._other_nodes() if not self.is_edge(name)]
 
-    def _others(self) -> list[str]:
+    def _other_nodes(self) -> list[str]:
         if self._nodes.identity is None or self._nodes.members is None:
             return []
         return sorted(self._nodes.members.seen.keys() - {self._nodes.identity.name})
@@ -115,7 +115,7 @@ class Peers:
     @property
     def managed(self) -> list[str]:
         """The other nodes that cluster-wide commands cover: none on an edge node."""
-        return [] if self._nodes.identity is None or self._nodes.identity.edge else self._others()
+        return [] if self._nodes.identity is None or self._nodes.identity.edge else self._other_nodes()
 
     @cached_property
     def tunnels(self) -> TunnelServer:
@@ -136,48 +136,50 @@ class Peers:
             raise not_found(name)
         return self.tunnels.address_of(name) if self.is_edge(name) else members.seen[name].member.address
 
-    async def ask_all(self, questions: Mapping[str, Question]) -> dict[str, PeerResponse | Error]:
+    async def ask_all(self, requests: Mapping[str, Question]) -> dict[str, PeerResponse | Error]:
         """Send each node its request, and return its response or the error."""
-        slots = asyncio.Semaphore(AT_ONCE_MAX)
+        slots = asyncio.Semaphore(CONCURRENCY_MAX)
 
-        async def ask(name: str, question: Question) -> PeerResponse | Error:
+        async def ask(name: str, request: Question) -> PeerResponse | Error:
             async with slots:
-                return await self._ask(name, question)
+                return await self._request(name, request)
 
-        responses = await asyncio.gather(*(ask(name, question) for name, question in questions.items()))
-        return dict(zip(questions, responses, strict=True))
+        responses = await asyncio.gather(*(ask(name, request) for name, request in requests.items()))
+        return dict(zip(requests, responses, strict=True))
 
-    async def _ask(self, name: str, question: Question) -> PeerResponse | Error:
-        began = time.monotonic()
-        is_silent = began < self._silent.get(name, float("-inf")) + FORGIVEN_S
+    async def _request(self, name: str, request: Question) -> PeerResponse | Error:
+        started_at = time.monotonic()
+        is_silent = started_at < self._timed_out.get(name, float("-inf")) + FORGIVEN_S
         try:
-            response = await self._ask_while_up(name, question, SILENT_S if is_silent else self._patience_s())
+            response = await self._request_while_up(
+                name, request, SILENT_S if is_silent else self._response_timeout_s()
+            )
         except Error as error:
             if isinstance(error.__cause__, TimeoutError) and not is_silent:
-                self._silent[name] = began
+                self._timed_out[name] = started_at
                 start_task(self._probe(name), self._probes)
             return error
-        self._silent.pop(name, None)
+        self._timed_out.pop(name, None)
         return response
 
-    async def _ask_while_up(self, name: str, question: Question, timeout_s: float) -> PeerResponse:
+    async def _request_while_up(self, name: str, request: Question, timeout_s: float) -> PeerResponse:
         """Like `ask`, but gives up as soon as the node is known to be down."""
         self._check_up(name)
-        asking = asyncio.ensure_future(self.ask(name, question, timeout_s, ANSWER_S))
+        pending = asyncio.ensure_future(self.ask(name, request, timeout_s, ANSWER_S))
         try:
-            while not (await asyncio.wait([asking], timeout=SILENT_S))[0]:
+            while not (await asyncio.wait([pending], timeout=SILENT_S))[0]:
                 self._check_up(name)
-            return asking.result()
+            return pending.result()
         finally:
-            asking.cancel()
+            pending.cancel()
 
     async def _probe(self, name: str) -> None:
         """Restore a silent node's normal timeout once it responds. The short timeout might never suffice."""
         with suppress(Error):
             await self.ask(name, ALIVE, FORGIVEN_S)
-            self._silent.pop(name, None)
+            self._timed_out.pop(name, None)
 
-    def _patience_s(self) -> float:
+    def _response_timeout_s(self) -> float:
         """The response timeout. It is shorter during a store outage, when a silent node is probably down."""
         members = self._nodes.members
         return BUSY_S if members is not None and not members.cut_off_at else ANSWER_S
@@ -210,7 +212,7 @@ class Peers:
                 if not part:
                     raise EOFError
                 body += part
-            self._keep(peer, connection)
+            self._return_to_pool(peer, connection)
             connection = None
             return PeerResponse(status, bytes(body))
         except (OSError, EOFError, asyncio.LimitOverrunError) as error:
@@ -225,20 +227,20 @@ class Peers:
             if connection is not None:
                 connection.writer.transport.abort()
 
-    async def ask_patiently(self, name: str, question: Question, timeout_s: float) -> PeerResponse:
+    async def ask_long_running(self, name: str, request: Question, timeout_s: float) -> PeerResponse:
         """Send a long-running request. Raises Unavailable as soon as the node stops responding to probes."""
         self._check_up(name)
         if self.is_edge(name) or not self.managed:  # probes would compete with the response for a slow link
-            return await self.ask(name, question, max(timeout_s, EDGE_TIMEOUT_S), CONNECT_S)
-        asking = asyncio.ensure_future(self.ask(name, question, timeout_s))
+            return await self.ask(name, request, max(timeout_s, EDGE_TIMEOUT_S), CONNECT_S)
+        pending = asyncio.ensure_future(self.ask(name, request, timeout_s))
         try:
-            while not (await asyncio.wait([asking], timeout=ANSWER_S))[0]:
-                await self._ask_while_up(name, ALIVE, self._patience_s())
-            return asking.result()
+            while not (await asyncio.wait([pending], timeout=ANSWER_S))[0]:
+                await self._request_while_up(name, ALIVE, self._response_timeout_s())
+            return pending.result()
         finally:
-            asking.cancel()
+            pending.cancel()
 
-    async def _begin(self, peer: Peer, question: Question, connect_s: float) -> tuple[_Connection, int, int]:
+    async def _begin(self, peer: Peer, request: Question, connect_s: float) -> tuple[_Connection, int, int]:
         """Send a request, and return the connection and the response's status and size. If a pooled connection turns
         out to be closed, the request is resent. That is safe because mutating requests carry an id.
         """
@@ -249,9 +251,9 @@ class Peers:
                 connection.writer.transport.abort()
                 continue
             with suppress(OSError, EOFError):
-                return connection, *await _sent(connection, question)
+                return connection, *await _sent(connection, request)
         connection = await self._connect(peer, connect_s)
-        return connection, *await _sent(connection, question)
+        return connection, *await _sent(connection, request)
 
     async def _connect(self, peer: Peer, connect_s: float) -> _Connection:
         identity = self._nodes.identity
@@ -272,13 +274,13 @@ class Peers:
     async def _addresses_of(self, host: str, port: int) -> list[str]:
         """Resolve a host name, with caching."""
         since, addresses = self._addresses.get(host, (float("-inf"), []))
-        if time.monotonic() > since + ADDRESS_S:
+        if time.monotonic() > since + ADDRESS_TTL_S:
             loop = asyncio.get_running_loop()
             addresses = await loop.run_in_executor(self._lookups, host_addresses.looked_up, host, port)
             self._addresses[host] = time.monotonic(), addresses
         return host_addresses.in_order(host, port, addresses)
 
-    def _keep(self, peer: Peer, connection: _Connection) -> None:
+    def _return_to_pool(self, peer: Peer, connection: _Connection) -> None:
         """Return a connection to the pool."""
         idle = self._idle.setdefault(peer, [])
         if len(idle) < IDLE_MAX:
@@ -319,16 +321,16 @@ async def _awake_timeout(timeout_s: float) -> AsyncIterator[None]:
             timer.cancel()
 
 
-async def _sent(connection: _Connection, question: Question) -> tuple[int, int]:
+async def _sent(connection: _Connection, request: Question) -> tuple[int, int]:
     """Send a request, and return the response's status and size. Closes the connection on failure."""
-    method, target, body, by = question
-    fields = {"Host": "headworks", "Content-Length": len(body), ASKED_BY: quote(by)}
+    method, target, body, by = request
+    fields = {"Host": "headworks", "Content-Length": len(body), ON_BEHALF_HEADER: quote(by)}
     try:
         connection.writer.write(request_head(method, target, fields) + body)
         await connection.writer.drain()
         status, headers = await receive_head(connection.reader)
         size = int(headers.get(b"content-length", b"0"))
-        if size > ANSWER_BYTES_MAX:
+        if size > RESPONSE_BYTES_MAX:
             raise EOFError
         return status, size
     except BaseException:
@@ -345,7 +347,7 @@ async def _connect_first(host: str, port: int, addresses: list[str]) -> _Streams
             if waiting:
                 address = waiting.pop(0)
                 attempts[asyncio.create_task(asyncio.open_connection(address, port, limit=PART_BYTES))] = address
-            next_s = host_addresses.NEXT_S if waiting else None
+            next_s = host_addresses.ATTEMPT_DELAY_S if waiting else None
             for attempt in (await asyncio.wait(attempts, timeout=next_s, return_when=asyncio.FIRST_COMPLETED))[0]:
                 address = attempts.pop(attempt)
                 if (error := attempt.exception()) is None:

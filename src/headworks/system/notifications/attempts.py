@@ -8,9 +8,9 @@ from collections.abc import Callable
 from concurrent.futures import Future
 
 from headworks.errors import Error
-from headworks.notifications.delivery import ATTEMPT_S, Undelivered
+from headworks.notifications.delivery import ATTEMPT_TIMEOUT_S, Undelivered
 
-DEADLINE_S = 3 * ATTEMPT_S  # a socket timeout applies to each read, so a slow receiver can exceed it
+DEADLINE_S = 3 * ATTEMPT_TIMEOUT_S  # a socket timeout applies to each read, so a slow receiver can exceed it
 
 
 async def attempt(work: Callable[[], None]) -> Undelivered | None:

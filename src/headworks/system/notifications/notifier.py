@@ -77,8 +77,10 @@ class Notifier:
         """Queue the notices for the open alerts. `resolution` explains why an alert is no longer among them."""
         self._configure()
         for id, destination in self._destinations.items():
-            own = {subject: alert for subject, alert in alerts.items() if self._is_responsible(id, alert.problem)}
-            if notifications.enqueue(destination.outbox, own, resolution, time.time()):
+            own_alerts = {
+                subject: alert for subject, alert in alerts.items() if self._is_responsible(id, alert.problem)
+            }
+            if notifications.enqueue(destination.outbox, own_alerts, resolution, time.time()):
                 self._unsaved.set()
                 destination.wake.set()
 
@@ -146,7 +148,7 @@ class Notifier:
             return FIRST_RETRY_S
         destination.is_sending = notifications.has_shared(outbox)
         try:
-            peers = await self._ask_servers(id) if destination.is_sending else []
+            peers = await self._query_servers(id) if destination.is_sending else []
             listed = {condition.id for condition in self._context.controller.conditions.all()}
             queued, batch = len(outbox.queue), notifications.next_batch(outbox, peers, self._settings.remind_s, listed)
             if batch:
@@ -164,7 +166,7 @@ class Notifier:
             return False
         return members is None or members.connected_s() < FIRST_RETRY_S
 
-    async def _ask_servers(self, id: str) -> list[PeerOutbox]:
+    async def _query_servers(self, id: str) -> list[PeerOutbox]:
         """Servers that are unreachable or too old to respond cannot be sending."""
         if self._context.nodes.identity is None:
             return []
@@ -228,7 +230,7 @@ class Notifier:
             for id, destination in self._destinations.items()
             if destination.error is not None and destination.failures > FAILURES_TOLERATED
         }
-        is_mute = all(id in failing and item.outbox.queue for id, item in self._destinations.items())
+        all_failing = all(id in failing and item.outbox.queue for id, item in self._destinations.items())
         numbers = {destination_id(url): number for number, url in enumerate(self._settings.to, 1)}
         conditions = [
             Condition(
@@ -237,7 +239,7 @@ class Notifier:
                 error.hint or "check the URL and the receiver; Headworks retries automatically",
                 "hw alert test",
                 kind=Kind.NOTIFICATION,
-                halts=is_mute,
+                halts=all_failing,
             )
             for id, error in failing.items()
         ]

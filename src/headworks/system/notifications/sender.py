@@ -15,7 +15,7 @@ from headworks.errors import Refused
 from headworks.foundation.redact import Redactor
 from headworks.model.notifications import Notice
 from headworks.model.trigger_input import EVENTS_TOPIC
-from headworks.notifications.delivery import ATTEMPT_S, Undelivered
+from headworks.notifications.delivery import ATTEMPT_TIMEOUT_S, Undelivered
 from headworks.notifications.destinations import MailDestination, WebDestination, parse_destination
 from headworks.notifications.mail import Mail
 from headworks.notifications.message import Alert, alert_of
@@ -43,13 +43,15 @@ def send(home: Path, url: str, message: Alert, reached: set[str]) -> None:
     """
     destination = _resolve(home, url)
     if isinstance(destination, WebDestination):
-        Webhook(destination.url, destination.headers, destination.format, message, ca=destination.ca).send(ATTEMPT_S)
+        Webhook(destination.url, destination.headers, destination.format, message, ca=destination.ca).send(
+            ATTEMPT_TIMEOUT_S
+        )
         return
     mail = Mail(destination.server, destination.sender, destination.recipients, message)
     mail.leave_out(reached)
     try:
         if mail.pending:
-            mail.send(ATTEMPT_S)
+            mail.send(ATTEMPT_TIMEOUT_S)
     finally:
         reached |= mail.accepted_by
 
@@ -59,7 +61,7 @@ def ping(home: Path, url: str) -> None:
     destination = _resolve(home, url)
     if not isinstance(destination, WebDestination):
         raise Undelivered("the URL must begin with http:// or https://")
-    Webhook(destination.url, destination.headers, destination.format, None, ca=destination.ca).send(ATTEMPT_S)
+    Webhook(destination.url, destination.headers, destination.format, None, ca=destination.ca).send(ATTEMPT_TIMEOUT_S)
 
 
 def _resolve(home: Path, url: str) -> MailDestination | WebDestination:

@@ -33,10 +33,10 @@ from headworks.store import Delete, Op, Put, Store
 from headworks.system.loop.controller import Controller
 from headworks.system.processes.dropped_archives import archives_in
 
-FOLDERS = ("deploy", "version", "upgrade")
+DIRECTORIES = ("deploy", "version", "upgrade")
 RESULT_CHARS_MAX = 1000
 WRITES_MAX = 100  # in one transaction
-AGAIN_S = 5.0  # on a full disk
+RETRY_S = 5.0  # on a full disk
 
 
 class AppTree:
@@ -61,7 +61,7 @@ class AppTree:
                 await self._update()
             except (Unavailable, OSError):
                 self._written.clear()  # the outcome of a write may be unknown
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(RETRY_S)
                 self.changed.set()
 
     async def _update(self) -> None:
@@ -92,7 +92,9 @@ class AppTree:
         self._written[app] = dict(desired)
 
     async def _read(self, app: str) -> dict[str, bytes]:
-        entries = [entry for prefix in FOLDERS for entry in (await self._store.list(f"/app/{app}/{prefix}")).entries]
+        entries = [
+            entry for prefix in DIRECTORIES for entry in (await self._store.list(f"/app/{app}/{prefix}")).entries
+        ]
         return {entry.key: entry.value for entry in entries if entry.key != deployment_key(app)}
 
 

@@ -67,7 +67,7 @@ class Broker:
 
     def __init__(self, home: str, controller: Controller, boot_connection: BootConnection) -> None:
         self._home, self.controller = home, controller
-        self._folder = Path(home) / Layout.BROKER_FOLDER
+        self._directory = Path(home) / Layout.BROKER_FOLDER
         self._is_requested = False
         self.is_paused = False  # by `hw topic migrate`
         self._guests = b""
@@ -111,9 +111,9 @@ class Broker:
         """Why the node that stores the topics is unavailable; empty otherwise."""
         return self.others.away if self.others is not None and self.is_elsewhere else ""
 
-    def move(self, place: TopicLocation) -> None:
+    def move(self, location: TopicLocation) -> None:
         """Switch to a new topic location, which may hold different topics."""
-        self.topic_place = place
+        self.topic_place = location
         self.process.wake.set()
         self.reached()
 
@@ -212,7 +212,7 @@ class Broker:
         if self.is_remote or not (is_for_others or self.is_needed()):
             return None
         return ProcessSpec(
-            folder=self._folder,
+            folder=self._directory,
             module="headworks.streams",
             arguments=(self._home,),
             code=installed_code.BROKER,
@@ -248,7 +248,7 @@ class Broker:
 
     def _prepare(self) -> None:
         """Write the broker's address, readers, credentials and guest topics to the files that it polls."""
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.bootstrap()
         self.check_port()
         self.declare_readers()

@@ -28,7 +28,7 @@ class AccessWriter:
     def __init__(self, home: str) -> None:
         self._home, self._path = home, Path(home, Layout.BROKER_ACCESS)
         self._secret = b""
-        self._made: dict[tuple[str, str], dict[str, ScramKeys]] = {}  # keys by user and password
+        self._key_cache: dict[tuple[str, str], dict[str, ScramKeys]] = {}  # keys by user and password
         self._written: bytes | None = None
 
     def write(self, spec: BrokerSpec | None) -> None:
@@ -51,11 +51,11 @@ class AccessWriter:
             except Error as error:
                 problems.append(f"the user {name!r} cannot log in: {error.message}")
                 continue
-            keys[credentials] = self._made.get(credentials) or self._keys(*credentials)
+            keys[credentials] = self._key_cache.get(credentials) or self._keys(*credentials)
             users[name] = BrokerUser(
                 keys[credentials], user.read, user.write, user.groups, user.write_rate, user.read_rate
             )
-        self._made = keys
+        self._key_cache = keys
         return Access(self._secret, users, spec.local_login, _listener(spec), tuple(problems))
 
     def _load_secret(self) -> bytes:

@@ -29,7 +29,7 @@ class Console:
 
     def __init__(self, home: str, controller: Controller, boot_connection: BootConnection) -> None:
         self._home, self._controller = home, controller
-        self._folder = Path(home) / Layout.CONSOLE_FOLDER
+        self._directory = Path(home) / Layout.CONSOLE_FOLDER
         self._is_requested: bool | None = None  # requested by a user; None: unknown since this process started
         self.access = ConsoleAccess(Path(home))
         self.process = OwnProcess(boot_connection, "@console", self._wanted)
@@ -74,10 +74,10 @@ class Console:
         if configured is None and not self._is_requested:
             return None
         spec = self._controller.state.spec
-        given = msgspec.to_builtins(configured or ConsoleSpec()) | {"platform_zone": spec.zone if spec else "UTC"}
-        settings = msgspec.json.encode(given).decode()
+        fields = msgspec.to_builtins(configured or ConsoleSpec()) | {"platform_zone": spec.zone if spec else "UTC"}
+        settings = msgspec.json.encode(fields).decode()
         return ProcessSpec(
-            folder=self._folder,
+            folder=self._directory,
             module="headworks.console",
             arguments=(self._home, settings),
             code=installed_code.EVERYTHING,
@@ -89,4 +89,4 @@ class Console:
         )
 
     def _prepare(self) -> None:
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)

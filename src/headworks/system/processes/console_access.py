@@ -70,17 +70,17 @@ class ConsoleAccess:
             log(f"cannot read {self._file}: {error}; all console users must log in again")
             return []
 
-    def _keep(self, grants: dict[str, Grant]) -> None:
+    def _save(self, grants: dict[str, Grant]) -> None:
         self._file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         files.replace(self._file, msgspec.json.encode(list(grants.values())), durable=True)
         self._grants = grants
 
-    def _add(self, grant: Grant, life_s: float, others: dict[str, Grant]) -> tuple[str, Grant]:
+    def _add(self, grant: Grant, ttl_s: float, others: dict[str, Grant]) -> tuple[str, Grant]:
         """Store `grant` under a new secret, together with `others`."""
         secret, now = secrets.token_urlsafe(32), self._now()
-        until_at = now + life_s if life_s else FOREVER
+        until_at = now + ttl_s if ttl_s else FOREVER
         grant = msgspec.structs.replace(grant, digest=digest_of(secret), since_at=now, until_at=until_at)
-        self._keep({**others, grant.digest: grant})
+        self._save({**others, grant.digest: grant})
         return secret, grant
 
     def link(self, name: str, role: Role) -> tuple[str, Grant]:
@@ -113,7 +113,7 @@ class ConsoleAccess:
         }
         if len(kept) == len(self.grants):
             raise NotFound(f"cannot find the token {name!r}", hint="list tokens with `hw console tokens`")
-        self._keep(kept)
+        self._save(kept)
 
     def log_in(self, secret: str) -> tuple[str, Grant]:
         """Open a session with a link or a token. A link is consumed."""
@@ -123,10 +123,10 @@ class ConsoleAccess:
             raise Denied("cannot log in: this link or token is not valid", hint=hint, code="bad_token")
         token = grant.name if grant.kind == "token" else ""
         return self._add(
-            Grant("", "session", grant.name, grant.role, token=token), CONSOLE_SESSION_S, self._others(grant)
+            Grant("", "session", grant.name, grant.role, token=token), CONSOLE_SESSION_S, self._retained_grants(grant)
         )
 
-    def _others(self, used: Grant) -> dict[str, Grant]:
+    def _retained_grants(self, used: Grant) -> dict[str, Grant]:
         """Return the grants to keep with a new session: all but a consumed link and any evicted sessions."""
         sessions = sorted(
             (grant for grant in self.grants.values() if grant.kind == "session"), key=lambda grant: grant.since_at
@@ -139,7 +139,7 @@ class ConsoleAccess:
         """End a session. Idempotent."""
         grants = self.grants
         if digest in grants and grants[digest].kind == "session":
-            self._keep({other: grant for other, grant in grants.items() if other != digest})
+            self._save({other: grant for other, grant in grants.items() if other != digest})
 
     def find(self, digest: str) -> Grant:
         """The session or token with this digest."""

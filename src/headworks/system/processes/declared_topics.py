@@ -41,15 +41,15 @@ if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient
     from headworks.streams.client.replicas import Topic
 
-AGAIN_S, AGAIN_S_MAX = 0.1, 10.0
-PATIENCE_S = 1.0  # for one attempt to declare topics
+RETRY_S, RETRY_S_MAX = 0.1, 10.0
+ATTEMPT_TIMEOUT_S = 1.0  # for one attempt to declare topics
 TRIES_QUIET = 8  # about half a minute
-LOOK_S, ASK_S = 2.0, 5.0  # intervals of the check for deleted topics: local, and remote
+LOCAL_POLL_S, REMOTE_POLL_S = 2.0, 5.0  # intervals of the check for deleted topics: local, and remote
 LATE_NS = 100_000_000  # a directory modified this recently may change again without a new mtime
 ROUNDS_MAX = 3
 NAMES_MAX = 5
 CHECK_RECORDS = "run `hw doctor records` for a full check and repair advice"
-AWAY_FIX = (
+UNREACHABLE_FIX = (
     "start the Kafka cluster, or correct its address, credentials or certificates in `engines: {streams: …}`; "
     "producers block until then"
 )
@@ -116,23 +116,23 @@ class DeclaredTopics:
         self._home, self._controller, self._broker = home, controller, broker
         self.faults: dict[str, str] = {}  # by topic: how it differs from its declaration
         self.away = ""  # why an external cluster is unavailable
-        self._answered = ""  # the engine that last responded
+        self._responding_engine = ""  # the engine that last responded
         self._leaderless: list[str] = []  # topics of an external cluster
-        self._wrong_copies: dict[str, str] = {}  # by topic of an external cluster: its unexpected replica count
+        self._replica_mismatches: dict[str, str] = {}  # by topic of an external cluster: its unexpected replica count
         self.single_copies: list[str] = []  # topics that one broker failure could destroy
-        self._tries = 0  # consecutive failures
+        self._failed_attempts = 0  # consecutive failures
         self._done: tuple[ClusterAddress, Mapping[str, TopicSpec]] = (
             "",
             {},
         )  # the broker, and the topics declared in it
-        self._made: dict[str, str] = {}  # IDs of the declared topics, as last seen
+        self._topic_ids: dict[str, str] = {}  # IDs of the declared topics, as last seen
         self._listed_ns = 0  # last observed mtime of the topic settings directory
         self._clients: LastingClient | None = None
-        self._where = broker.topic_place.role, broker.topic_place.node
+        self._location = broker.topic_place.role, broker.topic_place.node
         self._wake = asyncio.Event()
-        controller.on_commit.append(self._committed)
+        controller.on_commit.append(self._on_commit)
         broker.process.on_up.append(self._wake.set)
-        broker.on_moved.append(self._moved)
+        broker.on_moved.append(self._on_moved)
 
     @property
     def specs(self) -> dict[str, TopicSpec]:
@@ -150,21 +150,26 @@ class DeclaredTopics:
             return "away" if self._broker.away else "reached" if self._broker.state == "external" else "asked"
         if not self._broker.external:
             return ""
-        return "away" if self.away else "reached" if self._answered == self._broker.engine else "asked"
+        return "away" if self.away else "reached" if self._responding_engine == self._broker.engine else "asked"
 
     @property
     def is_pending(self) -> bool:
         """Whether topics of the applied configuration have yet to be created or changed."""
         return bool(self.specs) and self._done[1] != self.specs
 
-    def _moved(self) -> None:
+    def _on_moved(self) -> None:
         """Reset the state after a move, since the same address may now lead to a broker with different topics."""
         location = self._broker.topic_place
-        if (location.role, location.node) != self._where:
-            self._where, self._done, self._made, self._listed_ns = (location.role, location.node), ("", {}), {}, 0
+        if (location.role, location.node) != self._location:
+            self._location, self._done, self._topic_ids, self._listed_ns = (
+                (location.role, location.node),
+                ("", {}),
+                {},
+                0,
+            )
         self._wake.set()
 
-    def _committed(self, state: State, keys: set[str]) -> None:
+    def _on_commit(self, state: State, keys: set[str]) -> None:
         if PLATFORM_KEY in keys:
             self._wake.set()
 
@@ -175,8 +180,8 @@ class DeclaredTopics:
     async def _turn(self) -> float | None:
         """Reconcile once, and return the delay before the next check."""
         if not self.specs:
-            self.faults, self._made, self._done = {}, {}, ("", {})
-            self._wrong_copies, self.single_copies = {}, []
+            self.faults, self._topic_ids, self._done = {}, {}, ("", {})
+            self._replica_mismatches, self.single_copies = {}, []
             if not self._broker.external:
                 self.away = ""
                 return None
@@ -192,14 +197,14 @@ class DeclaredTopics:
             address = await asyncio.to_thread(self._broker.place)
         except Refused as error:  # a password cannot be read
             self.away = error.message
-            return ASK_S
+            return REMOTE_POLL_S
         if not specs:  # units may still use undeclared topics in that cluster
-            return await asyncio.to_thread(self._reach, address)
+            return await asyncio.to_thread(self._probe_cluster, address)
         pending, others = specs, dict[str, str]()
         if (address, specs) == self._done:
             removed = await asyncio.to_thread(self._removed, address)
             if not removed:
-                return ASK_S if self._broker.is_remote else LOOK_S
+                return REMOTE_POLL_S if self._broker.is_remote else LOCAL_POLL_S
             pending = {name: specs[name] for name in removed}
             others = {name: fault for name, fault in self.faults.items() if name not in pending}
             self.faults = {**others, **dict.fromkeys(pending, REMOVED)}
@@ -207,23 +212,26 @@ class DeclaredTopics:
         try:
             faults, ids = await asyncio.to_thread(self._declare_now, address, pending)
         except Error as error:
-            self._tries, self._listed_ns = self._tries + 1, 0
+            self._failed_attempts, self._listed_ns = self._failed_attempts + 1, 0
             late = error.detail.get("topics")  # the others are as declared
             if late is None:
                 self._note_unreachable(error)
             else:
                 self._note_reachable()
-            if self._tries >= TRIES_QUIET and not self.away:  # a broker that is just starting is no fault
+            if self._failed_attempts >= TRIES_QUIET and not self.away:  # a broker that is just starting is no fault
                 self.faults = {**others, **(late or dict.fromkeys(pending, error.message))}
-            return backoff_s(self._tries, AGAIN_S, AGAIN_S_MAX)
-        self._tries = 0
+            return backoff_s(self._failed_attempts, RETRY_S, RETRY_S_MAX)
+        self._failed_attempts = 0
         self._note_reachable()
         self.faults = {**others, **faults}
-        self._made = {**{name: self._made[name] for name in self._made.keys() & specs.keys() - pending}, **ids}
+        self._topic_ids = {
+            **{name: self._topic_ids[name] for name in self._topic_ids.keys() & specs.keys() - pending},
+            **ids,
+        }
         self._done = (address, specs)
         for name, fault in faults.items():
             log(f"topic {name} does not match its declaration: {fault}")
-        return LOOK_S
+        return LOCAL_POLL_S
 
     def _declare_now(
         self, address: ClusterAddress, topics: Mapping[str, TopicSpec]
@@ -272,9 +280,9 @@ class DeclaredTopics:
             return []
         self._note_reachable()
         self._listed_ns = listed_ns if time.time_ns() - listed_ns > LATE_NS else 0
-        return sorted(name for name, topic_id in self._made.items() if existing.get(name) != topic_id)
+        return sorted(name for name, topic_id in self._topic_ids.items() if existing.get(name) != topic_id)
 
-    def _reach(self, address: ClusterAddress) -> float:
+    def _probe_cluster(self, address: ClusterAddress) -> float:
         """Check that the cluster responds, and return the delay before the next check. Blocks."""
         try:
             with self._client().at(address) as cluster:
@@ -283,7 +291,7 @@ class DeclaredTopics:
             self._note_unreachable(error)
         else:
             self._note_reachable()
-        return ASK_S
+        return REMOTE_POLL_S
 
     def _topic_identities(self, cluster: KafkaClient) -> dict[str, str]:
         """Return the ID of each existing topic, which distinguishes it from a recreated one."""
@@ -293,14 +301,14 @@ class DeclaredTopics:
         if self._broker.external:
             specs = self.specs.values()
             self._note_leaders(topics)
-            self._wrong_copies = wrong_copies(specs, topics)
+            self._replica_mismatches = wrong_copies(specs, topics)
             self.single_copies = single_copies(specs, topics, cluster.node_ids)
         return {name: str(topic.id) for name, topic in topics.items()}
 
     def _client(self) -> LastingClient:
         from headworks.streams.client.connect import LastingClient
 
-        self._clients = self._clients or LastingClient(PATIENCE_S)
+        self._clients = self._clients or LastingClient(ATTEMPT_TIMEOUT_S)
         return self._clients
 
     @property
@@ -316,7 +324,7 @@ class DeclaredTopics:
         names = self._leaderless if self._broker.external else []
         listed = ", ".join(names[:NAMES_MAX]) + " and more" * (len(names) > NAMES_MAX)
         self.away = listed and f"the Kafka cluster has partitions without a leader in {listed}"
-        self._answered = self._broker.engine
+        self._responding_engine = self._broker.engine
 
     def _note_unreachable(self, error: Error) -> None:
         if self._broker.external:
@@ -339,12 +347,12 @@ class DeclaredTopics:
     def _failures(self) -> Iterator[Condition]:
         failure = partial(Condition, command="hw topic ls", kind=Kind.TOPICS)
         if self.away:
-            fix = HOSTED_FIX if self._is_hosted else AWAY_FIX
+            fix = HOSTED_FIX if self._is_hosted else UNREACHABLE_FIX
             yield failure("topics:cluster", self.away, fix, cluster_wide=True, failed=True, halts=True)
             return
-        if trouble := self._broker.trouble():
+        if problem := self._broker.trouble():
             logs = "hw node ls" if self._broker.is_elsewhere else f"tail {self._home}/{Layout.BROKER_LOG}"
-            yield failure("topics:broker", trouble, PORT_FIX if "in use" in trouble else logs, failed=True, halts=True)
+            yield failure("topics:broker", problem, PORT_FIX if "in use" in problem else logs, failed=True, halts=True)
             return
         damage = {} if self._broker.is_remote else damages(self._home)
         for name, fault in self.faults_now().items():
@@ -373,9 +381,11 @@ class DeclaredTopics:
     def faults_now(self) -> dict[str, str]:
         """Return `faults`, plus wrong replica counts or the topics deleted since the last check."""
         if self._broker.is_remote:
-            faults = {**self._wrong_copies, **self.faults}
+            faults = {**self._replica_mismatches, **self.faults}
             return {name: fault for name, fault in faults.items() if name in self.specs}
         if (self._broker.bootstrap(), self.specs) != self._done:
             return self.faults
-        removed = [name for name in self._made if not (self._home / Layout.TOPIC_SETTINGS / f"{name}.json").exists()]
+        removed = [
+            name for name in self._topic_ids if not (self._home / Layout.TOPIC_SETTINGS / f"{name}.json").exists()
+        ]
         return {**dict.fromkeys(removed, REMOVED), **self.faults}

@@ -23,8 +23,8 @@ from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.tasks import repeat
 from headworks.system.processes.release_jobs import ReleaseJobs
 
-LOOK_S = 2.0  # while an archive is being copied or is queued
-QUIET_S = 60.0  # otherwise; inotify misses files that another machine writes to a shared disk
+BUSY_POLL_S = 2.0  # while an archive is being copied or is queued
+IDLE_POLL_S = 60.0  # otherwise; inotify misses files that another machine writes to a shared disk
 
 
 class DroppedFile(NamedTuple):
@@ -36,13 +36,13 @@ class DroppedFile(NamedTuple):
 
 
 class DroppedArchives:
-    """Scans for archives and starts their deployments. Sets the `on_look` events after each scan."""
+    """Scans for archives and starts their deployments. Sets the `on_scan` events after each scan."""
 
-    def __init__(self, home: str, boot_connection: BootConnection, on_look: Sequence[asyncio.Event]) -> None:
-        self._on_look = on_look
+    def __init__(self, home: str, boot_connection: BootConnection, on_scan: Sequence[asyncio.Event]) -> None:
+        self._on_scan = on_scan
         self._jobs = ReleaseJobs(home, boot_connection, "deploy")
         self._modules = Path(home, Layout.APPS)
-        self._notices = Inotify()
+        self._inotify = Inotify()
         self._wake = asyncio.Event()
         self._seen: set[DroppedFile] = set()
         self._tried: set[DroppedFile] = set()  # even if no result could be written
@@ -52,26 +52,26 @@ class DroppedArchives:
         try:
             await repeat(self._turn, self._wake)
         finally:
-            asyncio.get_running_loop().remove_reader(self._notices.fd)
-            self._notices.close()
+            asyncio.get_running_loop().remove_reader(self._inotify.fd)
+            self._inotify.close()
 
-    def _noticed(self) -> None:
+    def _on_inotify(self) -> None:
         """Ignore further events until the next scan, because a copy generates thousands."""
-        asyncio.get_running_loop().remove_reader(self._notices.fd)
+        asyncio.get_running_loop().remove_reader(self._inotify.fd)
         self._wake.set()
 
     async def _turn(self) -> float:
-        self._notices.read()
+        self._inotify.read()
         is_watched, waiting = await asyncio.to_thread(lambda: (self._watch(), self._next()))
-        for event in self._on_look:
+        for event in self._on_scan:
             event.set()
         if self._jobs.can_start:
             for archive in waiting:
                 await self._start(archive)
         if self._seen - self._tried or not is_watched:
-            return LOOK_S
-        asyncio.get_running_loop().add_reader(self._notices.fd, self._noticed)
-        return QUIET_S
+            return BUSY_POLL_S
+        asyncio.get_running_loop().add_reader(self._inotify.fd, self._on_inotify)
+        return IDLE_POLL_S
 
     def _watch(self) -> bool:
         """Watch the drop directories for new files, and their parents for new apps and releases."""
@@ -79,7 +79,7 @@ class DroppedArchives:
         try:
             for directory in apps if self._modules.is_dir() else [self._modules.parent]:
                 if directory.is_dir():
-                    self._notices.watch(directory, touched=True)
+                    self._inotify.watch(directory, touched=True)
         except OSError:
             return False
         return True

@@ -35,8 +35,8 @@ from headworks.system.loop.tasks import repeat
 STEADY_S = 60.0  # a run that lasts this long resets the backoff
 BOOT_RETRY_S = 0.2
 UP_S_MAX = 30.0
-FAILURES_TOLD = 3  # consecutive failures before they are reported
-LAST_WORDS_BYTES = 500
+REPORT_AFTER_FAILURES = 3  # consecutive failures before they are reported
+STDERR_TAIL_BYTES = 500
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +94,7 @@ class OwnProcess:
         self._unconfirmed = ""  # a run that boot may have started without responding
         self._start_error = ""  # why the last spawn failed
         self.crashed_at = -inf  # time of the last unrequested exit (monotonic)
-        boot_connection.on_seen.append(self._seen)
+        boot_connection.on_seen.append(self._on_boot_seen)
         boot_connection.on_own.append(self._on_event)
 
     @property
@@ -113,9 +113,9 @@ class OwnProcess:
         """Adopt a running process. Only needed if this object was created after the connection to boot."""
         if self._boot_connection.up:
             with suppress(Unavailable):  # the next connection adopts it
-                await self._seen(self._boot_connection.boot, set())
+                await self._on_boot_seen(self._boot_connection.boot, set())
 
-    async def _seen(self, boot: BootClient, alive: set[str]) -> None:
+    async def _on_boot_seen(self, boot: BootClient, alive: set[str]) -> None:
         """Adopt the process, if it is alive, after connecting to boot."""
         runs = [run for run in (await boot.call("list"))["runs"] if run["run"].startswith(f"{self._name}#")]
         live_run = next((run for run in runs if not run.get("ended")), None)
@@ -235,7 +235,7 @@ class OwnProcess:
         self._ended_at, before, deadline = -inf, self.restarts, time.monotonic() + UP_S_MAX
         self.wake.set()
         while not self.up.is_set() or self._wanted() not in (None, self._spec):
-            if (self._failures >= FAILURES_TOLD and self.restarts > before) or time.monotonic() > deadline:
+            if (self._failures >= REPORT_AFTER_FAILURES and self.restarts > before) or time.monotonic() > deadline:
                 return False
             if self.up.is_set():  # it is about to be replaced
                 await asyncio.sleep(0.01)
@@ -248,11 +248,11 @@ class OwnProcess:
         """Return why the process fails to start, usually its last log line; empty if it does not. Reads the log."""
         if self._start_error and not self.up.is_set():
             return f"the {_kind(self._name)} failed to start: {self._start_error}"
-        if self._failures < FAILURES_TOLD or self.up.is_set() or self._spec is None:
+        if self._failures < REPORT_AFTER_FAILURES or self.up.is_set() or self._spec is None:
             return ""
         log = self._spec.folder / "log"
         try:
-            last_line = log.read_bytes()[-LAST_WORDS_BYTES:].decode("utf-8", "replace").strip().rpartition("\n")[2]
+            last_line = log.read_bytes()[-STDERR_TAIL_BYTES:].decode("utf-8", "replace").strip().rpartition("\n")[2]
         except OSError:
             last_line = f"see {log}"
         return f"the {_kind(self._name)} failed to start: {last_line}"

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from headworks.system.processes.remote_readers import ExternalReaders
 
 LOCAL_S, REMOTE_S = 5.0, 60.0  # between two checks
-PATIENCE_S = 2.0
+BROKER_TIMEOUT_S = 2.0
 NAMES_MAX = 5  # in one condition
 _RISKS = {
     "time": "has unread records of {topic} that are older than half of its retention",
@@ -165,7 +165,7 @@ class ReaderWatch:
         external = self._external.setdefault(is_shared, ExternalReaders())
 
         def check() -> RetentionReport:
-            with connect(streams.place(), PATIENCE_S) as client:
+            with connect(streams.place(), BROKER_TIMEOUT_S) as client:
                 if streams.is_cluster:
                     return external.inspect(client, readers, {} if is_shared else spec.topics, only_group)
                 publish(client, readers, streams.nodes.here)

@@ -25,7 +25,7 @@ from headworks.system.boot.connection import BootConnection
 from headworks.system.processes import own_process
 from headworks.system.processes.own_process import ProcessSpec
 
-LIVING_MAX = 100
+ACTIVE_MAX = 100
 ENDED_KEPT_MAX = 20  # directories of ended sessions, kept for inspection
 GRACE_S = 2.0
 RANK = 1e6  # stopped first at shutdown
@@ -53,10 +53,10 @@ def folder_of(home: str, id: str) -> Path:
     return Path(home) / Layout.SESSIONS_FOLDER / id
 
 
-def about(folder: Path) -> About | None:
+def about(directory: Path) -> About | None:
     """Read a session's metadata; None if it is missing or corrupt."""
     try:
-        return msgspec.json.decode((folder / "about.json").read_bytes(), type=About)
+        return msgspec.json.decode((directory / "about.json").read_bytes(), type=About)
     except (OSError, msgspec.DecodeError):
         return None
 
@@ -91,7 +91,7 @@ def sweep(folder: Path) -> None:
             )  # inf: it is still being opened
     for _, directory in sorted(ended)[: max(0, len(ended) - ENDED_KEPT_MAX)]:
         shutil.rmtree(directory, ignore_errors=True)
-    if open_count >= LIVING_MAX:
+    if open_count >= ACTIVE_MAX:
         raise Unavailable(
             f"cannot open another session: {open_count} are already open", hint="list sessions with `hw sessions`"
         )

@@ -40,7 +40,7 @@ from headworks.system.proxy.traffic import TrafficLog
 
 BUSY_S = 0.1  # between passes while a run waits for the proxy
 IDLE_S = 3.0  # between checks of nginx and the certificates
-PATIENCE_S = 5.0  # before a problem fails a run: the previous owner of a port may be about to release it
+GRACE_S = 5.0  # before a problem fails a run: the previous owner of a port may be about to release it
 ROUTE_S_MAX = 60.0
 QUIET_S = 1.0  # without connections, after which no old worker is about to open one
 
@@ -120,7 +120,7 @@ class ProxyReconciler:
     async def _pass(self) -> float | None:
         port = front_port(self._nodes.identity or await asyncio.to_thread(identity.load, self._home))
         cluster = self._nodes.joined.published.announcements if self._nodes.joined is not None else None
-        if port and cluster is None and time.monotonic() < self._started_at + PATIENCE_S:
+        if port and cluster is None and time.monotonic() < self._started_at + GRACE_S:
             return BUSY_S  # or the edge would reload without the cluster's redirects
         state = self._controller.state
         backends = _backends(state)
@@ -155,13 +155,13 @@ class ProxyReconciler:
         return IDLE_S if self._edge.control.pid() or self._router.control.pid() else None  # it may not be adopted yet
 
     def _automatic_names(self, snapshot: _Snapshot, selection: Selection) -> dict[str, AutomaticName]:
-        answered = {route.name for route in selection.routes if route.thumbprint}
+        served_names = {route.name for route in selection.routes if route.thumbprint}
         names = {}
         for unit, proxy in selection.accepted:
             if proxy.acme is not None:
                 is_shared = is_fronted(proxy, snapshot.front_port)
                 for name in proxy.names:
-                    names[name] = AutomaticName(unit, proxy.acme, is_shared, not is_shared and name in answered)
+                    names[name] = AutomaticName(unit, proxy.acme, is_shared, not is_shared and name in served_names)
         for name, item in acme_orderers(snapshot.cluster).items():
             assert item.proxy.acme is not None
             names[name] = AutomaticName(item.unit, item.proxy.acme, is_shared=True, may_order=item.is_local)
@@ -222,13 +222,13 @@ class ProxyReconciler:
                 quiet_s = now - self._quiet_since.setdefault(run.id, quiet.get(run.id, now)) if is_quiet else 0.0
                 if is_quiet and (observed.busy_ports is None or quiet_s >= QUIET_S):
                     yield RunDrained(run.id)
-                elif waited_s >= route.proxy.drain_s and (observed.router_loaded or waited_s >= PATIENCE_S):
+                elif waited_s >= route.proxy.drain_s and (observed.router_loaded or waited_s >= GRACE_S):
                     yield RunDrained(run.id, timed_out=True)
                 continue
             error = observed.failure.text if observed.failure else observed.selection.errors.get((unit, route.proxy))
             if not error and observed.router_loaded and observed.edge_loaded:
                 yield RunRouted(run.id)
-            elif waited_s >= (PATIENCE_S if error else ROUTE_S_MAX):
+            elif waited_s >= (GRACE_S if error else ROUTE_S_MAX):
                 yield RunRouted(run.id, error or "nginx did not finish reloading")
 
 
@@ -244,7 +244,9 @@ def _hold_s(state: State, unit: str) -> float:
         return 0.0
     deployment = state.deployments.get(spec.app)
     may_roll_back = deployment is not None and deployment.rollout is not None and not deployment.rollout.paused
-    is_expected = any(is_returning(each) or (may_roll_back and each.up) for each in instances_of(state, unit))
+    is_expected = any(
+        is_returning(instance) or (may_roll_back and instance.up) for instance in instances_of(state, unit)
+    )
     return spec.proxy.hold_s if is_expected else 0.0
 
 

@@ -30,7 +30,7 @@ from headworks.system.nodes.ports.published_ports import reporting_errors
 from headworks.system.proxy.reconciler import AutomaticName, ProxyReconciler
 from headworks.system.secrets.distribution import SecretDistribution
 
-RENEW_SHARE = 1 / 3  # of the lifetime remains when a certificate is renewed
+RENEW_FRACTION = 1 / 3  # of the lifetime remains when a certificate is renewed
 RETRY_S, RETRY_FACTOR, RETRY_S_MAX = 60.0, 3, 3600.0
 CHECK_S = 3600.0
 BUSY_S = 5.0  # while a certificate is due
@@ -62,7 +62,7 @@ def is_due(certificate: Certificate | None, name: str, now: float) -> bool:
 
 
 def _due_at(certificate: Certificate) -> float:
-    return certificate.not_after - RENEW_SHARE * (certificate.not_after - certificate.not_before)
+    return certificate.not_after - RENEW_FRACTION * (certificate.not_after - certificate.not_before)
 
 
 class CertificateRenewal:

@@ -59,7 +59,7 @@ class EdgeSites:
         selection, fronted = Selection([], [], {}, {}), list[Route]()
         for unit, proxy in claims:
             routes, is_behind = proxy_routes(unit, proxy), is_fronted(proxy, front_port)
-            if rival := _rival(routes, [*selection.routes, *fronted]):
+            if rival := _conflicting_route(routes, [*selection.routes, *fronted]):
                 if rival.unit != unit:
                     selection.errors[unit, proxy] = f"{rival.unit} already uses {rival.claim}"
                 continue
@@ -102,7 +102,7 @@ class EdgeSites:
     ) -> None:
         """`orderers` has the thumbprints of the cluster by name, or is None if this node orders for itself."""
         routes = redirect_routes(unit, proxy)
-        rival = _rival(routes, selection.routes)
+        rival = _conflicting_route(routes, selection.routes)
         if routes and (problem := f"{rival.unit} uses its port" if rival else self._port_problem(routes[0])):
             selection.warnings[unit] = f"the redirect to HTTPS is unavailable: {problem}"
             return
@@ -128,5 +128,5 @@ class EdgeSites:
         return pid is not None and any(listener.tcp.port == port for listener in open_sockets([pid], LISTENING))
 
 
-def _rival(routes: Sequence[Route], others: Sequence[Route]) -> Route | None:
+def _conflicting_route(routes: Sequence[Route], others: Sequence[Route]) -> Route | None:
     return next((other for other in others if any(map(other.conflicts_with, routes))), None)

@@ -102,8 +102,8 @@ class TrafficLog:
         recent = [counts for at, counts in slices.copy() if now - at < WINDOW_S]
         within = list(accumulate(map(sum, zip(*(counts.by_bucket for counts in recent), strict=True))))
         p50, p95 = (
-            BUCKETS_S[bisect_left(within, share * within[-1], hi=len(BUCKETS_S) - 1)] if any(within) else None
-            for share in (0.5, 0.95)
+            BUCKETS_S[bisect_left(within, quantile * within[-1], hi=len(BUCKETS_S) - 1)] if any(within) else None
+            for quantile in (0.5, 0.95)
         )
         requests, errors = (sum(sum(counts.by_class[first:]) for counts in recent) for first in (0, 5))
         return Traffic(requests, errors, p50, p95, round(min(WINDOW_S, now - self._started_at), 1))

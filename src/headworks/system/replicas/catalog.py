@@ -59,7 +59,7 @@ class ReplicaCatalog:
         self.local: dict[str, LocalMember] = {}
         self.wake = asyncio.Event()
         self._claims: dict[str, Claim] = read_record(context.home, CLAIMS_FILE, dict[str, Claim]) or {}
-        self._writing = asyncio.Lock()
+        self._write_lock = asyncio.Lock()
         self.tasks: set[asyncio.Task[None]] = set()
         self._is_loaded = False
 
@@ -104,7 +104,7 @@ class ReplicaCatalog:
         name = definition.name
         if not NAME.fullmatch(name) or any({"", ".."} & set(path.split("/")) for path in definition.files):
             raise Refused("cannot store the definition: it contains an invalid name")
-        async with self._writing:
+        async with self._write_lock:
             if (old := self.current().get(name)) is not None and old.stamp > definition.stamp:
                 raise Conflict(f"cannot change {name}: it was changed concurrently", hint="run the command again")
             await self._write(f"{name}.json", definition)
@@ -125,7 +125,7 @@ class ReplicaCatalog:
     async def exchange(self, recheck: Collection[str] = ()) -> dict[str, ReplicaExchange]:
         """Synchronize with all servers. Returns the knowledge of those that responded, including this node."""
         await self._claim()
-        request, responses = msgspec.structs.replace(self.knowledge(), recheck=list(recheck)), {}
+        request, responses = msgspec.structs.replace(self.local_state(), recheck=list(recheck)), {}
 
         async def ask(node: str) -> None:
             with suppress(Error):  # reported as unreachable
@@ -137,7 +137,7 @@ class ReplicaCatalog:
                 responses[node] = response
 
         await asyncio.gather(self._recheck(recheck), *map(ask, self.servers))
-        return responses | {self.node: self.knowledge()}
+        return responses | {self.node: self.local_state()}
 
     async def respond(self, request: ReplicaExchange) -> ReplicaExchange:
         """Handle the exchange of another node."""
@@ -145,17 +145,17 @@ class ReplicaCatalog:
         if any(item.stamp > request.stamps.get(name, (0, "")) for name, item in self.current().items()):
             self.wake.set()
         await self._recheck(request.recheck)
-        return self.knowledge()
+        return self.local_state()
 
-    def knowledge(self) -> ReplicaExchange:
+    def local_state(self) -> ReplicaExchange:
         """The stamps, claims and reports of this node."""
         stamps = {name: definition.stamp for name, definition in self.current().items()}
         return ReplicaExchange(stamps, self._claims, {name: self.local[name].report() for name in stamps})
 
     async def call(self, node: str, method: str, path: str, body: object) -> ReplicaExchange:
         """Send a request to the catalog of another node."""
-        question = Question(method, f"/v1/nodes/replicated{path}", msgspec.json.encode(body))
-        response = await self.context.nodes.peers.ask_patiently(node, question, RESPONSE_S)
+        request = Question(method, f"/v1/nodes/replicated{path}", msgspec.json.encode(body))
+        response = await self.context.nodes.peers.ask_long_running(node, request, RESPONSE_S)
         result: ReplicaExchange = decoded(node, response, ReplicaExchange)
         return result
 
@@ -226,7 +226,7 @@ class ReplicaCatalog:
                 await self._merge({name: Claim(max(old.serial + 1, int(time.time() * 1e3)), tuple(sorted(clients)))})
 
     async def _merge(self, claims: dict[str, Claim]) -> None:
-        async with self._writing:
+        async with self._write_lock:
             if newer := {node: claim for node, claim in claims.items() if claim > self._claims.get(node, Claim())}:
                 await self._write(CLAIMS_FILE, self._claims | newer)
                 self._claims = self._claims | newer

@@ -35,20 +35,24 @@ async def publish_backup(catalog: MemberCatalog) -> None:
     home, identity = catalog.context.home, catalog.context.nodes.identity
     if identity is None or identity.edge:
         return
-    own, old = declared_backup(catalog.context.controller.state), catalog.current().get(TASK)
-    text, published = _declaration(own) if own else "", read_record(home, PUBLISHED_FILE, str) or ""
+    declared, old = declared_backup(catalog.context.controller.state), catalog.current().get(TASK)
+    text, published = _declaration(declared) if declared else "", read_record(home, PUBLISHED_FILE, str) or ""
     source = read_record(home, BACKUP_SOURCE_FILE, dict[str, str]) or {}
-    record = f"{text}\n{json.dumps(source, sort_keys=True)}" if own and source else text
+    record = f"{text}\n{json.dumps(source, sort_keys=True)}" if declared and source else text
     is_live = old is not None and not old.removed
     if (record == published and (old is not None or not text)) or (old is not None and not old.is_backup and is_live):
         return
     files, key = catalog.secrets.files, admin_secret(TASK)
-    if own is not None and not is_live:
+    if declared is not None and not is_live:
         await asyncio.to_thread(files.share, key)
     # A server with a key of its own keeps its settings to itself, since its kit would not open the other backups.
-    if files.copy(key).version is not None if own else old is not None and old.settings == published.split("\n")[0]:
+    if (
+        files.copy(key).version is not None
+        if declared
+        else old is not None and old.settings == published.split("\n")[0]
+    ):
         provision = Provision(RECIPE, units=(f"main/{TASK}", f"main/{TASK}-drill"))
-        new = Definition(TASK, "", (), (), settings=text, provision=provision, is_backup=True, removed=own is None)
+        new = Definition(TASK, "", (), (), settings=text, provision=provision, is_backup=True, removed=declared is None)
         stamp = {"revision": old.revision + 1 if old else 1, "change_id": os.urandom(8).hex()}
         await catalog.accept(replace(new, authority=files.new_lineage(), download_env=source, **stamp))
     await asyncio.to_thread(write_record, home, PUBLISHED_FILE, record)

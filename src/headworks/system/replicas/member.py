@@ -94,7 +94,7 @@ class LocalMember:
     def __init__(self, catalog: MemberCatalog, name: str) -> None:
         self._catalog, self._context, self._name = catalog, catalog.context, name
         self.wake, self._check_due = asyncio.Event(), asyncio.Event()
-        self._checking, self._asking = asyncio.Lock(), asyncio.Lock()
+        self._check_lock, self._restart_lock = asyncio.Lock(), asyncio.Lock()
         self._run = self._synced_run = self._restarting_run = ""
         self._applied: tuple[Stamp, list[Client]] | None = None
         self._waiting = self._error = ""
@@ -141,7 +141,7 @@ class LocalMember:
 
     async def check(self) -> float | None:
         """Run the recipe's `synced` command. Returns the pause until the next check."""
-        async with self._checking:
+        async with self._check_lock:
             run, started_at = self._run, time.monotonic()
             problem = await self._sync_problem(run) if run else ""
             is_synced = bool(run) and not problem
@@ -160,7 +160,7 @@ class LocalMember:
 
     async def acquire_restart(self) -> list[MemberReport]:
         """Try to become the one member that restarts. Returns the members that prevent it."""
-        async with self._asking:
+        async with self._restart_lock:
             if blockers := await self._blockers(recheck=False) or await self._blockers(recheck=True):
                 return blockers
             self._restarting_run = self._run

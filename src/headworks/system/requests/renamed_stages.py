@@ -77,7 +77,7 @@ def _topic_address(text: str) -> Address | None:
 
 def _check_shortcuts(before: Ways, now: Ways) -> None:
     """Reject a stage that would rewrite records which a chain of stages has already delivered to its target."""
-    old_targets, new_targets = ({(name, target) for name, _, _, target in ways} for ways in (before, now))
+    old_targets, new_targets = ({(name, target) for name, _, _, target in routes} for routes in (before, now))
     for (name, app, source, target), unit in now.items():
         if (name, target) in old_targets or unit.stage is None or unit.stage.start != "oldest":
             continue
@@ -103,8 +103,8 @@ def _routes(units: Mapping[str, UnitSpec]) -> Ways:
         (
             unit.stage.position_name(unit.app, unit.name),
             unit.app,
-            _anonymous(unit.stage.source),
-            _anonymous(target),
+            _without_credentials(unit.stage.source),
+            _without_credentials(target),
         ): unit
         for unit in units.values()
         if unit.stage is not None
@@ -112,5 +112,5 @@ def _routes(units: Mapping[str, UnitSpec]) -> Ways:
     }
 
 
-def _anonymous(address: str) -> str:
+def _without_credentials(address: str) -> str:
     return _CREDENTIALS.sub("", address, count=1)

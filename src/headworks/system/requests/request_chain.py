@@ -29,9 +29,9 @@ def request_chain(state: State, parent: str | None, ttl: int | None, ancestors: 
     return {"parent": parent, "ancestors": names, "ttl": remaining - 1}
 
 
-def apply_request(chain: Mapping[str, Any], by: str, asked_at: float) -> Request:
+def apply_request(chain: Mapping[str, Any], by: str, requested_at: float) -> Request:
     """Create the request that represents a configuration change. Raises Refused if the chain's TTL is exhausted."""
     if chain["ttl"] < 0:
         hint = "inspect the chain with `hw requests --tree` and fix the trigger that causes the loop"
         raise Refused("cannot apply this configuration: the request chain is too long", hint=hint, code="chain")
-    return Request(f"r-{secrets.token_hex(5)}", "apply", (), by, asked_at, **chain)
+    return Request(f"r-{secrets.token_hex(5)}", "apply", (), by, requested_at, **chain)

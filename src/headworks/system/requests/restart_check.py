@@ -40,7 +40,7 @@ async def check_restart(installation: Installation, state: State, verb: str, tar
     def run_checks() -> None:
         failures: list[tuple[str, Error]] = []
         try:
-            failures += that_cannot_start(installation, state, replaced, until)
+            failures += unstartable_units(installation, state, replaced, until)
         finally:
             outcome.set_result(failures)
 
@@ -62,7 +62,7 @@ def _is_replaced(state: State, instance: Instance, verb: str) -> bool:
     return verb == "restart"
 
 
-def that_cannot_start(
+def unstartable_units(
     installation: Installation, state: State, instances: Sequence[Instance], until: float
 ) -> Iterator[tuple[str, Error]]:
     """Yield each unit whose next run cannot start, with the error. Units not reached by `until` are skipped."""

@@ -31,8 +31,8 @@ from headworks.host.platform_versions import versions_of
 from headworks.model import bindings
 from headworks.model.events import ConfigApplied, Event, Requested, UpgradeRequested
 from headworks.model.home_format import (
+    CHUNKED_FORMAT,
     FORMAT,
-    IN_PIECES,
     needs_newer,
     required_format,
 )
@@ -107,7 +107,7 @@ def _bad_pools(files: PlatformSpec) -> Iterator[str]:
 
 def problem_of(state: State, spec: PlatformSpec, now: Now, unit_bytes_max: int) -> str:
     """Return the reason why the loop cannot accept the spec, or an empty string."""
-    if sum(map(_instances_here, spec.units.values())) > INSTANCES_MAX:
+    if sum(map(_local_instance_count, spec.units.values())) > INSTANCES_MAX:
         return f"it has more than {INSTANCES_MAX} instances"
     parts = (*spec.units.values(), (spec.topics, spec.vars))
     if sum(len(msgspec.json.encode(part)) for part in parts) > CONFIG_BYTES_MAX:
@@ -128,7 +128,7 @@ def problem_of(state: State, spec: PlatformSpec, now: Now, unit_bytes_max: int) 
     return ""
 
 
-def _instances_here(unit: UnitSpec) -> int:
+def _local_instance_count(unit: UnitSpec) -> int:
     """Return a lower bound on the unit's instance count on this node. A client can request any number."""
     return max(1, unit.instances or 1, unit.concurrency or 1) if unit.here is None else len(unit.here)
 
@@ -163,11 +163,11 @@ def check_request(state: State, request: Request, now: Now) -> None:
 def check_format(event: Event, limits: Limits, home: str) -> None:
     """Raise Conflict if the previous version could not read the event, while a rollback to it is still possible."""
     problem = needs_newer(event, limits.format)
-    is_large = limits.format < IN_PIECES and isinstance(event, Requested)
+    is_large = limits.format < CHUNKED_FORMAT and isinstance(event, Requested)
     if is_large and len(msgspec.json.encode(event)) > limits.value_bytes_max:
         problem = f"entries of more than {limits.value_bytes_max // 1024} KiB"
     if problem:
-        raise _on_trial(problem)
+        raise _trial_conflict(problem)
     check_extended(_new_units(event), home)
 
 
@@ -175,10 +175,10 @@ def check_extended(units: Iterable[UnitSpec], home: str) -> None:
     """Raise Conflict if storing these units would prevent the rollback of a version on trial."""
     needed, unit = required_format(units)
     if needed > FORMAT and _is_on_trial(home) and format_of(Path(home, Layout.STORE_FILE)) < needed:
-        raise _on_trial(f"the settings of {unit}")
+        raise _trial_conflict(f"the settings of {unit}")
 
 
-def _on_trial(feature: str) -> Conflict:
+def _trial_conflict(feature: str) -> Conflict:
     message = (
         f"cannot persist the change yet: Headworks may still roll back to a version that does not support {feature}"
     )
@@ -270,7 +270,10 @@ def _bad_prefixes(unit: UnitSpec) -> Iterator[str]:
             check_prefix(prefix)
         except Refused as error:
             yield error.message
-        if any(f"{own}/".startswith(f"{prefix.rstrip('/')}/") or f"{prefix}/".startswith(f"{own}/") for own in OWN):
+        if any(
+            f"{reserved}/".startswith(f"{prefix.rstrip('/')}/") or f"{prefix}/".startswith(f"{reserved}/")
+            for reserved in OWN
+        ):
             yield f"keys under {prefix} cannot be watched because every platform action changes them"
 
 

@@ -31,7 +31,7 @@ from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.names import instance_of
 from headworks.system.journals.history import newest_entries
 
-ENDS = frozenset({"RunEnded", "RunFailed", "RunStopped"})
+END_EVENTS = frozenset({"RunEnded", "RunFailed", "RunStopped"})
 OUTPUT_LINES = 20
 LINE_CHARACTERS_MAX = 1000
 OUTPUT_BYTES_MAX = 2 * 1024 * 1024  # searched for the lines of one run
@@ -47,7 +47,7 @@ def cause_lines(output: Output, state: State, runs: Iterable[str], now: Now) -> 
         if event is None:
             continue
         is_local = "@" not in run
-        if event.kind in ENDS and is_local:
+        if event.kind in END_EVENTS and is_local:
             with suppress(TimeoutError):
                 output.ended(run).result(OUTPUT_WAIT_S)
         value = redactor.cleaned(msgspec.json.decode(encode_json(event)))
@@ -70,14 +70,14 @@ def with_output(home: Path, lines: Iterable[bytes]) -> Iterator[bytes]:
         yield encode_json({**record, "value": redactor.cleaned(record["value"]), "output": outputs[key]})
 
 
-def last_output(home: Path, about: str, run: str | None, redactor: Redactor) -> list[str]:
+def last_output(home: Path, subject: str, run: str | None, redactor: Redactor) -> list[str]:
     """Return the last lines of a run, or of an instance's latest runs; empty if there is no output.
 
     Only the journal is read, since the calling system process is the one that fills it.
     """
     query = LogQuery(tail=OUTPUT_LINES, run=run, effort=ReadBudget(OUTPUT_BYTES_MAX))
     with suppress(Error, OSError):
-        lines = read_logs(home, [instance_of(run or about)], query)
+        lines = read_logs(home, [instance_of(run or subject)], query)
         return [redactor.excerpt(line.data, LINE_CHARACTERS_MAX) for line in lines]
     return []
 
@@ -98,7 +98,7 @@ def _event_of(home: Path, state: State, run: str, now: Now) -> HistoryEvent | No
         return _start_event(instance.run, now)
 
     def is_end_of_run(event: HistoryEvent) -> bool:
-        return event.kind in ENDS and event.data.get("run") == run
+        return event.kind in END_EVENTS and event.data.get("run") == run
 
     with suppress(Error, OSError, ValueError):  # an unreadable history must not prevent the start
         for entry in newest_entries(home / Layout.EVENTS, 1, is_end_of_run, [msgspec.json.encode(run)]):

@@ -43,7 +43,7 @@ from headworks.system.runs.start_permits import LeasedStarts
 Begun = dict[str, set[str]]  # effect IDs by run
 Ready = PendingRun | RunEnded  # a prepared run, or the reason why a run cannot start
 Prepared = dict[str, Future[Ready]]  # by run
-TOGETHER_MAX = 50  # starts per request
+BATCH_MAX = 50  # starts per request
 
 
 class EffectRunner:
@@ -65,7 +65,7 @@ class EffectRunner:
             clock,
             controller.report,
         )
-        self._die = controller.die
+        self._failpoint = controller.die
         self._begun: Begun = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._prepared: dict[str, asyncio.Future[Prepared]] = {}
@@ -116,7 +116,7 @@ class EffectRunner:
     def _prepare_runs(self, state: State, runs: list[str]) -> None:
         """Prepare runs in order, so that the first can start while the others are still being prepared."""
         fresh = [run for run in runs if run not in self._prepared]
-        for batch in _cut(fresh):
+        for batch in _batches(fresh):
             future = asyncio.ensure_future(self._preparation.prepare(state, batch))
             self._prepared.update(dict.fromkeys(batch, future))
 
@@ -132,7 +132,7 @@ class EffectRunner:
             self._begin(self._spawn_leased(state, spawn), [spawn])
         for effect in fresh:
             if isinstance(effect, End):
-                self._begin(self._end(effect), [effect])
+                self._begin(self._stop_run(effect), [effect])
             elif isinstance(effect, Signal):
                 self._begin(self._signal(effect), [effect])
         if releases:
@@ -151,9 +151,9 @@ class EffectRunner:
         return True
 
     def _begin(self, work: Any, effects: Iterable[Effect]) -> None:
-        start_task(self._do(work, tuple(effects), self._begun), self._tasks)
+        start_task(self._run_effect(work, tuple(effects), self._begun), self._tasks)
 
-    async def _do(self, work: Any, effects: tuple[Effect, ...], begun: Begun) -> None:
+    async def _run_effect(self, work: Any, effects: tuple[Effect, ...], begun: Begun) -> None:
         """Await `work`. If boot is unavailable, mark its effects as not started."""
         try:
             await work
@@ -167,7 +167,7 @@ class EffectRunner:
         """Send all starts of a turn to boot, in batches."""
         runs = [effect.run for effect in effects]
         self._prepare_runs(state, runs)
-        for batch in _cut(runs):
+        for batch in _batches(runs):
             await self._spawn_batch(self._boot_connection.boot, state, batch)
 
     async def _may_start(self, run: str) -> StartPermit:
@@ -206,8 +206,8 @@ class EffectRunner:
             self._boot_connection.journal.record_request("spawn", run.id, argv=run.request.argv, cwd=run.request.cwd)
             self._boot_connection.plans.boot_asked(spec)
             self._boot_connection.stops.boot_asked(run.id, run.unit, _rank(run.state, run.unit))
-        results = await self._ask_boot(boot, specs)
-        self._die("after_spawn")
+        results = await self._send_spawns(boot, specs)
+        self._failpoint("after_spawn")
         for run, result in zip(runs, results, strict=True):
             self._emit(*self._outcome(run.id, result))
 
@@ -223,7 +223,7 @@ class EffectRunner:
             return False
         return True
 
-    async def _ask_boot(self, boot: BootClient, specs: list[dict[str, Any]]) -> list[dict[str, Any] | Error]:
+    async def _send_spawns(self, boot: BootClient, specs: list[dict[str, Any]]) -> list[dict[str, Any] | Error]:
         """Send all starts in one request, or individually if boot rejects that request."""
         try:
             return await boot.spawn_many(specs)
@@ -232,7 +232,7 @@ class EffectRunner:
         except Error as error:
             if len(specs) == 1:
                 return [error]
-            return [(await self._ask_boot(boot, [spec]))[0] for spec in specs]
+            return [(await self._send_spawns(boot, [spec]))[0] for spec in specs]
 
     def _prepare(self, state: State, run: str) -> Ready:
         """Run the hooks' `prepare` phase, or return why the run cannot start. Blocks."""
@@ -270,21 +270,21 @@ class EffectRunner:
             self._leased.put_back(run)
             return [StartWithheld(run, "the lease expired before the run could start")]
         if isinstance(result, Error):
-            shutting = [ShutdownBegan()] if result.code == "closing" else []
-            return [*shutting, messages.could_not_start(run, result.to_dict())]
+            shutdown_events = [ShutdownBegan()] if result.code == "closing" else []
+            return [*shutdown_events, messages.could_not_start(run, result.to_dict())]
         if not result.get("already"):
             return []
         started_at = float(self._clock.corrected(result)["started_at"])
         events: list[Event] = [RunStarted(run, int(result["pid"]), self._clock.steady_of(started_at))]
         return [*events, messages.ended(run, result["ended"])] if result.get("ended") else events
 
-    async def _end(self, effect: End) -> None:
+    async def _stop_run(self, effect: End) -> None:
         options = {"signal": effect.signal, "grace_s": effect.grace_s}
         options = {name: value for name, value in options.items() if value is not None}
         self._boot_connection.journal.record_request("stop", effect.run, **options)
         try:
             await self._boot_connection.boot.call("stop", run=effect.run, **options)
-            self._die("after_stop")
+            self._failpoint("after_stop")
         except NotFound:
             self._emit(RunEnded(effect.run, Exit(known=False)))
         except Refused:  # boot does not support this signal; fall back to the unit's stop signal
@@ -323,8 +323,8 @@ def _timed_out(run: str) -> RunEnded:
     return messages.could_not_start(run, {"message": message, "hint": hint, "code": "out_of_resources"})
 
 
-def _cut(runs: list[str]) -> list[list[str]]:
-    return [runs[start : start + TOGETHER_MAX] for start in range(0, len(runs), TOGETHER_MAX)]
+def _batches(runs: list[str]) -> list[list[str]]:
+    return [runs[start : start + BATCH_MAX] for start in range(0, len(runs), BATCH_MAX)]
 
 
 def _rank(state: State, unit: UnitSpec) -> int:

@@ -41,8 +41,8 @@ class Listeners:
         self._home = home
         self._held: dict[str, socket.socket] = {}
         self._addresses: dict[str, str] = {}  # as configured, or as boot reports them
-        self._given: dict[str, tuple[str, ...]] = {}  # by run: the sockets that it has or is about to inherit
-        self._turn = asyncio.Lock()
+        self._sockets_by_run: dict[str, tuple[str, ...]] = {}  # by run: the sockets that it has or is about to inherit
+        self._lock = asyncio.Lock()
 
     async def boot_seen(self, boot: BootClient, alive: set[str]) -> None:
         """After connecting, send boot the sockets that it lacks, and duplicate those that this process lacks."""
@@ -62,13 +62,13 @@ class Listeners:
         Raises Conflict if another process listens on one of them.
         """
         boot_names: dict[str, str] = {}
-        async with self._turn:
-            for earlier_run in [key for key in self._given if instance_of(key) == instance_of(run)]:
-                del self._given[earlier_run]
+        async with self._lock:
+            for earlier_run in [key for key in self._sockets_by_run if instance_of(key) == instance_of(run)]:
+                del self._sockets_by_run[earlier_run]
             for name, address in addresses.items():
                 matches = (key for key in self._names(name) if _same(self._addresses[key], address))
                 boot_names[name] = next(matches, "") or await self._listen(boot, name, address)
-                self._given[run] = tuple(boot_names.values())
+                self._sockets_by_run[run] = tuple(boot_names.values())
         return boot_names
 
     def _names(self, name: str) -> list[str]:
@@ -88,7 +88,7 @@ class Listeners:
         boot_name = (
             f"{unit}/{digest}/{short}" if name in self._held else name
         )  # programs see only the part after the last `/`
-        reply = await self._bound(boot, boot_name, address)
+        reply = await self._bind(boot, boot_name, address)
         if not _same(str(reply.get("address")), address):  # boot had bound the name to another address
             await boot.call("unlisten", name=boot_name)
             await boot.call("listen", name=boot_name, address=address)
@@ -99,7 +99,7 @@ class Listeners:
     async def ended(self, boot: BootClient, runs: Iterable[str]) -> None:
         """Close old addresses that only these runs still served. A stopped unit keeps its port."""
         for run in runs:
-            self._given.pop(run, None)
+            self._sockets_by_run.pop(run, None)
         units = {unit_of(run) for run in runs} if self._held else ()
         sockets = {
             (unit, boot_name.rpartition("/")[2])
@@ -109,7 +109,7 @@ class Listeners:
         }
         for name in map("/".join, sockets):
             if len(self._names(name)) > 1:
-                async with self._turn:
+                async with self._lock:
                     unused = await self._unused(name)
                     for boot_name in unused if len(unused) < len(self._names(name)) else ():
                         await self._close(boot, boot_name)
@@ -127,12 +127,12 @@ class Listeners:
     async def close_unwanted(self, boot: BootClient, units: Mapping[str, UnitSpec]) -> None:
         """Close the unwanted sockets that no run uses. Otherwise clients would hang, and the port would stay taken."""
         if self.unwanted(units):
-            async with self._turn:
+            async with self._lock:
                 for name in self.unwanted(units):
                     for boot_name in await self._unused(name):
                         await self._close(boot, boot_name)
 
-    async def _bound(self, boot: BootClient, name: str, address: str) -> Mapping[str, Any]:
+    async def _bind(self, boot: BootClient, name: str, address: str) -> Mapping[str, Any]:
         """Have boot bind an address, retrying while our own nginx holds the port.
 
         nginx forwards a port to another node until it notices that the service has moved here
@@ -155,8 +155,8 @@ class Listeners:
 
     async def _unused(self, name: str) -> list[str]:
         """Return the sockets that no run has or is about to inherit."""
-        given = {boot_name for names in self._given.values() for boot_name in names}
-        candidates = [boot_name for boot_name in self._names(name) if boot_name not in given]
+        in_use = {boot_name for names in self._sockets_by_run.values() for boot_name in names}
+        candidates = [boot_name for boot_name in self._names(name) if boot_name not in in_use]
         boot = Path(self._home, Layout.BOOT_PID).read_text().split()[0]
         keepers = {os.getpid(), int(boot)}
         inodes = {boot_name: os.fstat(self._held[boot_name].fileno()).st_ino for boot_name in candidates}

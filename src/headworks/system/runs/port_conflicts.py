@@ -85,8 +85,12 @@ def service_of(state: State, unit: UnitSpec) -> UnitSpec | None:
 
 def _services(state: State, unit: UnitSpec) -> Iterator[UnitSpec]:
     """A bound service that runs has passed the check itself."""
-    if (own := service_of(state, unit)) is not None and own.provides is not None and own.provides.ports:
-        yield own
+    if (
+        (own_service := service_of(state, unit)) is not None
+        and own_service.provides is not None
+        and own_service.provides.ports
+    ):
+        yield own_service
     for binding in unit.bindings:
         service, instance = state.unit(binding.client.service), state.instances.get(binding.client.service)
         if binding.node or service is None or service.provides is None or instance is None:

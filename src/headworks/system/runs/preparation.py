@@ -70,7 +70,7 @@ class Preparation(Generic[T]):
             step = self._step
             if step is not None and time.monotonic() - step.begun_at >= SLOW_S:
                 self._hanging.add(instance_of(step.run))
-                loop.call_later(GIVE_UP_S, _answer, step.result, partial(self._give_up, step.run))
+                loop.call_later(GIVE_UP_S, _resolve_future, step.result, partial(self._give_up, step.run))
                 self._new_thread()
             self._is_watched = bool(self._queue or self._step)
         if self._is_watched:
@@ -84,7 +84,7 @@ class Preparation(Generic[T]):
         """Process steps until one of them is declared slow and a new thread takes over."""
         while True:
             step = self._next()
-            _answer(step.result, partial(self._make, step.state, step.run))
+            _resolve_future(step.result, partial(self._make, step.state, step.run))
             with self._changed:
                 if self._step is not step:
                     self._hanging.discard(instance_of(step.run))
@@ -101,14 +101,14 @@ class Preparation(Generic[T]):
                     with suppress(InvalidStateError):  # its request was cancelled
                         step.set_result(None)
                 elif instance_of(step.run) in self._hanging:
-                    _answer(step.result, partial(self._give_up, step.run))
+                    _resolve_future(step.result, partial(self._give_up, step.run))
                 else:
                     step.begun_at = time.monotonic()
                     self._step = step
                     return step
 
 
-def _answer(result: Future[T], work: Callable[[], T]) -> None:
+def _resolve_future(result: Future[T], work: Callable[[], T]) -> None:
     """Set the future to the result or exception of `work`, unless it is already set."""
     try:
         value = work()

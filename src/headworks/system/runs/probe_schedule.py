@@ -41,12 +41,12 @@ from headworks.system.runs.log_subscriptions import Line, LogSubscriptions
 from headworks.system.runs.port_conflicts import port_conflict, service_of
 
 FAST_S = 0.1  # between probes while a unit starts
-FAST_TIMES = 100
-SLOW_S = 1.0  # after `FAST_TIMES` failures
-TELL_AFTER = 10  # consecutive readiness failures before they are reported
-LOG_LOOK_S = 5.0
-AT_ONCE = 64  # probes in flight on this node
-PROGRAMS_AT_ONCE = 8
+FAST_ATTEMPTS = 100
+SLOW_S = 1.0  # after `FAST_ATTEMPTS` failures
+REPORT_AFTER_FAILURES = 10  # consecutive readiness failures before they are reported
+LOG_POLL_S = 5.0
+CONCURRENT_PROBES_MAX = 64  # probes in flight on this node
+CONCURRENT_PROGRAMS_MAX = 8
 
 
 class RunCheck(NamedTuple):
@@ -85,26 +85,26 @@ class Probes:
         self,
         installation: spawn_request.Installation,
         log_subscriptions: LogSubscriptions,
-        tell: Callable[..., None],
+        emit: Callable[..., None],
         data_dirs: DataDirectories,
     ) -> None:
         self._data_dirs = data_dirs
-        self._installation, self._log_subscriptions, self._emit = installation, log_subscriptions, tell
+        self._installation, self._log_subscriptions, self._emit = installation, log_subscriptions, emit
         self._state = State()
         self._watching: dict[str, tuple[RunCheck, asyncio.Task[None]]] = {}
-        self._slots = asyncio.Semaphore(AT_ONCE)
-        self._programs = asyncio.Semaphore(PROGRAMS_AT_ONCE)
+        self._slots = asyncio.Semaphore(CONCURRENT_PROBES_MAX)
+        self._programs = asyncio.Semaphore(CONCURRENT_PROGRAMS_MAX)
 
     def start(self, state: State) -> None:
         """Start the checks that the loaded state requires."""
-        self._adjust(state, list(state.instances))
+        self._reconcile(state, list(state.instances))
 
     def on_commit(self, state: State, keys: set[str]) -> None:
         """Start and cancel checks to match a commit."""
         names = names_in(keys, "processes")
-        self._adjust(state, names if len(names) == len(keys) else [*names, *self._watching])
+        self._reconcile(state, names if len(names) == len(keys) else [*names, *self._watching])
 
-    def _adjust(self, state: State, names: Iterable[str]) -> None:
+    def _reconcile(self, state: State, names: Iterable[str]) -> None:
         self._state = state
         for name in dict.fromkeys(names):
             check = check_for(state, name)
@@ -115,10 +115,12 @@ class Probes:
                 old[1].cancel()
                 del self._watching[name]
             if check is not None:
-                work = {"log": self._log, "alive": self._alive}.get(check.why, self._ask)(name, check)
+                work = {"log": self._wait_for_log_line, "alive": self._wait_alive}.get(check.why, self._run_check)(
+                    name, check
+                )
                 self._watching[name] = (check, start_task(work))
 
-    async def _ask(self, name: str, check: RunCheck) -> None:
+    async def _run_check(self, name: str, check: RunCheck) -> None:
         probe = await asyncio.to_thread(self._expand, name, check)
         if isinstance(probe, Error):
             if check.why == "ready":
@@ -133,7 +135,7 @@ class Probes:
         else:
             await self._monitor_health(check.run, *probe)
 
-    async def _alive(self, name: str, check: RunCheck) -> None:
+    async def _wait_alive(self, name: str, check: RunCheck) -> None:
         """Time a container's own process, because podman can take longer than `alive_s` to start it or to exit."""
         pid = partial(Podman(self._installation.home).container_pid, check.run)
         while not pid():
@@ -182,11 +184,11 @@ class Probes:
         lock = folder_of(Path(self._installation.home), instance.name) / "lock"
         return CheckedRun(run.id, run.pid, self._installation.home, str(lock), frozenset(map(int, ports)))
 
-    async def ask(self, probe: Probe, around: ProbeContext) -> ProbeResult:
+    async def ask(self, probe: Probe, context: ProbeContext) -> ProbeResult:
         """Run a probe once, within the concurrency limit. Failures are redacted, because other nodes quote them."""
         async with self._programs if probe.kind in ("exec", "sql", "jmx") else self._slots:
-            result = await run_probe(probe, around)
-        return result if result.ok else result._replace(detail=Redactor(around.secrets).known(result.detail))
+            result = await run_probe(probe, context)
+        return result if result.ok else result._replace(detail=Redactor(context.secrets).known(result.detail))
 
     async def _probe_own_server(self, run: str, probe: Probe, context: ProbeContext) -> ProbeResult:
         """Probe a run, unless a foreign server takes a port of its provisioned service before or during the probe."""
@@ -209,10 +211,10 @@ class Probes:
         failures, reported = 0, ""
         while not (result := await self._probe_own_server(run, probe, context)).ok:
             failures += 1
-            if (failures >= TELL_AFTER or result.is_costly) and result.detail != reported:
+            if (failures >= REPORT_AFTER_FAILURES or result.is_costly) and result.detail != reported:
                 reported = result.detail
                 self._emit(RunStatus(run, f"{NOT_READY}{reported}"))
-            await asyncio.sleep(FAST_S if failures < FAST_TIMES and not result.is_costly else SLOW_S)
+            await asyncio.sleep(FAST_S if failures < FAST_ATTEMPTS and not result.is_costly else SLOW_S)
         return result
 
     async def _monitor_health(self, run: str, probe: Probe, context: ProbeContext) -> None:
@@ -226,16 +228,19 @@ class Probes:
         if is_sole_instance and checked is not None and local_port(probe) in checked.shared:
             context = context._replace(checked=None)
         await asyncio.sleep(probe.every_s * zlib.crc32(run.encode()) / 2**32)
-        ask: Callable[..., Awaitable[ProbeResult]] = partial(self._probe_own_server, run)  # the state may be restored
+        # the state may be restored
+        run_probe: Callable[..., Awaitable[ProbeResult]] = partial(self._probe_own_server, run)
         while True:
-            result = await ask(probe, context._replace(checked=None) if reported_ok and is_sole_instance else context)
-            ask = self.ask
+            result = await run_probe(
+                probe, context._replace(checked=None) if reported_ok and is_sole_instance else context
+            )
+            run_probe = self.ask
             if not (result.ok and reported_ok):
                 self._emit(ProbeCompleted(run, result.ok, result.detail))
             reported_ok = result.ok
             await asyncio.sleep(probe.every_s)
 
-    async def _log(self, name: str, check: RunCheck) -> None:
+    async def _wait_for_log_line(self, name: str, check: RunCheck) -> None:
         """Wait for a line that matches the readiness pattern, including one written while this process was down."""
         pattern = re.compile(check.pattern.encode())
         matched = asyncio.Event()
@@ -248,7 +253,7 @@ class Probes:
         try:
             while not matched.is_set() and not await asyncio.to_thread(self.has_printed, name, check.run, pattern):
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(LOG_LOOK_S):
+                    async with asyncio.timeout(LOG_POLL_S):
                         await matched.wait()
         finally:
             self._log_subscriptions.unsubscribe(name, on_lines)

@@ -30,23 +30,23 @@ Due = tuple[str, tuple[Probe, ...]]  # a run and its tests
 class SmokeTests:
     """Runs the tests that `smoke_tests.due` selects."""
 
-    def __init__(self, probes: Probes, tell: Callable[..., None]) -> None:
-        self._probes, self._emit = probes, tell
+    def __init__(self, probes: Probes, emit: Callable[..., None]) -> None:
+        self._probes, self._emit = probes, emit
         self._running: dict[str, tuple[Due, asyncio.Task[None]]] = {}
 
     def start(self, state: State) -> None:
         """Start the tests that are due in the loaded state."""
-        self._adjust(state, list(state.instances))
+        self._reconcile(state, list(state.instances))
 
     def on_commit(self, state: State, keys: set[str]) -> None:
         """Start and cancel tests to match a commit."""
         names = names_in(keys, "processes")
         if any(deployment.rollout is not None for deployment in state.deployments.values()):
-            self._adjust(state, names if len(names) == len(keys) else state.instances)
+            self._reconcile(state, names if len(names) == len(keys) else state.instances)
         else:
-            self._adjust(state, [*names, *self._running])
+            self._reconcile(state, [*names, *self._running])
 
-    def _adjust(self, state: State, names: Iterable[str]) -> None:
+    def _reconcile(self, state: State, names: Iterable[str]) -> None:
         for name in names:
             instance, old = state.instances.get(name), self._running.get(name)
             tests = smoke_tests.due(state, instance) if instance is not None else ()
@@ -78,12 +78,14 @@ class SmokeTests:
         for attempt in range(max(1, probe.failures)):
             if attempt:
                 await asyncio.sleep(probe.every_s)
-            result = await (self._line(name, run, probe) if probe.kind == "log" else self._probes.ask(probe, context))
+            result = await (
+                self._check_log_line(name, run, probe) if probe.kind == "log" else self._probes.ask(probe, context)
+            )
             if result.ok:
                 break
         return result
 
-    async def _line(self, name: str, run: str, probe: Probe) -> ProbeResult:
+    async def _check_log_line(self, name: str, run: str, probe: Probe) -> ProbeResult:
         """Check whether the run has logged a matching line."""
         pattern = re.compile(str(probe.target).encode())
         matched = await asyncio.to_thread(self._probes.has_printed, name, run, pattern)

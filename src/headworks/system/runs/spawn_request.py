@@ -47,7 +47,7 @@ from headworks.system.boot.stop_settings import stop_settings
 
 SECRET_BYTES = 32
 MACHINE_PYTHON = "/usr/bin/python3"
-ACCOUNT_S = 10.0  # how long this process's account is cached
+ACCOUNT_TTL_S = 10.0  # how long this process's account is cached
 
 
 class SpawnRequest(Struct, kw_only=True):
@@ -111,10 +111,14 @@ class Installation(Struct, frozen=True):
 
     def interpreter_dir_for(self, user: str | None) -> str:
         """Return a directory whose `python` this user can execute: that of Headworks if the home is inaccessible."""
-        own = os.path.dirname(sys.executable)
-        if not user or self.interpreter_dir == own:
+        python_directory = os.path.dirname(sys.executable)
+        if not user or self.interpreter_dir == python_directory:
             return self.interpreter_dir
-        return own if closed_to(user, self.interpreter_dir) and not closed_to(user, own) else self.interpreter_dir
+        return (
+            python_directory
+            if closed_to(user, self.interpreter_dir) and not closed_to(user, python_directory)
+            else self.interpreter_dir
+        )
 
     def token(self, run: str) -> str:
         """The token that identifies a run. It is derived from the run's name, so it is not stored."""
@@ -127,8 +131,8 @@ _path = lru_cache(maxsize=16)(Path)  # constructing a Path costs more than a sys
 def installation_of(home: Path) -> Installation:
     """Describe this system process's installation. PATH comes from the user who started the platform."""
     directories = prepare(home)
-    own = (os.path.dirname(sys.executable), directories.first, directories.last) if directories.last else ()
-    path = user_path(os.environ.get("PATH", ""), *own)
+    own_directories = (os.path.dirname(sys.executable), directories.first, directories.last) if directories.last else ()
+    path = user_path(os.environ.get("PATH", ""), *own_directories)
     secret = _secret(home / Layout.SYSTEM_SECRET)
     return Installation(
         str(home), secret, directories.first, f"{path}:{directories.last}".rstrip(":"), directories.modules
@@ -147,11 +151,11 @@ def _secret(path: Path) -> bytes:
 
 
 def expand(
-    installation: Installation, platform: PlatformSpec, spec: UnitSpec, run: str, living: Run | None = None
+    installation: Installation, platform: PlatformSpec, spec: UnitSpec, run: str, live_run: Run | None = None
 ) -> Launch:
     """Expand a unit's variables for one run. Raises Refused, with a hint.
 
-    The scheduled time and arguments of `living` apply only to tasks: a service that restarts days later no longer
+    The scheduled time and arguments of `live_run` apply only to tasks: a service that restarts days later no longer
     belongs to its original schedule.
     """
     location = topic_location.remembered(installation.home) if spec.streams.startswith("embedded") else TopicLocation()
@@ -163,9 +167,9 @@ def expand(
         home=installation.home,
         run=run,
         now=time.time(),
-        nominal_at=living.nominal_at if living is not None and spec.kind == "task" else None,
-        arguments=living.arguments if living is not None and spec.kind == "task" else (),
-        port=living.route.port if living is not None and living.route is not None else 0,
+        nominal_at=live_run.nominal_at if live_run is not None and spec.kind == "task" else None,
+        arguments=live_run.arguments if live_run is not None and spec.kind == "task" else (),
+        port=live_run.route.port if live_run is not None and live_run.route is not None else 0,
         platform=platform.name,
         root_dir=platform.root,
         bootstrap=shared if shared and moves else _bootstrap(installation.home, engine) if spec.uses_topics else "",
@@ -235,7 +239,7 @@ def initial_request(installation: Installation, spec: UnitSpec, launch: Launch, 
     return SpawnRequest(
         run=run,
         dir=str(installation.folder_of(run)),
-        argv=[*_on_terminal(spec.user), *launch.argv] if spec.tty else list(launch.argv),
+        argv=[*_tty_prefix(spec.user), *launch.argv] if spec.tty else list(launch.argv),
         cwd=launch.directory,
         env=dict(launch.env),
         stdin=spec.stdin,
@@ -253,7 +257,7 @@ def initial_request(installation: Installation, spec: UnitSpec, launch: Launch, 
     )
 
 
-def _on_terminal(user: str | None) -> list[str]:
+def _tty_prefix(user: str | None) -> list[str]:
     """Return the command prefix for a unit with `tty: true`.
 
     A user who cannot read the installation gets the system's Python, with the relay's source passed inline.
@@ -275,7 +279,7 @@ def listener_name(spec: UnitSpec, name: str) -> str:
 
 def _account(spec: UnitSpec, run: str) -> Account:
     if not spec.user:
-        return _own_account(os.getuid(), int(time.monotonic() / ACCOUNT_S))
+        return _own_account(os.getuid(), int(time.monotonic() / ACCOUNT_TTL_S))
     try:
         entry = pwd.getpwnam(spec.user)
     except KeyError:

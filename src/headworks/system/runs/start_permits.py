@@ -37,15 +37,15 @@ class LeasedStarts:
         self, permit: Callable[[str], Awaitable[StartPermit]], has_begun: Callable[[str], Awaitable[bool]]
     ) -> None:
         self._permit, self._has_begun = permit, has_begun
-        self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # by instance
-        self._put_back: dict[str, str] = {}  # by instance: its last requeued run
+        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)  # by instance
+        self._requeued: dict[str, str] = {}  # by instance: its last requeued run
         self._permitted: dict[str, str] = {}  # by instance: its last run that may have reached boot
 
     async def start(self, run: str, begin: Callable[[StartPermit], Awaitable[None]]) -> None:
         """Call `begin` if the run may start."""
         instance = instance_of(run)
-        async with self._turns[instance]:
-            if self._put_back.get(instance) == run:
+        async with self._locks[instance]:
+            if self._requeued.get(instance) == run:
                 return
             if self._permitted.get(instance) == run and await self._has_begun(run):
                 return  # boot's events inform the loop
@@ -59,7 +59,7 @@ class LeasedStarts:
 
     def put_back(self, run: str) -> None:
         """Record that a run was withheld, so that a repeated request does not start it."""
-        self._put_back[instance_of(run)] = run
+        self._requeued[instance_of(run)] = run
 
 
 class StartPermits:

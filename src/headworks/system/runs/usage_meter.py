@@ -29,14 +29,14 @@ class Meter:
         self.cgroups: dict[str, CgroupUsage] = {}  # by run, for runs that have a cgroup
         self.latest: dict[str, tuple[float | None, int]] = {}  # by run: percent of one CPU, bytes
         self._cpu: dict[str, tuple[float, float]] = {}  # by run: sample time, CPU seconds
-        self._one = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._thread = ThreadPoolExecutor(1, "usage")  # in a shared pool, each job wakes several threads
 
     async def sample(
         self, state: State, now_steady: float, only: Iterable[str] | None = None
     ) -> dict[str, tuple[float | None, int]]:
         """Return the usage of each live run, by run ID. `only` restricts the measurement to these instances."""
-        async with self._one:
+        async with self._lock:
             instances = state.instances.values() if only is None else [state.instances[name] for name in only]
             runs = {run.pid: run for instance in instances if (run := instance.run) is not None and run.pid}
             fresh_from = time.monotonic() - FRESH_S
@@ -54,8 +54,8 @@ class Meter:
             latest, cpu = ({}, {}) if only is None else (dict(self.latest), self._cpu)
             for pid, usage in usages.items():
                 run = runs[pid]
-                began_at = at - max(0.0, now_steady - (run.started_at or now_steady))
-                since, before_s = self._cpu.get(run.id, (began_at, 0.0))
+                started_at = at - max(0.0, now_steady - (run.started_at or now_steady))
+                since, before_s = self._cpu.get(run.id, (started_at, 0.0))
                 percent = 100 * (usage.cpu_s - before_s) / (at - since) if at - since > FRESH_S / 2 else None
                 latest[run.id] = (None if percent is None else round(max(0.0, percent), 1), usage.rss_bytes)
                 cpu[run.id] = (at, usage.cpu_s)

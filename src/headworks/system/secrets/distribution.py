@@ -74,9 +74,9 @@ class SecretDistribution:
         self._home, self._controller, self._nodes = Path(context.home), context.controller, context.nodes
         self.files = SecretFiles(context.home)
         self.wake = asyncio.Event()
-        self._writing = asyncio.Lock()
+        self._write_lock = asyncio.Lock()
         self._requested: set[str] = set()  # for releases, but not available so far
-        self._behind: set[str] = set()  # nodes that missed a change made here
+        self._lagging_nodes: set[str] = set()  # nodes that missed a change made here
         self._affected: dict[str, int] = {}  # instances to restart because of a pull
 
     @property
@@ -105,14 +105,14 @@ class SecretDistribution:
     async def survey(self, names: list[str] | None) -> tuple[dict[str, Copies], dict[str, Error]]:
         """The copies on this node and all servers, and the errors of the nodes that did not respond."""
         peers = self._nodes.peers.names if self.node else []
-        responses, errors = await self._call(peers, "", SecretQuery(names), SecretCopies)
+        responses, errors = await self._fan_out(peers, "", SecretQuery(names), SecretCopies)
         return {self.node: await self.own(names), **{node: item.copies for node, item in responses.items()}}, errors
 
     async def survey_edges(self, name: str | None) -> tuple[dict[str, Copies], dict[str, Error]]:
         """The copies on the edge nodes that may have a secret, or on all. Their responses never select a version."""
         grants = self._nodes.apps.edges.all() if self._nodes.apps is not None else {}
         edges = [node for node, grant in grants.items() if node != self.node and name in (None, *grant.secrets)]
-        responses, errors = await self._call(edges, "", SecretQuery([name] if name else None), SecretCopies)
+        responses, errors = await self._fan_out(edges, "", SecretQuery([name] if name else None), SecretCopies)
         return {node: response.copies for node, response in responses.items()}, errors
 
     async def change(self, name: str, value: str | None, *, local: bool, force: bool, restart: bool) -> SecretChange:
@@ -137,12 +137,14 @@ class SecretDistribution:
                 f"cannot change the secret {name}: it was created or edited separately on {', '.join(conflicts)}",
                 hint="use `--force` to change it there too, or `--local` to change only this node; nothing was changed",
             )
-        async with self._writing:
+        async with self._write_lock:
             await self._write(name, value, None if local else version)
-        stored, failed = await self._call(others, f"/{name}/store", SecretTransfer(version, value, force), SecretCopies)
+        stored, failed = await self._fan_out(
+            others, f"/{name}/store", SecretTransfer(version, value, force), SecretCopies
+        )
         errors |= failed
         if errors:
-            self._behind.update(errors)
+            self._lagging_nodes.update(errors)
             self.wake.set()
         affected = {
             on_node(instance, node) if node else instance: phase
@@ -158,18 +160,18 @@ class SecretDistribution:
 
     async def store(self, name: str, transfer: SecretTransfer) -> dict[str, int]:
         """Accept a version from another node. Returns the affected instances if the value has changed."""
-        async with self._writing:
-            own = (await self.own([name]))[name]
-            if own.conflicts_with(transfer.version):
+        async with self._write_lock:
+            local = (await self.own([name]))[name]
+            if local.conflicts_with(transfer.version):
                 if not transfer.force:
                     raise Conflict(f"cannot replace the secret {name}: it was created or edited separately")
-            elif own.exists and own.version is not None and own.version > transfer.version:
+            elif local.exists and local.version is not None and local.version > transfer.version:
                 raise Conflict(f"cannot replace the secret {name}: it has a newer value")
-            if transfer.value is not None or own.exists:
-                _check_change(name, transfer.value, {self.node: own})
+            if transfer.value is not None or local.exists:
+                _check_change(name, transfer.value, {self.node: local})
             _, previous = await asyncio.to_thread(self.files.read_shared, name)
             await self._write(name, transfer.value, transfer.version)
-        return own.affected if previous != transfer.value else {}
+        return local.affected if previous != transfer.value else {}
 
     async def request(self, names: list[str]) -> dict[str, Error]:
         """Fetch secrets that this node is about to need. Returns the errors by node."""
@@ -185,11 +187,11 @@ class SecretDistribution:
     async def _catch_up(self) -> float | None:
         if (members := self._nodes.members) is None:
             return None
-        behind, self._behind = self._behind & members.seen.keys(), set()
-        _, errors = await self._call(behind, "", SecretQuery([], catch_up=True), SecretCopies)
-        self._behind.update(errors)
-        own = await self.own()
-        if names := [name for name, copy in own.items() if copy.is_needed and (copy.version or not copy.exists)]:
+        behind, self._lagging_nodes = self._lagging_nodes & members.seen.keys(), set()
+        _, errors = await self._fan_out(behind, "", SecretQuery([], catch_up=True), SecretCopies)
+        self._lagging_nodes.update(errors)
+        local = await self.own()
+        if names := [name for name, copy in local.items() if copy.is_needed and (copy.version or not copy.exists)]:
             errors |= await self._pull(names)
         affected, self._affected = self._affected, {}
         for phase, verb in enumerate(RESTART_PHASES):
@@ -207,7 +209,7 @@ class SecretDistribution:
             if (version := successor(copies[self.node], copies.values())) is None:
                 continue
             holder = next(node for node, copy in copies.items() if copy.version == version)
-            transfers, failed = await self._call([holder], f"/{name}/read", {}, SecretTransfer)
+            transfers, failed = await self._fan_out([holder], f"/{name}/read", {}, SecretTransfer)
             try:
                 if failed:
                     raise failed[holder]
@@ -236,17 +238,17 @@ class SecretDistribution:
             raise Unavailable(f"cannot write the secret {name}: {str(error.strerror).lower()}") from None
         self._requested.discard(name)
 
-    async def _call(
+    async def _fan_out(
         self, nodes: Collection[str], path: str, body: object, shape: type
     ) -> tuple[dict[str, Any], dict[str, Error]]:
         """Send a request to several nodes in parallel. Returns the responses and the errors."""
-        question = Question("POST", f"/v1/nodes/secrets{path}", msgspec.json.encode(body))
+        request = Question("POST", f"/v1/nodes/secrets{path}", msgspec.json.encode(body))
         responses, errors = dict[str, Any](), dict[str, Error]()
 
         async def call(node: str) -> None:
             try:
                 responses[node] = decoded(
-                    node, await self._nodes.peers.ask_patiently(node, question, RESPONSE_S), shape
+                    node, await self._nodes.peers.ask_long_running(node, request, RESPONSE_S), shape
                 )
             except Denied:
                 errors[node] = Denied(f"{node} rejected the request; it may run an older version of Headworks")

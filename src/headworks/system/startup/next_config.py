@@ -33,7 +33,7 @@ from headworks.system.requests import validate
 from headworks.system.requests.new_config import NewConfig
 from headworks.system.requests.request_chain import apply_request, request_chain
 
-LOOK_S = 0.005
+POLL_INTERVAL_S = 0.005
 WRITTEN_S_MAX = 5.0
 
 
@@ -44,7 +44,7 @@ async def wait_for_next_config(context: SystemContext, until: asyncio.Future[Any
             with suppress(TimeoutError):
                 await context.controller.until(lambda state: state.spec is not None, WRITTEN_S_MAX)
             return
-        await asyncio.wait({until}, timeout=LOOK_S)
+        await asyncio.wait({until}, timeout=POLL_INTERVAL_S)
 
 
 def apply_next_config(context: SystemContext) -> bool:

@@ -22,7 +22,7 @@ from headworks.host.boot_client_blocking import ask
 from headworks.host.process_exit import wait_for_exit
 
 BOOT_S_MAX = 60.0  # if boot is down for longer, this process exits, and the old one is replaced without overlap
-AGAIN_S = 0.1
+RETRY_S = 0.1
 LATER = (  # lazy imports that the first response needs
     "headworks.store.sqlite.engine",
     "headworks.system.api.application",
@@ -47,5 +47,5 @@ async def replace_predecessor(home: Path) -> None:
         except Unavailable:
             if time.monotonic() > deadline:
                 raise
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
     await wait_for_exit(int(pid), int(start))

@@ -23,7 +23,7 @@ from headworks.host.clock import Clock, SavedClock, saved_clock
 from headworks.host.output.files import folder_of
 from headworks.model.state import State
 
-SAME_S = 2.0  # smaller differences are due to imprecise start times, not to a clock step
+TOLERANCE_S = 2.0  # smaller differences are due to imprecise start times, not to a clock step
 
 
 def clock_of(home: Path, state: State) -> Clock:
@@ -44,7 +44,7 @@ def offset_s(kept: SavedClock | None, of_runs: list[float], newest: float) -> fl
     if kept is None and of_runs:
         from statistics import median_low  # slow to import, needed only after an update
 
-        if abs(median_low(of_runs) - estimate) > SAME_S:
+        if abs(median_low(of_runs) - estimate) > TOLERANCE_S:
             return median_low(of_runs)
     return max(estimate, newest - now)  # a machine without an RTC battery starts in the past
 

@@ -55,7 +55,7 @@ async def open_store_of(home: Path, *, keep_format: bool = False) -> tuple[Store
             description, _ = describe_entry(entry.key)
             log(f"repaired the corrupt store entry {entry.key} ({description}); no data was lost")
         else:
-            _keep(home, entry.key, entry.value, "checksum mismatch")
+            _save_corrupt_entry(home, entry.key, entry.value, "checksum mismatch")
             lost.append(entry.key)
 
     directory = home / Layout.STORE_FOLDER
@@ -63,7 +63,7 @@ async def open_store_of(home: Path, *, keep_format: bool = False) -> tuple[Store
     return store, lost
 
 
-def _keep(home: Path, key: str, value: bytes, reason: str) -> None:
+def _save_corrupt_entry(home: Path, key: str, value: bytes, reason: str) -> None:
     """Save the bytes of a corrupt entry, and log what was lost."""
     description, consequence = describe_entry(key)
     file = keep_entry(home, key, value)
@@ -92,15 +92,15 @@ async def remove_unreadable(store: Store, home: Path) -> list[str]:
     chunks = {entry.key: entry.value for entry in entries if entry.key.startswith(f"{CHUNKS}/")}
     lost = []
     for entry in entries:
-        if entry.key not in chunks and (reason := _fault(entry.key, entry.value, chunks)):
+        if entry.key not in chunks and (reason := _corruption_reason(entry.key, entry.value, chunks)):
             parts = [key for key in chunks if key.startswith(f"{prefix_of(entry.key)}/")]
-            _keep(home, entry.key, b"".join(chunks[key] for key in parts) or entry.value, reason)
+            _save_corrupt_entry(home, entry.key, b"".join(chunks[key] for key in parts) or entry.value, reason)
             await store.txn((), [Delete(key) for key in (entry.key, *parts)])
             lost.append(entry.key)
     return lost
 
 
-def _fault(key: str, value: bytes, chunks: Mapping[str, bytes]) -> str:
+def _corruption_reason(key: str, value: bytes, chunks: Mapping[str, bytes]) -> str:
     """The reason why this entry is unreadable; empty when it is readable."""
     try:
         value = joined(key, value, chunks)
@@ -123,7 +123,7 @@ def complete(state: State, home: Path, *, forget_digest: bool = False) -> set[st
     if state.spec is None:
         return writes
     if forget_digest:
-        name, root = state.spec.name or _name(home), state.spec.root or applied_from(home).folder
+        name, root = state.spec.name or _platform_name(home), state.spec.root or applied_from(home).folder
         state.spec = msgspec.structs.replace(state.spec, name=name, root=root, digest="")
         state.platform_start = max(
             [state.platform_start, *(armed.platform_start for armed in state.trigger_states.values())]
@@ -138,12 +138,12 @@ def complete(state: State, home: Path, *, forget_digest: bool = False) -> set[st
             writes.add(trigger_state_key(full_name))
         for instance in unit.instance_names():
             if instance not in state.instances:
-                state.instances[instance] = _instance(state, unit, instance, home)
+                state.instances[instance] = _recreate_instance(state, unit, instance, home)
                 writes.add(instance_key(instance))
     return writes
 
 
-def _name(home: Path) -> str:
+def _platform_name(home: Path) -> str:
     """The platform's name, which `assemble.py` saves beside the store."""
     try:
         return (home / Layout.PLATFORM_NAME).read_text().strip() or home.name
@@ -151,9 +151,9 @@ def _name(home: Path) -> str:
         return home.name
 
 
-def _instance(state: State, unit: UnitSpec, name: str, home: Path) -> Instance:
+def _recreate_instance(state: State, unit: UnitSpec, name: str, home: Path) -> Instance:
     """Recreate an instance as after a platform start, without reusing run numbers."""
     number = max((file.number for file in raw_files(folder_of(home, name))), default=0)
-    began = state.trigger_states[unit.full_name].platform_start == state.platform_start > 0
-    up = began and unit.kind == "service" and any(isinstance(trigger, OnStart) for trigger in unit.triggers)
+    has_started = state.trigger_states[unit.full_name].platform_start == state.platform_start > 0
+    up = has_started and unit.kind == "service" and any(isinstance(trigger, OnStart) for trigger in unit.triggers)
     return Instance(name, unit.full_name, up=up, reason="the stored state was corrupt", number=number)

@@ -40,9 +40,9 @@ class OwnVersion:
         self._home = home
         self.number = int(os.environ.pop(launcher.VARIABLE, None) or 0)
         versions = platform_versions.versions_of(home) if self.number else None
-        self._own = versions.get(self.number) if versions is not None else None
+        self._own_version = versions.get(self.number) if versions is not None else None
         is_current = versions is not None and versions.current == self.number
-        self.on_trial = is_current and self._own is not None and self._own.state == "trial"
+        self.on_trial = is_current and self._own_version is not None and self._own_version.state == "trial"
         self._settings_at = 0
 
     def guard_topics(self) -> None:
@@ -76,7 +76,7 @@ class OwnVersion:
 
     async def follow(self, controller: Controller, boot_connection: BootConnection, format: int) -> None:
         """Wait out the trial period, record the result, update boot's code copy and delete unneeded environments."""
-        if self._own is None:
+        if self._own_version is None:
             return
         with suppress(OSError, ValueError):
             await asyncio.to_thread(platform_versions.record_fallback, self._home, self.number)
@@ -84,7 +84,7 @@ class OwnVersion:
             fault = Condition("version", problem, platform_versions.REINSTALL, final=True)
             controller.conditions.set("version", [fault])
         await asyncio.to_thread(self._report_versions, controller)
-        await asyncio.sleep(self._own.healthy_for_s)
+        await asyncio.sleep(self._own_version.healthy_for_s)
         controller.die("before_proof")
         if self.on_trial and await asyncio.to_thread(platform_versions.prove, self._home, self.number):
             controller.die("after_proof")

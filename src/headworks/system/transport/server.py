@@ -21,10 +21,10 @@ from headworks.foundation.http_server import HttpProtocol, HttpServer
 from headworks.foundation.sockets import BACKLOG
 
 CONNECTIONS_MAX = 500
-ACCEPTED_AT_ONCE = 20  # so that the first of many queued clients are served before the last are accepted
+ACCEPT_BATCH_MAX = 20  # so that the first of many queued clients are served before the last are accepted
 MESSAGE_BYTES_MAX = 64 * 1024  # of a WebSocket client
 CALLER = "caller"  # an attribute of TLS connections
-ABOUT_TO_ASK_S = 0.02  # delay at shutdown, for the requests of clients that have just connected
+SHUTDOWN_DELAY_S = 0.02  # delay at shutdown, for the requests of clients that have just connected
 
 
 def _peer(transport: Any) -> tuple[str, int] | None:
@@ -38,7 +38,7 @@ def _peer(transport: Any) -> tuple[str, int] | None:
     return f"uid:{uid}", pid
 
 
-def _is_gone(transport: Any) -> bool:
+def _is_disconnected(transport: Any) -> bool:
     """Whether the client has already disconnected."""
     return polling.is_hung_up(transport.get_extra_info("socket"))
 
@@ -61,17 +61,17 @@ class _Http(HttpProtocol):
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
         self.client = _peer(transport)
-        if len(self.connections) > CONNECTIONS_MAX and self._are_too_many():
+        if len(self.connections) > CONNECTIONS_MAX and self._exceeds_connection_limit():
             next(iter(self.silent), self).transport.abort()
         self.silent[self] = None
-        if _is_gone(transport):  # it gave up while queued, and assumes that its request was not executed
+        if _is_disconnected(transport):  # it gave up while queued, and assumes that its request was not executed
             transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
         self.silent.pop(self, None)
 
-    def _are_too_many(self) -> bool:
+    def _exceeds_connection_limit(self) -> bool:
         """Check the limit without counting WebSockets, because each unit may hold one."""
         return sum(isinstance(connection, _Http) for connection in self.connections) > CONNECTIONS_MAX
 
@@ -92,7 +92,7 @@ class Server(HttpServer):
         super().__init__(app, _Http, _WebSocket, ws_max_size=message_bytes_max, ws_per_message_deflate=False)
         self._silent: dict[_Http, None] = {}
 
-    async def listen(self, sock: socket.socket, backlog: int = ACCEPTED_AT_ONCE) -> None:
+    async def listen(self, sock: socket.socket, backlog: int = ACCEPT_BATCH_MAX) -> None:
         """Start serving on the socket."""
         await super().listen(sock, backlog)
         sock.listen(BACKLOG)  # asyncio has also used `backlog` as the queue length
@@ -125,5 +125,5 @@ class Server(HttpServer):
     async def close(self) -> None:
         """Stop accepting, allow pending requests a moment, then close all connections."""
         self.stop_listening()
-        await asyncio.sleep(ABOUT_TO_ASK_S)
+        await asyncio.sleep(SHUTDOWN_DELAY_S)
         await super().close()

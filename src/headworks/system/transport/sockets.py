@@ -29,7 +29,7 @@ from headworks.system.boot.messages import API_SOCKET
 from headworks.system.runs.spawn_request import Installation
 
 BOOT_S = 5.0  # if boot does not respond in this time, assume that it holds no sockets
-LOOK_EVERY_S = 15.0
+POLL_INTERVAL_S = 15.0
 
 
 class ApiSocket(NamedTuple):
@@ -77,7 +77,7 @@ class ApiSockets:
                 await boot.call("unlisten", name=self._lost.pop())
 
     async def restore_files(
-        self, serve: Callable[[socket.socket], Awaitable[None]], every_s: float = LOOK_EVERY_S
+        self, serve: Callable[[socket.socket], Awaitable[None]], every_s: float = POLL_INTERVAL_S
     ) -> None:
         """Recreate a socket whenever its file is removed, for example by a temporary file cleaner.
 

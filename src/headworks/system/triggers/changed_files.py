@@ -27,9 +27,9 @@ from headworks.model.state import Now, State
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import start_task
 
-LOOK_S = 0.5
+POLL_INTERVAL_S = 0.5
 SERVICES_PER_S = 100  # scans per second, across all services
-PAUSE_SHARE = 20  # the pause after a scan, as a multiple of its duration
+PAUSE_FACTOR = 20  # the pause after a scan, as a multiple of its duration
 
 Key = tuple[str, Watch]
 Looks = Mapping[str, FileSignature]  # by path
@@ -53,7 +53,7 @@ class ChangedFiles:
         establish a baseline.
         """
         current: dict[str, FileSignature] = {}
-        for directory, pattern in map(_with_all_below, self._files):
+        for directory, pattern in map(_recursive_pattern, self._files):
             below = files_below(directory, pattern)
             if below is None:  # the directory is unreadable, so the state of its files is unknown
                 return None
@@ -84,7 +84,7 @@ class ChangedFiles:
         )
 
 
-def _with_all_below(files: tuple[str, str]) -> tuple[str, str]:
+def _recursive_pattern(files: tuple[str, str]) -> tuple[str, str]:
     """Expand a directory to a pattern that matches all files below it."""
     path = "".join(files)
     return (f"{path}/", "**/*") if os.path.isdir(path) else files
@@ -123,19 +123,19 @@ class FileWatcher:
             task.cancel()
 
     async def _follow(self, unit: str, watch: Watch) -> None:
-        files, loop, trouble = ChangedFiles(unit, watch, self._home), asyncio.get_running_loop(), ""
+        files, loop, last_error = ChangedFiles(unit, watch, self._home), asyncio.get_running_loop(), ""
         while True:
-            began_at = loop.time()
+            started_at = loop.time()
             try:
                 known = is_known(self._controller.state, unit, watch)
                 event = await loop.run_in_executor(None, partial(files.poll, self._controller.now(), is_known=known))
-                trouble = ""
+                last_error = ""
             except Exception as error:  # no file may crash this process
                 event = None
-                if str(error) != trouble:
-                    trouble = str(error)
-                    log(f"cannot check the watched files of {unit}: {trouble}")
+                if str(error) != last_error:
+                    last_error = str(error)
+                    log(f"cannot check the watched files of {unit}: {last_error}")
             if event is not None:
                 self._controller.report(event)
-            pause_s = max(LOOK_S, len(self._tasks) / SERVICES_PER_S, PAUSE_SHARE * (loop.time() - began_at))
+            pause_s = max(POLL_INTERVAL_S, len(self._tasks) / SERVICES_PER_S, PAUSE_FACTOR * (loop.time() - started_at))
             await asyncio.sleep(pause_s)

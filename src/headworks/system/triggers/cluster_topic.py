@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient
 
 OUT_OF_RANGE = "kafka_1"
-TOPIC_S = 10.0  # interval for checking the topic's ID and partition count
+METADATA_INTERVAL_S = 10.0  # interval for checking the topic's ID and partition count
 MISSING_S, MISSING_S_MAX = 0.25, 5.0  # backoff of that check while the topic does not exist
 AHEAD_MS = 60_000  # a timestamp further in the future is not trusted as the write time
 
@@ -33,8 +33,8 @@ AHEAD_MS = 60_000  # a timestamp further in the future is not trusted as the wri
 class ClusterTopic:
     """A topic of an external cluster."""
 
-    def __init__(self, place: Callable[[], ClusterAddress], topic: str, kind: str = "kafka") -> None:
-        self._place, self._topic, self._kind = place, topic, kind
+    def __init__(self, address: Callable[[], ClusterAddress], topic: str, kind: str = "kafka") -> None:
+        self._address, self._topic, self._kind = address, topic, kind
         self._client: KafkaClient | None = None
         self._partitions = 0
 
@@ -62,10 +62,10 @@ class ClusterTopic:
         from headworks.streams.client.interface import END
 
         ends = self._offsets(partitions, END)
-        firsts = self._offsets(partitions, since_ms)
+        start_offsets = self._offsets(partitions, since_ms)
         ahead = self._offsets(partitions, int(time.time() * 1000) + AHEAD_MS)
         return {
-            partition: ends[partition] if firsts[partition] == ahead[partition] else firsts[partition]
+            partition: ends[partition] if start_offsets[partition] == ahead[partition] else start_offsets[partition]
             for partition in partitions
         }
 
@@ -84,7 +84,10 @@ class ClusterTopic:
             self.close()
             raise
         except Refused as error:
-            if error.code != OUT_OF_RANGE or (first := self._lost({partition: offset}).get(partition)) is None:
+            if (
+                error.code != OUT_OF_RANGE
+                or (first := self._resume_offsets({partition: offset}).get(partition)) is None
+            ):
                 raise
             raise self._no_such_offset(offset, first) from error
         return records, following
@@ -103,7 +106,7 @@ class ClusterTopic:
             self._client.close()
         self._client = None
 
-    def _lost(self, offsets: Mapping[str, int]) -> dict[str, int]:
+    def _resume_offsets(self, offsets: Mapping[str, int]) -> dict[str, int]:
         """Return where to resume for each of these offsets that is out of range.
 
         That is the first record if older ones were deleted, or the end if a broker without the newest ones became
@@ -111,11 +114,11 @@ class ClusterTopic:
         """
         from headworks.streams.client.interface import END, START
 
-        firsts, ends = self._offsets(list(offsets), START), self._offsets(list(offsets), END)
+        start_offsets, ends = self._offsets(list(offsets), START), self._offsets(list(offsets), END)
         return {
-            partition: min(max(offset, firsts[partition]), ends[partition])
+            partition: min(max(offset, start_offsets[partition]), ends[partition])
             for partition, offset in offsets.items()
-            if not firsts[partition] <= offset <= ends[partition]
+            if not start_offsets[partition] <= offset <= ends[partition]
         }
 
     def _no_such_offset(self, offset: int, first: int) -> NotFound:
@@ -131,7 +134,7 @@ class ClusterTopic:
         from headworks.streams.client.connect import connect
 
         if self._client is None:
-            self._client = connect(self._place(), patience_s=0)
+            self._client = connect(self._address(), patience_s=0)
         return self._client
 
 
@@ -146,45 +149,47 @@ class _Arrived(NamedTuple):
 class FollowedTopic(ClusterTopic):
     """A topic that is followed continuously. `read` never waits for records."""
 
-    def __init__(self, place: Callable[[], ClusterAddress], topic: str, kind: str = "kafka") -> None:
-        super().__init__(place, topic, kind)
+    def __init__(self, address: Callable[[], ClusterAddress], topic: str, kind: str = "kafka") -> None:
+        super().__init__(address, topic, kind)
         self._id = ""
-        self._ask_at, self._missing = 0.0, 0  # time of the next metadata check; consecutive misses
+        self._metadata_check_at, self._missing = 0.0, 0  # time of the next metadata check; consecutive misses
         self._next: dict[str, int] = {}  # next fetch offset by partition
-        self._arrived: dict[str, _Arrived] = {}  # latest fetch result by partition
-        self._gone: dict[str, int] = {}  # resume offsets of partitions that were out of range
+        self._fetched: dict[str, _Arrived] = {}  # latest fetch result by partition
+        self._out_of_range: dict[str, int] = {}  # resume offsets of partitions that were out of range
         self._is_drained = False  # nothing has arrived since the last poll
 
     def id(self) -> str:
         """Return the cached ID, refreshing it periodically and when records arrive."""
         self._is_drained = False
-        if time.monotonic() < self._ask_at and not self._poll():
+        if time.monotonic() < self._metadata_check_at and not self._poll():
             return self._id
         topic_id = super().id()
         if topic_id != self._id:
             self._forget()
         self._id, self._missing = topic_id, 0 if topic_id else self._missing + 1
-        self._ask_at = time.monotonic() + (TOPIC_S if topic_id else backoff_s(self._missing, MISSING_S, MISSING_S_MAX))
+        self._metadata_check_at = time.monotonic() + (
+            METADATA_INTERVAL_S if topic_id else backoff_s(self._missing, MISSING_S, MISSING_S_MAX)
+        )
         return topic_id
 
     def expect(self, places: Mapping[str, int]) -> None:
         """Seek to these offsets, unless they lie within or at the end of the fetched records."""
         for partition, offset in places.items():
-            arrived = self._arrived.get(partition)
+            arrived = self._fetched.get(partition)
             if arrived is not None and not arrived.start <= offset <= arrived.following:
-                del self._arrived[partition]
+                del self._fetched[partition]
                 arrived = None
             if arrived is None and self._next.get(partition) != offset:
                 self._next[partition] = offset
-                self._gone.pop(partition, None)
+                self._out_of_range.pop(partition, None)
                 self._is_drained = False
 
     def read(self, partition: str, offset: int) -> tuple[list[Record], int]:
         """Return the records that have arrived from `offset` on."""
         for _ in range(2):
-            if partition in self._gone:
-                raise self._no_such_offset(offset, self._gone.pop(partition))
-            arrived = self._arrived.get(partition)
+            if partition in self._out_of_range:
+                raise self._no_such_offset(offset, self._out_of_range.pop(partition))
+            arrived = self._fetched.get(partition)
             if arrived is not None and arrived.start <= offset < arrived.following:
                 self._is_drained = False
                 return [record for record in arrived.records if record.offset >= offset], arrived.following
@@ -196,10 +201,10 @@ class FollowedTopic(ClusterTopic):
         """Close the connection and reset the state, so that the next poll starts over."""
         super().close()
         self._forget()
-        self._ask_at = 0.0
+        self._metadata_check_at = 0.0
 
     def _forget(self) -> None:
-        self._next, self._arrived, self._gone = {}, {}, {}
+        self._next, self._fetched, self._out_of_range = {}, {}, {}
 
     def _poll(self) -> bool:
         """Collect the records that have arrived, and return whether there was anything new."""
@@ -213,7 +218,7 @@ class FollowedTopic(ClusterTopic):
                 partition = str(batch.partition)
                 start, records, _ = new.get(partition) or (self._next[partition], [], 0)
                 records += batch.records  # an embedded broker sends several batches of a partition
-                self._arrived[partition] = new[partition] = _Arrived(start, records, batch.following)
+                self._fetched[partition] = new[partition] = _Arrived(start, records, batch.following)
                 self._next[partition] = batch.following
                 self._is_drained = False
         except (Denied, Unavailable):
@@ -222,6 +227,6 @@ class FollowedTopic(ClusterTopic):
         except Refused as error:
             if error.code != OUT_OF_RANGE:
                 raise
-            self._gone = self._lost(self._next) | error.detail.get("ends", {})
-            return bool(self._gone)
+            self._out_of_range = self._resume_offsets(self._next) | error.detail.get("ends", {})
+            return bool(self._out_of_range)
         return not self._is_drained

@@ -37,9 +37,9 @@ if TYPE_CHECKING:
     from headworks.system.triggers.topic_records import TopicWatch
 
 LOOK_S = 1.0  # longest interval between polls
-REST_S = 0.01  # shortest interval, regardless of the write rate
-ASK_S = 0.25  # for remote topics, which have no inotify events
-TROUBLE_S = 5.0  # after an error
+POLL_S_MIN = 0.01  # shortest interval, regardless of the write rate
+REMOTE_POLL_S = 0.25  # for remote topics, which have no inotify events
+RETRY_S = 5.0  # after an error
 OFFSETS_EVERY_S = 2.0
 
 Key = tuple[str, Data | File]
@@ -70,8 +70,8 @@ class InputWatcher:
         self._streams = StreamsEngine(home, declared=self._declared)
         self._tasks: dict[Key, asyncio.Task[None]] = {}
         self._wakes: dict[Key, asyncio.Event] = {}
-        self._folders: dict[int, set[Key]] = {}  # triggers to wake, by inotify watch descriptor
-        self._notices: Inotify | None = None
+        self._triggers_by_watch: dict[int, set[Key]] = {}  # triggers to wake, by inotify watch descriptor
+        self._inotify: Inotify | None = None
         self._topics: dict[Key, TopicWatch] = {}
         self._read_at: dict[Key, StreamsEngine] = {}
         self._writing_offsets: asyncio.Task[None] | None = None
@@ -93,9 +93,9 @@ class InputWatcher:
         desired = {
             (unit.full_name, trigger) for unit in units for trigger in unit.triggers if isinstance(trigger, Data | File)
         }
-        if desired and self._notices is None:
-            self._notices = Inotify()
-            asyncio.get_running_loop().add_reader(self._notices.fd, self._noticed)
+        if desired and self._inotify is None:
+            self._inotify = Inotify()
+            asyncio.get_running_loop().add_reader(self._inotify.fd, self._on_inotify)
             self._writing_offsets = start_task(self._write_offsets())
         for key in self._tasks.keys() - desired:
             self._drop(key)
@@ -121,11 +121,11 @@ class InputWatcher:
         del self._wakes[key]
         self._topics.pop(key, None)
         self._read_at.pop(key, None)
-        for number, keys in list(self._folders.items()):
+        for number, keys in list(self._triggers_by_watch.items()):
             keys.discard(key)
-            if not keys and self._notices is not None:
-                self._notices.unwatch(number)
-                del self._folders[number]
+            if not keys and self._inotify is not None:
+                self._inotify.unwatch(number)
+                del self._triggers_by_watch[number]
 
     def on_commit(self, state: State, keys: set[str]) -> None:
         """Pick up a changed configuration, and wake the watchers whose trigger state was committed."""
@@ -141,9 +141,9 @@ class InputWatcher:
             task.cancel()
         if self._writing_offsets is not None:
             self._writing_offsets.cancel()
-        if self._notices is not None:
-            asyncio.get_running_loop().remove_reader(self._notices.fd)
-            self._notices.close()
+        if self._inotify is not None:
+            asyncio.get_running_loop().remove_reader(self._inotify.fd)
+            self._inotify.close()
 
     async def _watch(self, key: Key, wake: asyncio.Event) -> None:
         from headworks.system.triggers.topic_records import TopicWatch  # most platforms have no data trigger
@@ -159,8 +159,8 @@ class InputWatcher:
             self._topics[key] = watch
         pause_s = min(LOOK_S, trigger.stable_s / 4) if isinstance(trigger, File) else LOOK_S
         if isinstance(trigger, Data) and self._read_at[key].is_remote and not is_events:
-            pause_s = ASK_S
-        trouble = ""
+            pause_s = REMOTE_POLL_S
+        last_error = ""
         watched_dirs: set[Path] = set()
         loop = asyncio.get_running_loop()
         polling: asyncio.Future[DataArrived | None] = loop.create_future()
@@ -168,18 +168,18 @@ class InputWatcher:
         try:
             while True:
                 wake.clear()
-                wait_s, began_at = pause_s, loop.time()
+                wait_s, started_at = pause_s, loop.time()
                 if is_events and isinstance(watch, TopicWatch):
                     watch.ignored = self._event_tasks
                 try:
                     polling = loop.run_in_executor(None, watch.poll, self._watched(key), self._controller.now())
                     event = await asyncio.shield(polling)
-                    trouble = ""
+                    last_error = ""
                 except Exception as error:  # no record content may crash this process
-                    if str(error) != trouble:
-                        trouble = str(error)
-                        log(f"{unit} cannot check {trigger.source} for new input: {trouble}")
-                    event, wait_s = None, TROUBLE_S
+                    if str(error) != last_error:
+                        last_error = str(error)
+                        log(f"{unit} cannot check {trigger.source} for new input: {last_error}")
+                    event, wait_s = None, RETRY_S
                 if event is not None:
                     self._controller.report(event, *watch.news)
                 if isinstance(watch, FolderWatch) and watch.useless:
@@ -187,7 +187,7 @@ class InputWatcher:
                     watch.useless = []
                 for directory in set(watch.folders()) - watched_dirs:
                     self._add_watch(directory, key, watched_dirs)
-                await asyncio.sleep(max(REST_S, loop.time() - began_at))  # poll at most half of the time
+                await asyncio.sleep(max(POLL_S_MIN, loop.time() - started_at))  # poll at most half of the time
                 if event is not None or not watch.busy:
                     with suppress(TimeoutError):
                         async with asyncio.timeout(wait_s):  # `wait_for` in Python 3.11 can swallow a cancellation
@@ -228,15 +228,15 @@ class InputWatcher:
         return trigger_state.watched.get(str(spec.triggers.index(trigger)))
 
     def _add_watch(self, directory: Path, key: Key, watched_dirs: set[Path]) -> None:
-        assert self._notices is not None
+        assert self._inotify is not None
         with suppress(OSError):  # out of watches, or no directory yet; periodic polls cover it
-            self._folders.setdefault(self._notices.watch(directory), set()).add(key)
+            self._triggers_by_watch.setdefault(self._inotify.watch(directory), set()).add(key)
             watched_dirs.add(directory)
 
-    def _noticed(self) -> None:
-        assert self._notices is not None
-        for number in self._notices.read():
-            for key in self._wakes.keys() if number == -1 else self._folders.get(number, ()):
+    def _on_inotify(self) -> None:
+        assert self._inotify is not None
+        for number in self._inotify.read():
+            for key in self._wakes.keys() if number == -1 else self._triggers_by_watch.get(number, ()):
                 self._wakes[key].set()
 
 

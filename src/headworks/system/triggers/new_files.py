@@ -47,12 +47,12 @@ class FolderWatch:
         self.useless: list[str] = []  # superseded mark files
         self._home, self._unit, self._trigger = home, unit, trigger
         directory = watched_path(home, trigger.folder)
-        self._folder = FolderScanner(
+        self._scanner = FolderScanner(
             directory, trigger.pattern, trigger.stable_s, trigger.size_min, may_move=directory != trigger.folder
         )
         self._older, self._marks = "", NumberSet()
         self._next: tuple[MovedMarks, NumberSet] | None = None  # written, but not yet confirmed by the loop
-        self._trouble = ""
+        self._last_error = ""
 
     def poll(self, watched: WatchedInput | None, now: Now) -> DataArrived | None:
         """Report new complete files, and files that were deleted before a run received them."""
@@ -65,19 +65,19 @@ class FolderWatch:
             old = old_mark(number)
             return mark(old) in known.places or old in self._marks
 
-        complete = self._folder.scan(now.steady, seen, self._free_slots(known))
+        complete = self._scanner.scan(now.steady, seen, self._free_slots(known))
         if complete is None:
             return DataArrived(self._unit, self._trigger) if watched is None else None
         gone = tuple(
             mark(item.number)
             for item in known.pending
-            if not self._folder.is_unchanged(unescape(item.place), item.number)
+            if not self._scanner.is_unchanged(unescape(item.place), item.number)
         )
         new_items = [InputItem(escape(item.path), item.mark, min(item.at, now.wall)) for item in complete]
-        put_away = self._spill(known)
-        if not new_items and not gone and put_away is None and known.last_at:
+        spilled = self._spill(known)
+        if not new_items and not gone and spilled is None and known.last_at:
             return None
-        return DataArrived(self._unit, self._trigger, self._fitting(known, new_items), gone=gone, put_away=put_away)
+        return DataArrived(self._unit, self._trigger, self._fitting(known, new_items), gone=gone, put_away=spilled)
 
     def _free_slots(self, known: WatchedInput) -> int:
         """Return how many more files may be queued. Refills are large, because each rewrites the whole list."""
@@ -126,21 +126,21 @@ class FolderWatch:
             waiting = {mark(item.number) for item in known.pending}
             moved = tuple(file_mark for file_mark in known.places if file_mark not in waiting)
             marks = NumberSet([*self._marks, *(int(file_mark, 16) for file_mark in moved)])
-            if len(marks) > 2 * self._folder.count + GONE_MAX and (present := self._folder.marks()):
+            if len(marks) > 2 * self._scanner.count + GONE_MAX and (present := self._scanner.marks()):
                 marks = NumberSet(number for number in marks if number in present)
             name = f"{self._unit.replace('/', '.')}-{secrets.token_hex(6)}"
             try:
                 marks.write(folder_of(self._home) / name)
             except OSError as error:  # the store keeps them until then
-                self._complain(f"{self._unit} cannot save its list of processed files: {error}")
+                self._log_error(f"{self._unit} cannot save its list of processed files: {error}")
                 return None
             self._next = MovedMarks(self._older, name, moved), marks
         return None if self._next is None else self._next[0]
 
-    def _complain(self, trouble: str) -> None:
-        if trouble != self._trouble:
-            self._trouble = trouble
-            log(trouble)
+    def _log_error(self, problem: str) -> None:
+        if problem != self._last_error:
+            self._last_error = problem
+            log(problem)
 
 
 def folder_of(home: Path) -> Path:

@@ -17,10 +17,10 @@ from headworks.host.process_log import log
 from headworks.model.state import State
 from headworks.model.triggers import Cron, Hours
 
-LOOK_EVERY_S = 600.0
+POLL_INTERVAL_S = 600.0
 
 
-async def watch_rules(state: Callable[[], State], leave: Callable[[], None], every_s: float = LOOK_EVERY_S) -> None:
+async def watch_rules(state: Callable[[], State], leave: Callable[[], None], every_s: float = POLL_INTERVAL_S) -> None:
     """Call `leave` once, when the rules of a zone in use differ from those first seen."""
     known: dict[str, bytes] = {}
     while True:

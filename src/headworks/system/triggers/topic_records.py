@@ -121,7 +121,7 @@ class TopicWatch:
                     raise LogIsShorter(lost[0], 0)
                 return self._read(watched, now)
             except LogIsShorter as error:
-                return self._once(watched, partial(self._again, error, known[error.place], now))
+                return self._once(watched, partial(self._rewind, error, known[error.place], now))
         return self._once(watched, partial(self._begin, f"@{name}", watched, now))
 
     def _once(self, watched: WatchedInput | None, make: Callable[[], DataArrived]) -> DataArrived:
@@ -130,7 +130,7 @@ class TopicWatch:
             self._begun = watched, make()
         return self._begun[1]
 
-    def _again(self, error: LogIsShorter, reached: int, now: Now) -> DataArrived:
+    def _rewind(self, error: LogIsShorter, reached: int, now: Now) -> DataArrived:
         """Rewind after a partition's records were moved away or replaced with an older copy."""
         partition, first = error.place, error.first
         name = f"{self._trigger.topic}-{partition}"
@@ -162,12 +162,12 @@ class TopicWatch:
         since_ms = int(since.removeprefix(SINCE) or self._since_ms)
         is_older = watched is None or moved or since
         ends = self._source.ends(fresh, since_ms) if is_older and fresh else dict.fromkeys(fresh, 0)
-        places = {name: (0, 0), **{partition: (end, end) for partition, end in ends.items()}}
-        return DataArrived(self._unit, self._trigger, places=places, gone=gone or (since,))
+        positions = {name: (0, 0), **{partition: (end, end) for partition, end in ends.items()}}
+        return DataArrived(self._unit, self._trigger, places=positions, gone=gone or (since,))
 
     def _read(self, watched: WatchedInput, now: Now) -> DataArrived | None:
         matched: list[InputItem] = []
-        places: dict[str, tuple[int, int]] = {}
+        positions: dict[str, tuple[int, int]] = {}
         starts = {
             partition: max(watched.places[partition], self._passed.get(partition, 0))
             for partition in self._source.partitions()
@@ -175,27 +175,27 @@ class TopicWatch:
         self._source.expect(starts)
         for partition, start in starts.items():
             first = watched.places[partition]
-            room = INPUT_ITEMS_MAX - len(watched.pending) - len(matched)
-            items, end = self._matching(partition, start, room) if room > 0 else ([], start)
+            limit = INPUT_ITEMS_MAX - len(watched.pending) - len(matched)
+            items, end = self._matching(partition, start, limit) if limit > 0 else ([], start)
             if items and self._trigger.absent_s is not None:
                 self._last_match, items = items[-1], []
             if not items:
                 self._passed[partition] = end
             matched += items
-            places[partition] = (first, end)
+            positions[partition] = (first, end)
         waiting = [*reversed(watched.pending), *reversed(matched)]
-        firsts = {partition: end for partition, (_, end) in places.items()} | {
+        start_offsets = {partition: end for partition, (_, end) in positions.items()} | {
             item.place: item.number for item in waiting
         }
-        self.reached = {(self._trigger.topic, int(partition)): offset for partition, offset in firsts.items()}
-        must_commit = sum(end - first for first, end in places.values()) >= PASSED_RECORDS_MAX
+        self.reached = {(self._trigger.topic, int(partition)): offset for partition, offset in start_offsets.items()}
+        must_commit = sum(end - first for first, end in positions.values()) >= PASSED_RECORDS_MAX
         is_due = watched.silent or now.steady - self._reported_at >= quiet_s(self._trigger)
         if self._last_match is not None and (must_commit or is_due):
             matched, self._last_match, self._reported_at = [self._last_match], None, now.steady
-        return DataArrived(self._unit, self._trigger, tuple(matched), places) if matched or must_commit else None
+        return DataArrived(self._unit, self._trigger, tuple(matched), positions) if matched or must_commit else None
 
-    def _matching(self, partition: str, start: int, room: int) -> tuple[list[InputItem], int]:
-        """Return at most `room` matches from `start` on, and the offset up to which the partition was scanned."""
+    def _matching(self, partition: str, start: int, limit: int) -> tuple[list[InputItem], int]:
+        """Return at most `limit` matches from `start` on, and the offset up to which the partition was scanned."""
         point = self._source.point(partition)
         if point and self._points.get(partition) == point:
             return [], start
@@ -222,7 +222,7 @@ class TopicWatch:
                     continue  # a dead letter of another reader
                 if matches(self._trigger, RecordFields(int(partition), self._as_read.of(record)), self.ignored):
                     matched.append(InputItem(partition, record.offset, min(record.timestamp_ms / 1000, latest)))
-                    if len(matched) == room and self._trigger.absent_s is None:
+                    if len(matched) == limit and self._trigger.absent_s is None:
                         self.busy = True
                         return matched, record.offset + 1
             offset = following
@@ -230,9 +230,9 @@ class TopicWatch:
         return matched, offset
 
 
-def marks(places: Iterable[str]) -> tuple[str, str]:
+def marks(positions: Iterable[str]) -> tuple[str, str]:
     """Return the two markers among a trigger's places: the topic's ID, and the `SINCE` time of its first poll."""
-    markers = sorted(key for key in places if key.startswith("@"))
+    markers = sorted(key for key in positions if key.startswith("@"))
     since = next((key for key in markers if key.startswith(SINCE)), "")
     return next((key for key in markers if key != since), ""), since
 

@@ -87,11 +87,11 @@ class UnsyncedFollower(CommittedReader):
         return [batch for batch in batches if batch.position + batch.header.size <= size]
 
 
-def next_offset(folder: Path) -> int:
+def next_offset(directory: Path) -> int:
     """Return a partition's next offset, from its files. It never decreases within one log."""
-    with Reader(folder) as reader:
+    with Reader(directory) as reader:
         return max(
-            reader.next_offset(), *base_offsets(folder), 0
+            reader.next_offset(), *base_offsets(directory), 0
         )  # compaction may remove the last records, but not their offsets
 
 
@@ -186,19 +186,19 @@ class FileTopic:
 
     def _follower(self, partition: str) -> CommittedReader:
         if partition not in self._followers:
-            self._followers[partition] = self._kind(self._folder(partition))
+            self._followers[partition] = self._kind(self._directory(partition))
         return self._followers[partition]
 
-    def _folder(self, partition: str) -> Path:
+    def _directory(self, partition: str) -> Path:
         return self._home / Layout.TOPICS / f"{self._topic}-{partition}"
 
 
 class JournalFollower(CommittedReader):
     """Reads a platform journal, skipping corrupt records."""
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
-        self._reader = JournalReader(folder)
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        self._reader = JournalReader(directory)
 
     def _durable_bytes(self, point: RecoveryPoint) -> int:
         return point.synced
@@ -219,5 +219,5 @@ class EventsTopic(FileTopic):
         """Return the only partition."""
         return ["0"]
 
-    def _folder(self, partition: str) -> Path:
+    def _directory(self, partition: str) -> Path:
         return self._home / Layout.EVENTS

@@ -122,7 +122,7 @@ class Pushes:
                         self._wake(run.id)
             if instance is None:
                 self._forget([run for run in self._sent if run.startswith(f"{name}#")])
-            elif instance.last is not None and instance.last.id in self._sent and _is_over(state, instance.last.id):
+            elif instance.last is not None and instance.last.id in self._sent and _has_ended(state, instance.last.id):
                 self._forget([instance.last.id])
 
     def push_reloads(self, state: State, requests: Iterable[Request]) -> None:
@@ -132,9 +132,9 @@ class Pushes:
                 instance, spec = state.instances.get(name), state.unit(name)
                 if instance is not None and instance.run is not None and spec is not None and spec.reload_signal:
                     sent = Sent("reload", time.time(), request.args, request.by)
-                    start_task(self._try(instance.run.id, request.id, sent), self._tasks)
+                    start_task(self._try_send(instance.run.id, request.id, sent), self._tasks)
 
-    async def _try(self, run: str, id: str, sent: Sent) -> None:
+    async def _try_send(self, run: str, id: str, sent: Sent) -> None:
         try:
             await self.send(run, id, sent)
         except Unavailable:
@@ -152,10 +152,10 @@ class Pushes:
 
     def tidy(self, state: State) -> None:
         """Delete the pushes of all exited runs. Called at startup."""
-        self._forget([run for run in self._sent if _is_over(state, run)])
+        self._forget([run for run in self._sent if _has_ended(state, run)])
 
 
-def _is_over(state: State, run: str) -> bool:
+def _has_ended(state: State, run: str) -> bool:
     instance = state.instances.get(instance_of(run))
     return instance is None or instance.run is None or instance.run.id != run
 

@@ -56,11 +56,11 @@ class ReaderLosses:
         """The incident belongs to the unit, or else to the topic."""
         subject, key = unit or f"main/{gap.topic}", f"missed:{gap.topic}:{gap.group}"
         count += self._incidents.records_of(subject, key)
-        records, them = ("1 record was", "it") if count == 1 else (f"{count:,} records were", "them")
+        records, pronoun = ("1 record was", "it") if count == 1 else (f"{count:,} records were", "them")
         if gap.group == REDRIVE_GROUP:
             text = f"{records} deleted by the size limit for dead letters before a redrive"
         else:
-            text = f"{records} deleted from {gap.topic} before the consumer group {gap.group} had read {them}"
+            text = f"{records} deleted from {gap.topic} before the consumer group {gap.group} had read {pronoun}"
         incident = StageIncident(key, text, self._clock.now().wall, "unit" if unit else "topic", count)
         await self._incidents.add(subject, incident)
 

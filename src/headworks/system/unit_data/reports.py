@@ -37,7 +37,7 @@ KEPT_RUNS = 100
 OWN_BYTES_MAX = 4 << 20  # total for the `own` reports of an instance
 REPEATED_RUNS_MAX = 16  # with more active runs, only changed usage is reported, because each report rewrites a file
 WAITING_MAX = 5000  # queued platform reports, about 3 MB; a unit blocks until its own is written
-GATHER_S = 0.1  # delay for batching writes
+BATCH_DELAY_S = 0.1  # delay for batching writes
 
 
 class Report(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -135,10 +135,10 @@ class Reporter:
 
     def __init__(self, home: Path) -> None:
         self._home = home
-        self._writer = JournalWriter(self._write, late_s=GATHER_S)
-        self._late: dict[str, list[Report]] = {}  # reports from failed writes, by instance
+        self._writer = JournalWriter(self._write, late_s=BATCH_DELAY_S)
+        self._unwritten: dict[str, list[Report]] = {}  # reports from failed writes, by instance
         self._derived_ids: dict[str, list[str]] = {}  # instance: IDs of the last derived reports
-        self._used: dict[str, tuple[float | None, int]] = {}  # run: last measured usage
+        self._last_usage: dict[str, tuple[float | None, int]] = {}  # run: last measured usage
 
     def path(self, instance: str) -> Path:
         """The file of an instance."""
@@ -159,7 +159,7 @@ class Reporter:
 
     def add_usage(self, used: Mapping[str, tuple[float | None, int]], now: Now) -> None:
         """Report the CPU percentage and resident bytes of all active runs."""
-        previous, self._used = self._used if len(used) > REPEATED_RUNS_MAX else {}, dict(used)
+        previous, self._last_usage = self._last_usage if len(used) > REPEATED_RUNS_MAX else {}, dict(used)
         for run, usage in used.items():
             if previous.get(run) != usage:
                 self.add(instance_of(run), [resources(run, *usage, now)])
@@ -185,10 +185,10 @@ class Reporter:
         for item in waiting:
             by_instance.setdefault(item[0], []).append(item)
         for instance, items in by_instance.items():
-            new = [*self._late.pop(instance, ()), *(report for _, report, _ in items)]
+            new = [*self._unwritten.pop(instance, ()), *(report for _, report, _ in items)]
             error = self._add_to_file(self.path(instance), new)
             if error is not None:  # disk full: retry the platform's reports with the next write
-                self._late[instance] = [report for report in new if report.kind != "own"][-KEPT_RUNS:]
+                self._unwritten[instance] = [report for report in new if report.kind != "own"][-KEPT_RUNS:]
             for done in (done for _, _, done in items if done is not None):
                 done.set_exception(error) if error is not None else done.set_result(None)
 

@@ -169,7 +169,7 @@ def define(
         headers_version=head.headers_version + changed,
         max_records=length,
     )
-    gone = _leaving(table, new, len(table.items), table.size)
+    gone = _records_to_evict(table, new, len(table.items), table.size)
     return TableChange(new, gone=gone, since=table.since)
 
 
@@ -177,7 +177,7 @@ def append(table: SharedTable, data: bytes, key: str, writer: Writer) -> TableCh
     """Append a record to the ring."""
     _check(table.head, data)
     head = msgspec.structs.replace(_touched(table.head, writer), next_id=table.head.next_id + 1)
-    gone = _leaving(table, head, len(table.items) + 1, table.size + len(data))
+    gone = _records_to_evict(table, head, len(table.items) + 1, table.size + len(data))
     return TableChange(head, table.head.next_id, writer.now, writer.name, head.headers_version, key, gone, table.since)
 
 
@@ -229,7 +229,7 @@ def _touched(head: Head, writer: Writer) -> Head:
     return msgspec.structs.replace(head, last_update=writer.now, last_update_by=writer.name, locks=_locks(head, writer))
 
 
-def _leaving(table: SharedTable, head: Head, count: int, size: int) -> tuple[int, ...]:
+def _records_to_evict(table: SharedTable, head: Head, count: int, size: int) -> tuple[int, ...]:
     """Return the oldest unlocked records that must be evicted for the rest to fit."""
     evicted = []
     for item in table.items.values():

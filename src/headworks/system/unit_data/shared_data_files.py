@@ -32,7 +32,7 @@ REFRESH_AFTER_BYTES = 128 << 20  # keeps all live records within about this many
 SYNC_AFTER_S = 1.0
 RETAIN_EVERY_BYTES = 32 << 20
 TABLES_MAX = 200
-ANSWER_BYTES_MAX = 8 << 20
+RESPONSE_BYTES_MAX = 8 << 20
 
 Decision = Callable[[SharedTable], TableChange | None]
 
@@ -40,10 +40,10 @@ Decision = Callable[[SharedTable], TableChange | None]
 class OpenTable:
     """A table with its journal. Calls must be serialized, and block on the disk."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         self.one = threading.Lock()
         self.table = SharedTable()
-        self.journal = Journal.open(folder, KEEP)
+        self.journal = Journal.open(directory, KEEP)
         self._retained = -RETAIN_EVERY_BYTES  # the first sync applies retention, to cover earlier processes
         self._replay()
 
@@ -65,11 +65,11 @@ class OpenTable:
         change = decide(self.table)
         if change is not None:
             self._write(change, data)
-            while (again := refresh(self.table, REFRESH_AFTER_BYTES)) is not None:
+            while (refreshed := refresh(self.table, REFRESH_AFTER_BYTES)) is not None:
                 try:
-                    self._write(again, self.data(self.table.items[again.id]))
+                    self._write(refreshed, self.data(self.table.items[refreshed.id]))
                 except Corrupt:
-                    self._write(TableChange(self.table.head, gone=(again.id,), since=again.since), b"")
+                    self._write(TableChange(self.table.head, gone=(refreshed.id,), since=refreshed.since), b"")
         return change
 
     def _write(self, change: TableChange, data: bytes) -> None:
@@ -95,7 +95,7 @@ class OpenTable:
         for item in self.table.items.values():
             if item.id <= after:
                 continue
-            if len(records) >= limit or (records and size + item.size > ANSWER_BYTES_MAX):
+            if len(records) >= limit or (records and size + item.size > RESPONSE_BYTES_MAX):
                 break
             if item.offset not in read_ahead:
                 read_ahead = {record.offset: record.value or b"" for record in self.journal.read(item.offset)}
@@ -115,15 +115,15 @@ class OpenTable:
 class TableFiles:
     """All tables, by app and name. Calls block on the disk and may come from any thread."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        self._opening = threading.Lock()
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._open_lock = threading.Lock()
         self._open: dict[tuple[str, str], OpenTable] = {}
         self.unsynced: set[OpenTable] = set()
 
     def names(self, app: str) -> list[str]:
         """The tables of an app."""
-        directory = self._folder / app
+        directory = self._directory / app
         return sorted(path.name for path in directory.iterdir()) if directory.is_dir() else []
 
     def change(self, app: str, name: str, decide: Decision, data: bytes = b"") -> TableChange | None:
@@ -157,9 +157,9 @@ class TableFiles:
             return item, opened.data(item)
 
     def _get(self, app: str, name: str, *, make: bool = False) -> OpenTable:
-        with self._opening:
+        with self._open_lock:
             if (opened := self._open.get((app, name))) is None:
-                directory = self._folder / app / check_name(name)
+                directory = self._directory / app / check_name(name)
                 if not directory.is_dir():
                     if not make:
                         raise NotFound(
@@ -168,7 +168,7 @@ class TableFiles:
                             "a record",
                             code="no_such_table",
                         )
-                    if sum(1 for _ in self._folder.glob("*/*")) >= TABLES_MAX:
+                    if sum(1 for _ in self._directory.glob("*/*")) >= TABLES_MAX:
                         raise Refused(
                             f"cannot create {name!r}: the limit of {TABLES_MAX} tables is reached", code="tables"
                         )
@@ -176,7 +176,7 @@ class TableFiles:
             return opened
 
     def _drop(self, opened: OpenTable) -> None:
-        with self._opening:
+        with self._open_lock:
             before, self._open = self._open, {key: other for key, other in self._open.items() if other is not opened}
             if len(self._open) < len(before):  # otherwise a concurrent writer has already dropped it
                 opened.journal.close(durable=False)
@@ -191,7 +191,7 @@ class TableFiles:
 
     def close(self) -> None:
         """Sync and close everything."""
-        with self._opening:
+        with self._open_lock:
             for opened in self._open.values():
                 with opened.one, suppress(Unavailable):
                     opened.journal.close()
@@ -201,8 +201,8 @@ class TableFiles:
 class SharedTables:
     """Async wrapper for `TableFiles` that notifies waiters of changes."""
 
-    def __init__(self, folder: Path) -> None:
-        self.files = TableFiles(folder)
+    def __init__(self, directory: Path) -> None:
+        self.files = TableFiles(directory)
         self.waiting: WeakValueDictionary[tuple[str, str], asyncio.Event] = WeakValueDictionary()  # by app and table
         self._syncing: asyncio.Task[None] | None = None
         self.on_change: list[Callable[[str, str, Head], None]] = []  # app, table, its head

@@ -77,7 +77,7 @@ class Tokens:
                 token = self._token(run)
                 self._runs[token], self._tokens[name] = run, (run, token)
 
-    def run_with(self, token: str) -> CallingRun:
+    def run_for_token(self, token: str) -> CallingRun:
         """Return the run that owns a token, or raise Denied."""
         run = self._runs.get(token)
         if run is None:
@@ -109,7 +109,7 @@ class UnitData:
         self.dropped = 0  # readings that units dropped from full buffers
         self.over = False  # set at exit, to end long polls
         self.watches: set[Watch] = set()  # users' watches on values
-        self._home, self._folder = home, home / Layout.STORE_FOLDER
+        self._home, self._directory = home, home / Layout.STORE_FOLDER
         self._statuses: dict[str, str] = {}  # run: latest status, pending commit
         self._targets: dict[str, tuple[str, list[TargetState]]] = {}  # stage instance: run and its last report
         self.on_stage_report: Callable[[list[TargetState], list[TargetState]], None] = lambda before, after: None
@@ -117,14 +117,14 @@ class UnitData:
 
     async def start(self, state: State, meter: Meter) -> None:
         """Load the stored data and subscribe to the loop's commits."""
-        self.values = await open_values(self._folder)
+        self.values = await open_values(self._directory)
         await self.incidents.load()
         await self.pushes.load()
         self.pushes.tidy(state)
         self.on_commit(state, set(map(request_key, state.requests)))
         self._update(state, state.instances)
         self.controller.on_commit.append(self.on_commit)
-        start_task(self._share_values(), self._tasks)
+        start_task(self._mirror_values(), self._tasks)
         for work in (self.reporter.run(), self._measure(meter)):
             start_task(work, self._tasks)
 
@@ -137,7 +137,7 @@ class UnitData:
             state, [request for request in requests if request is not None and request.status == "open"]
         )
 
-    async def _share_values(self) -> None:
+    async def _mirror_values(self) -> None:
         """Keep the Redis mirror in line with the configured `values` engine."""
         active = "embedded"
         while True:
@@ -174,7 +174,7 @@ class UnitData:
         """Whether the configuration specifies a Redis server."""
         return self.redis is not None or bool(self._redis_problem)
 
-    def values_trouble(self) -> str:
+    def values_error(self) -> str:
         """Describe why values cannot be mirrored and how many are queued. Empty if there is no problem."""
         if self.redis is None or not self.redis.trouble:
             return self._redis_problem
@@ -200,14 +200,14 @@ class UnitData:
 
     # --- self-reports of units
 
-    def run_of(self, who: CallingRun) -> Run:
+    def run_of(self, caller: CallingRun) -> Run:
         """Return the current state of the calling run, or raise Denied if it has exited."""
-        instance = self.controller.state.instances.get(who.instance)
-        if instance is None or instance.run is None or instance.run.id != who.run:
-            raise Denied(f"cannot act on behalf of {who.run}: the run has ended", code="no_such_run")
+        instance = self.controller.state.instances.get(caller.instance)
+        if instance is None or instance.run is None or instance.run.id != caller.run:
+            raise Denied(f"cannot act on behalf of {caller.run}: the run has ended", code="no_such_run")
         return instance.run
 
-    def writer(self, who: CallingRun) -> Writer:
+    def writer(self, caller: CallingRun) -> Writer:
         """Return the caller's identity for a write to shared data."""
         instances = self.controller.state.instances
 
@@ -215,24 +215,24 @@ class UnitData:
             instance = instances.get(instance_of(run))
             return instance is not None and instance.run is not None and instance.run.id == run
 
-        return Writer(who.instance, who.run, self.clock.now().wall, lives)
+        return Writer(caller.instance, caller.run, self.clock.now().wall, lives)
 
-    def ready(self, who: CallingRun) -> bool:
+    def ready(self, caller: CallingRun) -> bool:
         """Handle a readiness notification. Returns False if the spec uses a probe or log pattern instead."""
-        event = RunReady(who.run, "readiness notification received")
+        event = RunReady(caller.run, "readiness notification received")
         accepted = is_accepted(self.controller.state, event)
         if accepted:
             self.controller.report(event)
         return accepted
 
-    def status(self, who: CallingRun, text: str) -> None:
+    def status(self, caller: CallingRun, text: str) -> None:
         """Record a run's status text, at a limited rate."""
         text = text[:DETAIL_MAX]
-        if who.run in self._statuses:
-            self._statuses[who.run] = text
-        elif text != self.run_of(who).status:
-            self._statuses[who.run] = text
-            start_task(self._write_status(who.run), self._tasks)
+        if caller.run in self._statuses:
+            self._statuses[caller.run] = text
+        elif text != self.run_of(caller).status:
+            self._statuses[caller.run] = text
+            start_task(self._write_status(caller.run), self._tasks)
 
     async def _write_status(self, run: str) -> None:
         written = None
@@ -242,11 +242,11 @@ class UnitData:
             await asyncio.sleep(STATUS_EVERY_S)
         del self._statuses[run]
 
-    def note_targets(self, who: CallingRun, targets: list[TargetState]) -> None:
+    def record_targets(self, caller: CallingRun, targets: list[TargetState]) -> None:
         """Record a stage's progress, in memory only: the stage resends it to the next system process."""
-        run, before = self._targets.get(who.instance, ("", []))
-        self._targets[who.instance] = who.run, targets
-        self.on_stage_report(before if run == who.run else [], targets)
+        run, before = self._targets.get(caller.instance, ("", []))
+        self._targets[caller.instance] = caller.run, targets
+        self.on_stage_report(before if run == caller.run else [], targets)
 
     def stage_targets(self) -> dict[str, list[TargetState]]:
         """Return the last reported progress of each running stage, by instance."""
@@ -258,9 +258,9 @@ class UnitData:
         self._targets = {name: report for name, report in self._targets.items() if runs.get(name) == report[0]}
         return {name: targets for name, (_, targets) in sorted(self._targets.items())}
 
-    def health(self, who: CallingRun, ok: bool, detail: str) -> None:
+    def health(self, caller: CallingRun, ok: bool, detail: str) -> None:
         """Handle a self-reported health status like the result of a health check."""
-        self.controller.report(ProbeCompleted(who.run, ok, detail[:DETAIL_MAX] or "readiness notification received"))
+        self.controller.report(ProbeCompleted(caller.run, ok, detail[:DETAIL_MAX] or "readiness notification received"))
 
     def statistics(self) -> dict[str, int]:
         """Return the number of waiters for pushes and shared data, and of readings that units dropped."""

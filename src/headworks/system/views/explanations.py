@@ -18,9 +18,9 @@ from headworks.model.state import NOT_READY, Instance, State, Status
 from headworks.model.triggers import After, Data, File, Hours, StoreChange
 from headworks.names import instance_of
 from headworks.schedules.windows import is_open
-from headworks.system.views.hanging_tasks import why_hanging
-from headworks.system.views.pools import about_pool, awaited_pool, turn_in_pool
-from headworks.system.views.snapshot import GONE, Snapshot, found_of, is_met, why_late
+from headworks.system.views.hanging_tasks import hanging_reason
+from headworks.system.views.pools import about_pool, awaited_pool, queue_position
+from headworks.system.views.snapshot import GONE, Snapshot, actual_state, is_met, late_reason
 from headworks.system.views.upcoming import Range, upcoming
 
 DEPTH_MAX = 20
@@ -34,14 +34,14 @@ def because(snapshot: Snapshot, name: str) -> list[str]:
     for instance in _chain(snapshot.state, name):
         is_gone = instance.run is not None and instance.run.id in snapshot.gone
         reason = GONE if is_gone else _not_ready(snapshot.state, instance) or instance.reason
-        status = found_of(snapshot, instance)
+        status = actual_state(snapshot, instance)
         # Clients show the state separately, and strip this exact prefix from the first cause.
         state = f"is {status.value}" if instance.name == name else status.phrase
         causes.append(f"{instance.name} {state}: {reason}")
-        hangs = why_hanging(snapshot.state, instance, snapshot.now)
-        late = why_late(snapshot.state, instance)
+        hangs = hanging_reason(snapshot.state, instance, snapshot.now)
+        late = late_reason(snapshot.state, instance)
         causes += [*([f"it hangs: {hangs}"] if hangs else []), *([f"it is late: {late}"] if late else [])]
-        causes += [*about_pool(snapshot.state, instance), *_more(snapshot, instance)]
+        causes += [*about_pool(snapshot.state, instance), *_details(snapshot, instance)]
     if snapshot.trouble:
         causes.insert(1, f"the platform cannot persist its state: {snapshot.trouble}")
     return list(dict.fromkeys(causes))
@@ -56,7 +56,7 @@ def _chain(state: State, name: str) -> list[Instance]:
     return list(chain.values())
 
 
-def original_cause(snapshot: Snapshot, name: str) -> str:
+def root_cause(snapshot: Snapshot, name: str) -> str:
     """Return the root cause of an instance not running, which is often the instance itself."""
     return _chain(snapshot.state, name)[-1].name
 
@@ -74,7 +74,7 @@ def diagnostic_run(snapshot: Snapshot, name: str) -> str | None:
 def failed_run(snapshot: Snapshot, instance: Instance) -> str | None:
     """Return the run that shows an instance's failure: a hanging run, a failed last run, or one that is not ready."""
     run, last = instance.run, instance.last
-    if run is not None and why_hanging(snapshot.state, instance, snapshot.now):
+    if run is not None and hanging_reason(snapshot.state, instance, snapshot.now):
         return run.id
     if last is not None and last.exit is not None and not last.ok and last.stop_kind != "asked":
         return last.id
@@ -94,13 +94,13 @@ def _not_ready(state: State, instance: Instance) -> str:
     return run.status.replace(f"`{probe.target[0]}`", f"`{line}`", 1) if len(line) <= COMMAND_CHARS_MAX else run.status
 
 
-def _more(snapshot: Snapshot, instance: Instance) -> list[str]:
+def _details(snapshot: Snapshot, instance: Instance) -> list[str]:
     details = []
     run, last, now = instance.run, instance.last, snapshot.now.wall
     if (update := rollout.update_progress(snapshot.state, instance, snapshot.now)) is not None:
         phrase = "its update is stopped, because" if update.state == "stopped" else "its update is pending,"
         details.append(f"it keeps the previous configuration: {phrase} {update.reason or 'next in line'}")
-    elif others := _kept_back(snapshot, instance):
+    elif others := _blocked_updates(snapshot, instance):
         details.append(
             f"{', '.join(others)} {'keeps' if len(others) == 1 else 'keep'} the previous configuration until this"
         )
@@ -110,8 +110,8 @@ def _more(snapshot: Snapshot, instance: Instance) -> list[str]:
         if isinstance(trigger, Hours) and not is_open(trigger.window, now):
             details.append("the current time is outside its service hours")
     if spec is not None and trigger_state is not None and trigger_state.paused_until is not None:
-        means = effect_of_pause(spec) or "no schedules or triggers are affected"
-        details.append(f"the unit is paused ({means}); resume it with `hw resume {instance.unit}`")
+        pause_effect = effect_of_pause(spec) or "no schedules or triggers are affected"
+        details.append(f"the unit is paused ({pause_effect}); resume it with `hw resume {instance.unit}`")
     if spec is not None and spec.skip:
         details.append(
             f"`skip: true` is set ({spec.origin or 'in its configuration'}), so the task only runs manually, as "
@@ -146,9 +146,9 @@ def _more(snapshot: Snapshot, instance: Instance) -> list[str]:
         details.append(f"the stop command of {stopped.id} failed: {stopped.stop_problem}")
     if run is None and last is not None and last.exit is not None:
         was_requested = last.stop_at is not None and last.stop_kind == "asked"
-        how = last.stop_cause if was_requested else str(last.exit)
-        if how not in instance.reason:
-            details.append(f"{last.id} {'was stopped' if was_requested else 'ended'}: {how}")
+        outcome = last.stop_cause if was_requested else str(last.exit)
+        if outcome not in instance.reason:
+            details.append(f"{last.id} {'was stopped' if was_requested else 'ended'}: {outcome}")
         if last.exit.left and not was_requested and instance.status not in {Status.STARTING, Status.READY}:
             details.append("a run ends when its main process exits; configure the program to stay in the foreground")
     return details
@@ -159,15 +159,15 @@ def _change_before(snapshot: Snapshot, instance: Instance) -> str:
     if not (instance.failures or instance.status in {Status.FAILED, Status.DEGRADED}):
         return ""
     alert = snapshot.state.alerts.get(instance.unit)
-    began = alert.since_at if alert is not None else snapshot.wall(min(instance.recent, default=instance.since_at))
+    started_at = alert.since_at if alert is not None else snapshot.wall(min(instance.recent, default=instance.since_at))
     for request in reversed(snapshot.state.requests.values()):
-        after_s = (began or 0.0) - request.at
+        after_s = (started_at or 0.0) - request.at
         if request.verb == "apply" and 0 <= after_s <= FOLLOWS_S and instance.unit in request.args.get("changed", ()):
             return f"the problem began {span(after_s)} after {request.by} changed the unit's configuration"
     return ""
 
 
-def _kept_back(snapshot: Snapshot, instance: Instance) -> list[str]:
+def _blocked_updates(snapshot: Snapshot, instance: Instance) -> list[str]:
     """Return the instances whose update is blocked by this one."""
     updates = (
         (other, rollout.update_progress(snapshot.state, other, snapshot.now))
@@ -207,8 +207,8 @@ def next_step(snapshot: Snapshot, name: str) -> str:
         return "nothing until the platform can persist its state again"
     if instance.held:
         pending = len(instance.starts)
-        then = f"; then {pending} pending starts proceed" if pending > 1 else "; then the pending start proceeds"
-        return "nothing until the hold is released" + (then if pending else "")
+        suffix = f"; then {pending} pending starts proceed" if pending > 1 else "; then the pending start proceeds"
+        return "nothing until the hold is released" + (suffix if pending else "")
     if spec is None:
         return "will be removed because it is no longer in the configuration"
     if instance.again_at is not None:
@@ -220,13 +220,13 @@ def next_step(snapshot: Snapshot, name: str) -> str:
     texts = {
         Status.STARTING: f"passes its readiness check ({spec.ready.kind}) or fails after {spec.ready.within_s:g} s",
         Status.STOPPING: f"{_after_grace(spec, instance)} unless it exits within {spec.stop.grace_s:g} s",
-        Status.WAITING: turn_in_pool(snapshot.state, instance) or "starts as soon as it is unblocked",
+        Status.WAITING: queue_position(snapshot.state, instance) or "starts as soon as it is unblocked",
         Status.SKIPPED: "starts when its dependencies recover",
         Status.DEGRADED: f"will be replaced after {spec.health.failures if spec.health else 0} failed checks in a row",
     }
     if instance.status in texts:
         return texts[instance.status]
-    if why_hanging(snapshot.state, instance, snapshot.now):
+    if hanging_reason(snapshot.state, instance, snapshot.now):
         return "scheduled runs resume after this run ends"
     if instance.run is not None:
         pending = len(instance.starts)
@@ -298,6 +298,6 @@ def suggested_command(snapshot: Snapshot, name: str) -> str | None:
         return f"hw logs {name} --tail 50" if could_start else f"hw {'start' if kind == 'service' else 'run'} {name}"
     if instance.run is None and kind == "service" and is_met(instance, kind):
         return f"hw start {name}"
-    if why_hanging(snapshot.state, instance, snapshot.now):
+    if hanging_reason(snapshot.state, instance, snapshot.now):
         return f"hw stop {name}"
     return None

@@ -18,12 +18,12 @@ from headworks.model.triggers import Cron, Every
 
 PLANNED_MANY = 3
 LONG_S = 3600.0
-LONGER = 3.0  # times as long as the last run
+DURATION_FACTOR = 3.0  # times as long as the last run
 COUNT_MAX = 1000  # limit for schedules with a calendar, whose times must be enumerated
 BLOCKING = frozenset({"skip", "buffer_one", "buffer_all"})  # the other policies start the next run anyway
 
 
-def why_hanging(state: State, instance: Instance, now: Now) -> str:
+def hanging_reason(state: State, instance: Instance, now: Now) -> str:
     """Why a task counts as hanging; empty when it does not."""
     run, last, spec = instance.run, instance.last, state.spec_of(instance)
     if run is None or run.started_at is None or run.stop_at is not None or spec is None or spec.kind != "task":
@@ -31,7 +31,7 @@ def why_hanging(state: State, instance: Instance, now: Now) -> str:
     if spec.concurrency is not None and spec.concurrency > 1:  # the schedule uses another instance
         return ""
     ran_s = now.steady - run.started_at
-    if last is not None and last.ok and ran_s < LONGER * (last.ran_s or 0.0):
+    if last is not None and last.ok and ran_s < DURATION_FACTOR * (last.ran_s or 0.0):
         return ""
     planned = _planned(state, spec, (now.wall - ran_s, now.wall))
     if planned < PLANNED_MANY and not (planned and ran_s >= LONG_S):
@@ -51,5 +51,7 @@ def _planned(state: State, spec: UnitSpec, between: tuple[float, float]) -> int:
         if fire_times.is_plain(trigger)
         else len(fire_times.instants(trigger, *between, COUNT_MAX))
         for trigger in spec.triggers
-        if isinstance(trigger, Cron | Every) and trigger.overlap in BLOCKING and not fire_times.is_resting(trigger)
+        if isinstance(trigger, Cron | Every)
+        and trigger.overlap in BLOCKING
+        and not fire_times.is_relative_to_last_run(trigger)
     )

@@ -40,9 +40,9 @@ def pool_shapes(state: State) -> list[PoolShape]:
 def _shape(state: State, name: str, use: PoolUse) -> PoolShape:
     runs = (run for instance in use.running if (run := state.instances[instance].run) is not None)
     oldest = [run.id for run in nsmallest(NAMED_MAX, runs, key=lambda run: (run.intended_at, run.id))]
-    coming = [instance for _, instance in use.waiting[:NAMED_MAX]]
+    queued = [instance for _, instance in use.waiting[:NAMED_MAX]]
     declared = state.spec is not None and name in state.spec.pools
-    return PoolShape(name, use.slots, len(use.running), len(use.waiting), oldest, coming, declared)
+    return PoolShape(name, use.slots, len(use.running), len(use.waiting), oldest, queued, declared)
 
 
 def awaited_pool(state: State, instance: Instance) -> PoolShape | None:
@@ -68,7 +68,7 @@ def about_pool(state: State, instance: Instance) -> list[str]:
     return sentences
 
 
-def turn_in_pool(state: State, instance: Instance) -> str:
+def queue_position(state: State, instance: Instance) -> str:
     """Describe an instance's position in its pool's queue, or return an empty string if it is not queued."""
     if (pool := awaited_pool(state, instance)) is None:
         return ""

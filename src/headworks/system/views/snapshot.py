@@ -40,7 +40,7 @@ class Snapshot(Struct, frozen=True):
         return None if steady is None else round(steady + self.now.wall - self.now.steady, 3)
 
 
-def found_of(snapshot: Snapshot, instance: Instance) -> Status:
+def actual_state(snapshot: Snapshot, instance: Instance) -> Status:
     """Return the instance's actual state, or UNKNOWN if its run cannot be confirmed."""
     run = instance.run
     return Status.UNKNOWN if run is not None and (not snapshot.boot_up or run.id in snapshot.gone) else instance.status
@@ -60,7 +60,7 @@ def is_met(instance: Instance, kind: str) -> bool:
 
 def is_deploying(snapshot: Snapshot, instance: Instance) -> bool:
     """Whether a service is in transition, without failures, while a deployment of its app is progressing."""
-    if instance.failures or found_of(snapshot, instance) not in IN_TRANSITION:
+    if instance.failures or actual_state(snapshot, instance) not in IN_TRANSITION:
         return False
     spec = snapshot.state.unit(instance.unit)
     if spec is not None and spec.kind == "task":
@@ -70,13 +70,13 @@ def is_deploying(snapshot: Snapshot, instance: Instance) -> bool:
     return rollout is not None and not rollout.paused and (rollout.is_asked_back or not rollout.is_back)
 
 
-def why_late(state: State, instance: Instance) -> str:
+def late_reason(state: State, instance: Instance) -> str:
     """Describe the deadline that the task has missed and why, or return an empty string."""
     trigger_state = state.trigger_states.get(instance.unit)
     return trigger_state.late if trigger_state is not None else ""
 
 
-def why_idle(state: State, instance: Instance) -> str:
+def idle_reason(state: State, instance: Instance) -> str:
     """Return why the triggers of a movable task are inactive on all nodes, or an empty string."""
     spec, lease = state.unit(instance.unit), state.leases.get(instance.unit)
     if spec is None or spec.kind != "task" or not spec.leased or lease is None or lease.is_elsewhere:
@@ -86,5 +86,5 @@ def why_idle(state: State, instance: Instance) -> str:
 
 def counts(snapshot: Snapshot) -> dict[str, int]:
     """Count the instances in each state."""
-    by_status = Counter(found_of(snapshot, instance) for instance in snapshot.state.instances.values())
+    by_status = Counter(actual_state(snapshot, instance) for instance in snapshot.state.instances.values())
     return {status.value: count for status, count in by_status.items()}

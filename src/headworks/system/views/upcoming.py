@@ -58,7 +58,7 @@ def upcoming(state: State, now: Now, period: Range) -> list[Firing]:
     """Return the firings in a range, earliest first."""
     specs = state.spec.units if state.spec is not None else {}
     chosen = specs.values() if period.units is None else [specs[name] for name in sorted(period.units & specs.keys())]
-    streams = [_one_at_a_time(merge(*_of_unit(state, spec, now, period), key=_at)) for spec in chosen]
+    streams = [_suppress_overlaps(merge(*_unit_firings(state, spec, now, period), key=_at)) for spec in chosen]
     merged = merge(*streams, key=attrgetter("at", "unit"))
     shown = merged if period.suppressed else (firing for firing in merged if not firing.suppressed)
     return [_with_note(firing, specs[firing.unit]) for firing in islice(shown, min(period.count, FIRINGS_MAX))]
@@ -78,9 +78,9 @@ def next_of_each(state: State, now: Now, period: Range) -> list[Firing]:
     next_firings: list[Firing] = []
     for name, spec in specs.items():
         if _has_instants(state, spec) and (period.units is None or name in period.units):
-            own = replace(period, count=1, units=frozenset({name}), suppressed=False)
-            next_firings += upcoming(state, now, own) or upcoming(
-                state, now, replace(own, suppressed=period.suppressed)
+            unit_period = replace(period, count=1, units=frozenset({name}), suppressed=False)
+            next_firings += upcoming(state, now, unit_period) or upcoming(
+                state, now, replace(unit_period, suppressed=period.suppressed)
             )
     return sorted(next_firings, key=attrgetter("at", "unit"))[: min(period.count, FIRINGS_MAX)]
 
@@ -99,7 +99,7 @@ def _at(entry: Skippable) -> float:
     return entry[0].at
 
 
-def _one_at_a_time(entries: Iterable[Skippable]) -> Iterator[Firing]:
+def _suppress_overlaps(entries: Iterable[Skippable]) -> Iterator[Firing]:
     """Suppress a skippable firing that coincides with an earlier one."""
     taken = None
     for firing, skips in entries:
@@ -110,7 +110,7 @@ def _one_at_a_time(entries: Iterable[Skippable]) -> Iterator[Firing]:
         taken = taken if firing.suppressed else firing.at
 
 
-def _of_unit(state: State, spec: UnitSpec, now: Now, period: Range) -> Iterator[Iterable[Skippable]]:
+def _unit_firings(state: State, spec: UnitSpec, now: Now, period: Range) -> Iterator[Iterable[Skippable]]:
     """Yield one stream for the starts scheduled by request, and one for each time-based trigger."""
     trigger_state = state.trigger_states.get(spec.full_name, TriggerState(spec.full_name))
     since, until = period.since, min(period.until, period.since + HORIZON_S)
@@ -120,13 +120,17 @@ def _of_unit(state: State, spec: UnitSpec, now: Now, period: Range) -> Iterator[
     for number, trigger in enumerate(spec.triggers):
         if isinstance(trigger, Hours):
             yield zip(_hours(spec, trigger, (since, until), silence), repeat(False))
-            held_up = _held_up(spec, trigger, trigger_state.cursors.get(str(number), now.wall), silence)
-            yield [(firing, False) for firing in held_up if since < firing.at <= until]
+            delayed = _delayed_by_pause(spec, trigger, trigger_state.cursors.get(str(number), now.wall), silence)
+            yield [(firing, False) for firing in delayed if since < firing.at <= until]
         elif isinstance(trigger, Every) and trigger.pause:
-            rested = _rested(spec, trigger, silence, rested_at=after_pause(state, spec, trigger, now), now=now.wall)
+            rested = _firing_after_pause(
+                spec, trigger, silence, rested_at=after_pause(state, spec, trigger, now), now=now.wall
+            )
             yield [(firing, False) for firing in rested if since <= firing.at <= until]
         elif isinstance(trigger, Cron | Every):
-            timed = (_all if period.suppressed else _real)(spec, trigger, (since, until), silence)
+            timed = (_nominal_firings if period.suppressed else _effective_firings)(
+                spec, trigger, (since, until), silence
+            )
             yield zip(timed, repeat(trigger.overlap == "skip" and spec.concurrency is None))
 
 
@@ -154,14 +158,18 @@ def _silence(state: State, spec: UnitSpec, trigger_state: TriggerState, now: Now
     return _Silence(now.wall, trigger_state.paused_until, f"paused until {until}")
 
 
-def _all(spec: UnitSpec, trigger: Cron | Every, between: tuple[float, float], silence: _Silence) -> Iterator[Firing]:
+def _nominal_firings(
+    spec: UnitSpec, trigger: Cron | Every, between: tuple[float, float], silence: _Silence
+) -> Iterator[Firing]:
     """Yield all nominal firings, including suppressed ones."""
     description = describe(trigger)
     for firing in firings(trigger, *between):
         yield Firing(spec.full_name, firing.at, description, firing.suppressed or silence.why_not(firing.at))
 
 
-def _real(spec: UnitSpec, trigger: Cron | Every, between: tuple[float, float], silence: _Silence) -> Iterator[Firing]:
+def _effective_firings(
+    spec: UnitSpec, trigger: Cron | Every, between: tuple[float, float], silence: _Silence
+) -> Iterator[Firing]:
     """Yield only the effective firings, skipping directly from one to the next."""
     description = describe(trigger)
     at = next_instant(trigger, between[0])
@@ -175,7 +183,7 @@ def _real(spec: UnitSpec, trigger: Cron | Every, between: tuple[float, float], s
         at = next_instant(trigger, at)
 
 
-def _rested(
+def _firing_after_pause(
     spec: UnitSpec, trigger: Every, silence: _Silence, *, rested_at: float | None, now: float
 ) -> Iterator[Firing]:
     """Yield the next start of a unit with a pause between runs. Later ones depend on that run's duration."""
@@ -192,7 +200,7 @@ def _hours(spec: UnitSpec, trigger: Hours, between: tuple[float, float], silence
         yield Firing(spec.full_name, change.at, _EDGES[change.kind], silence.why_not(change.at))
 
 
-def _held_up(spec: UnitSpec, trigger: Hours, cursor: float, silence: _Silence) -> Iterator[Firing]:
+def _delayed_by_pause(spec: UnitSpec, trigger: Hours, cursor: float, silence: _Silence) -> Iterator[Firing]:
     """Yield the change of service hours that a pause has delayed until its end."""
     if silence.why and silence.until < NEVER:
         late = {

@@ -85,7 +85,7 @@ async def shares(context: ApiContext, http: Http) -> Assignments:
 async def drain(context: ApiContext, http: Http) -> Assignments:
     """Drain a node, or end the drain."""
     if context.nodes.apps is None:
-        raise _one_node()
+        raise _standalone_error()
     body = await body_of(http, DrainBody, BODY_BYTES_MAX)
     if body.draining and not is_set(http, "force"):
         await protect_from_drain(context.replicas, http.path_params["node"])
@@ -96,23 +96,23 @@ async def drain(context: ApiContext, http: Http) -> Assignments:
 @endpoint("POST", "/v1/shares/{node}/accepted", nodes=True)
 async def accept(context: ApiContext, http: Http) -> AssignmentShape:
     """Make a node accept its assignment from a cluster store that was replaced or restored."""
-    name, own = http.path_params["node"], context.nodes
-    if own.apps is None or own.identity is None or own.members is None:
-        raise _one_node()
-    if name != own.apps.name:
+    name, membership = http.path_params["node"], context.nodes
+    if membership.apps is None or membership.identity is None or membership.members is None:
+        raise _standalone_error()
+    if name != membership.apps.name:
         from headworks.nodes.calls import call
 
-        if name not in own.members.seen:
+        if name not in membership.members.seen:
             raise not_found(name)
-        identity, peer = own.identity, Peer(name, own.peers.address_of(name))
+        identity, peer = membership.identity, Peer(name, membership.peers.address_of(name))
         status, data = await asyncio.to_thread(lambda: call(identity, peer, "POST", f"/v1/shares/{name}/accepted"))
         if status >= 400:
             raise from_dict(json.loads(data))
         return msgspec.json.decode(data, type=AssignmentShape)
-    refused = own.apps.share.refuses
-    own.apps.share.accept()
+    refused = membership.apps.share.refuses
+    membership.apps.share.accept()
     return AssignmentShape(name, draining=False, instances={}, refuses=refused)
 
 
-def _one_node() -> NotFound:
+def _standalone_error() -> NotFound:
     return NotFound("cannot find any nodes: this platform is not part of a cluster", hint=ONE_NODE, code="one_node")

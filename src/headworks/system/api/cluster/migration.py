@@ -68,8 +68,8 @@ async def advance_migration(context: ApiContext, http: Http) -> MigrationShape:
     await shared.update(migrated_to=body.kafka)
     shared.changed()
     peers, servers = context.nodes.peers, [await node_migration(context, http)]
-    questions = {name: Question("GET", PATH) for name in peers.names if not members.is_edge(name)}
-    for name, response in (await peers.ask_all(questions)).items():
+    requests = {name: Question("GET", PATH) for name in peers.names if not members.is_edge(name)}
+    for name, response in (await peers.ask_all(requests)).items():
         if isinstance(response, Error):
             servers.append(NodeMigration(name, reachable=False))
         elif response.status == 200:

@@ -147,46 +147,46 @@ async def nodes(context: ApiContext, http: Http) -> NodeList:
     return msgspec.structs.replace(listing, nodes=listed, topics=topics)
 
 
-def removal(own: Nodes) -> str:
+def removal(membership: Nodes) -> str:
     """Return the warning that this node was removed, or an empty string."""
-    text = f"this node was removed from {own.removed_from}; its units keep running, and it can rejoin"
-    return text if own.removed_from else ""
+    text = f"this node was removed from {membership.removed_from}; its units keep running, and it can rejoin"
+    return text if membership.removed_from else ""
 
 
-def _listed(own: Nodes) -> NodeList:
-    if own.removed_from:
-        return NodeList(own.removed_from, [], removal(own))
-    if own.identity is None or own.members is None:
-        return NodeList("", [], own.trouble)
-    warning = own.trouble or own.store_trouble() or own.members.trouble
-    location = own.shared_store.place if own.shared_store is not None else None
+def _listed(membership: Nodes) -> NodeList:
+    if membership.removed_from:
+        return NodeList(membership.removed_from, [], removal(membership))
+    if membership.identity is None or membership.members is None:
+        return NodeList("", [], membership.trouble)
+    warning = membership.trouble or membership.store_error() or membership.members.trouble
+    location = membership.shared_store.place if membership.shared_store is not None else None
     server = str(location) if location is not None and location.address else ""
-    return NodeList(own.identity.platform, list(_shapes(own)), warning, server)
+    return NodeList(membership.identity.platform, list(_shapes(membership)), warning, server)
 
 
-def _shapes(own: Nodes) -> Iterator[NodeShape]:
-    assert own.identity is not None and own.members is not None
-    me, cut_off_at = own.identity, own.members.cut_off_at
-    for name, seen in sorted(own.members.seen.items()):
+def _shapes(membership: Nodes) -> Iterator[NodeShape]:
+    assert membership.identity is not None and membership.members is not None
+    identity, cut_off_at = membership.identity, membership.members.cut_off_at
+    for name, seen in sorted(membership.members.seen.items()):
         state: Literal["up", "down", "unknown"] = "up" if seen.alive is not None else "down"
         since_at: float | None = seen.since_at
-        if name == me.name:
+        if name == identity.name:
             state = "up"
         elif cut_off_at:
-            state, since_at = ("down", cut_off_at) if name == me.first_node else ("unknown", None)
+            state, since_at = ("down", cut_off_at) if name == identity.first_node else ("unknown", None)
         yield NodeShape(
             name,
-            me.first_address if name == me.first_node else seen.member.address,
+            identity.first_address if name == identity.first_node else seen.member.address,
             state,
             since_at,
-            name == me.first_node,
-            name == me.name,
-            headworks.__version__ if name == me.name else seen.alive.version if seen.alive is not None else "",
+            name == identity.first_node,
+            name == identity.name,
+            headworks.__version__ if name == identity.name else seen.alive.version if seen.alive is not None else "",
             seen.alive.units if seen.alive is not None else None,
             seen.member.labels,
             seen.member.draining,
             edge=seen.member.edge,
-            tunnel=own.peers.address_of(name) if seen.member.edge and not me.edge else "",
+            tunnel=membership.peers.address_of(name) if seen.member.edge and not identity.edge else "",
         )
 
 
@@ -199,7 +199,7 @@ async def invite(context: ApiContext, http: Http) -> InvitationShape:
     invitation = await context.nodes.invite(body, by, edge=body.edge)
     if body.setup:
         await admission.permit_download(
-            _shared(context).store, invitation.token.hex(), admission.Invited(by, body.setup)
+            _cluster_store(context).store, invitation.token.hex(), admission.Invited(by, body.setup)
         )
     command = f"hw node join {invitation.word}"
     return InvitationShape(
@@ -216,7 +216,7 @@ async def invite(context: ApiContext, http: Http) -> InvitationShape:
 async def download_setup(context: ApiContext, http: Http) -> Response:
     """Download the manifest or a chunk of the files that install Headworks on an invited machine."""
     body = await body_of(http, SetupRequest, BODY_BYTES_MAX)
-    directory = await admission.setup_directory(_shared(context).store, body.token)
+    directory = await admission.setup_directory(_cluster_store(context).store, body.token)
     if body.path:
         return Response(await asyncio.to_thread(read_chunk, directory, body.path, body.offset))
     return Response(await asyncio.to_thread(manifest, directory))
@@ -225,14 +225,14 @@ async def download_setup(context: ApiContext, http: Http) -> Response:
 @endpoint("GET", "/v1/nodes/authority", nodes=True, guests=True)
 async def authority(context: ApiContext, http: Http) -> PlainTextResponse:
     """Get the cluster's CA certificate in PEM format."""
-    _inviting(context)
+    _require_inviter(context)
     return PlainTextResponse((Path(context.home) / Layout.NODE_AUTHORITY).read_text())
 
 
 @endpoint("POST", "/v1/nodes", body=NewNode, guests=True)
 async def add_node(context: ApiContext, http: Http) -> Admitted:
     """Admit an invited machine to the cluster."""
-    node = _inviting(context).joined
+    node = _require_inviter(context).joined
     assert node is not None
     new = await body_of(http, NewNode, BODY_BYTES_MAX)
     admitted = await admission.add_node(node.identity, node.cluster_store.store, new)
@@ -242,7 +242,7 @@ async def add_node(context: ApiContext, http: Http) -> Admitted:
     return msgspec.structs.replace(admitted, store=node.cluster_store.notice())
 
 
-def _inviting(context: ApiContext) -> Nodes:
+def _require_inviter(context: ApiContext) -> Nodes:
     """Return the membership, or raise if this node cannot admit others."""
     if context.nodes.identity is None:
         raise Refused(
@@ -271,10 +271,10 @@ async def readdress(context: ApiContext, http: Http) -> NodeList:
 @endpoint("PUT", "/v1/nodes/first", body=FirstBody, nodes=True)
 async def find_first(context: ApiContext, http: Http) -> NodeList:
     """Update the first node's address, after verifying the node's identity there."""
-    own, address = context.nodes, (await body_of(http, FirstBody, BODY_BYTES_MAX)).first
-    if own.identity is not None and own.identity.first_address != address:
-        await own.change(Settings(), address)
-    return _listed(own)
+    membership, address = context.nodes, (await body_of(http, FirstBody, BODY_BYTES_MAX)).first
+    if membership.identity is not None and membership.identity.first_address != address:
+        await membership.change(Settings(), address)
+    return _listed(membership)
 
 
 @endpoint("PUT", "/v1/nodes/{name}/labels", body=LabelsBody)
@@ -287,25 +287,27 @@ async def label(context: ApiContext, http: Http) -> NodeList:
 @endpoint("DELETE", "/v1/nodes/{name}", query=("force",))
 async def remove(context: ApiContext, http: Http) -> NodeList:
     """Remove a node from the cluster. Its units keep running."""
-    own, name = context.nodes, http.path_params["name"]
-    shares = await own.apps.shares() if own.apps is not None else {}
-    is_up = own.members is not None and own.members.is_up(name)
-    is_edge = own.members is not None and own.members.is_edge(name)
+    membership, name = context.nodes, http.path_params["name"]
+    assignments = await membership.apps.shares() if membership.apps is not None else {}
+    is_up = membership.members is not None and membership.members.is_up(name)
+    is_edge = membership.members is not None and membership.members.is_edge(name)
     if not is_set(http, "force"):
         check_removal(context, name)
         await protect_quorums(context.replicas, f"remove {name}", {name: None})
         await protect_data(context, name)
-    await own.remove(name, force=is_set(http, "force"))
+    await membership.remove(name, force=is_set(http, "force"))
     warnings, spec = [], context.controller.state.spec
-    if is_up and name in shares and (apps := ", ".join(sorted(shares[name].apps))):
+    if is_up and name in assignments and (apps := ", ".join(sorted(assignments[name].apps))):
         moved = "" if is_edge else ", which other nodes are now starting too"
         warnings.append(f"{name} may still run its instances of {apps}{moved}; run `hw down` there to stop them")
-    if own.identity is None and spec is not None and any(unit.publish for unit in spec.units.values()):
+    if membership.identity is None and spec is not None and any(unit.publish for unit in spec.units.values()):
         warnings.append(
             "published ports and hostnames are unavailable until you run `hw node invite` or `hw node join` on "
             "this node"
         )
-    return msgspec.structs.replace(_listed(own), warning="\n".join(warnings)) if warnings else _listed(own)
+    return (
+        msgspec.structs.replace(_listed(membership), warning="\n".join(warnings)) if warnings else _listed(membership)
+    )
 
 
 class NewPlace(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -329,7 +331,7 @@ class StorePlaceShape(msgspec.Struct, frozen=True):
     schema: str = "hw.store-place/1"
 
 
-def _shared(context: ApiContext) -> ClusterStore:
+def _cluster_store(context: ApiContext) -> ClusterStore:
     if context.nodes.shared_store is None:
         raise NotFound(
             "cannot find a cluster store: this platform is not part of a cluster", hint=ONE_NODE, code="one_node"
@@ -340,7 +342,7 @@ def _shared(context: ApiContext) -> ClusterStore:
 @endpoint("PUT", STORE_PATH, body=NewPlace)
 async def move(context: ApiContext, http: Http) -> StorePlaceShape:
     """Migrate the cluster store to another location."""
-    shared, body = _shared(context), await body_of(http, NewPlace, BODY_BYTES_MAX)
+    shared, body = _cluster_store(context), await body_of(http, NewPlace, BODY_BYTES_MAX)
     from headworks.system.nodes.store.store_move import move_store
 
     await move_store(shared, body.address, replacing=body.replace, force=body.force)
@@ -365,7 +367,7 @@ async def store_units(context: ApiContext, http: Http) -> StoreUnits:
     """List the units of an app that serve the cluster store on this node."""
     from headworks.system.nodes.store.store_server import local_units
 
-    shared, state, app = _shared(context), context.controller.state, http.path_params["app"]
+    shared, state, app = _cluster_store(context), context.controller.state, http.path_params["app"]
     return StoreUnits(await asyncio.to_thread(local_units, shared.home, state, shared.place.address, app))
 
 
@@ -386,7 +388,7 @@ async def follow(context: ApiContext, http: Http) -> StoreNotice:
     """Switch to the cluster store's new location; `check=1` only tests access."""
     from headworks.system.nodes.store.store_move import SWITCH_S, probe_location
 
-    shared, notice = _shared(context), await body_of(http, StoreNotice, BODY_BYTES_MAX)
+    shared, notice = _cluster_store(context), await body_of(http, StoreNotice, BODY_BYTES_MAX)
     if is_set(http, "check"):
         return await probe_location(shared, notice)
     await shared.take(notice, SWITCH_S)

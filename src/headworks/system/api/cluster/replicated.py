@@ -59,7 +59,7 @@ async def store_definition(context: ApiContext, http: Http) -> ReplicaExchange:
         await check_node(context.replicas, await _definition(http))
     else:
         await context.replicas.accept(await _definition(http))
-    return context.replicas.knowledge()
+    return context.replicas.local_state()
 
 
 async def _definition(http: Http) -> Definition:

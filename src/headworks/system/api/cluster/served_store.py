@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from headworks.system.api.context import ApiContext
     from headworks.system.nodes.membership import JoinedNode
 
-KNOWN_S = 5.0  # for this server to learn of a new edge node, or to read the releases after its start
+EDGE_DISCOVERY_S = 5.0  # for this server to learn of a new edge node, or to read the releases after its start
 NOT_HERE = 1008  # the WebSocket close code
 
 
@@ -22,11 +22,11 @@ def endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
     """The handler of /v1/nodes/store."""
 
     async def store(socket: WebSocket) -> None:
-        own = context.nodes.shared_store
+        cluster_store = context.nodes.shared_store
         if (edge := calling_edge(socket)) is not None:
             engine = await _edge_view(context.nodes.joined, edge)
         else:
-            engine = await own.served() if own is not None else None
+            engine = await cluster_store.served() if cluster_store is not None else None
         await socket.accept()  # rejecting it would send status 403, which means that the node was removed
         if engine is None:
             await socket.close(NOT_HERE, "this node does not hold the cluster store")
@@ -57,8 +57,8 @@ async def _edge_view(node: JoinedNode | None, edge: str) -> Engine | None:
     if node is None or node.identity.edge:
         return None
     store, grants = node.cluster_store, node.apps.edges
-    await node.apps.registry.until(lambda: grants.is_known, KNOWN_S)
-    await node.members.until(lambda seen: edge in seen, KNOWN_S)
+    await node.apps.registry.until(lambda: grants.is_known, EDGE_DISCOVERY_S)
+    await node.members.until(lambda seen: edge in seen, EDGE_DISCOVERY_S)
     if not grants.is_known or not node.members.is_edge(edge):
         return None
     return EdgeView(store.store.engine, edge, node.members, grants, lambda: store.place.number)

@@ -48,7 +48,7 @@ from headworks.system.unit_data.shared_data import Head
 from headworks.system.unit_data.unit_data import CallingRun
 from headworks.values import Reading, Watch
 
-VALUES_AT_ONCE = 200
+VALUES_BATCH_MAX = 200
 CONNECTIONS_MAX = 16  # per run
 
 
@@ -125,9 +125,9 @@ _decoder = msgspec.json.Decoder(
 class UnitConnection(WebSocketConnection):
     """The WebSocket connection of one run."""
 
-    def __init__(self, context: ApiContext, socket: WebSocket, me: CallingRun) -> None:
+    def __init__(self, context: ApiContext, socket: WebSocket, caller: CallingRun) -> None:
         super().__init__(context, socket)
-        self._me, self._unit_data = me, context.unit_data
+        self._caller, self._unit_data = caller, context.unit_data
         self._after = -1  # until the hello message arrives
         self._watch: Watch | None = None
         self._subscription = WatchMessage()
@@ -149,20 +149,20 @@ class UnitConnection(WebSocketConnection):
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             if (parsed := listed(text)) is None:
                 raise Refused(f"cannot parse the message: {error}", code="bad_message") from None
-            await self._set(*parsed)
+            await self._set_values(*parsed)
         else:
-            await self._do(message)
+            await self._dispatch(message)
 
-    async def _do(self, message: Any) -> None:
+    async def _dispatch(self, message: Any) -> None:
         match message:
             case ValuesMessage(values):
-                await self._set(values, {})
+                await self._set_values(values, {})
             case StatusMessage(text):
-                self._unit_data.status(self._me, text)
+                self._unit_data.status(self._caller, text)
             case ReadyMessage():
-                self._unit_data.ready(self._me)
+                self._unit_data.ready(self._caller)
             case HealthMessage(ok, detail):
-                self._unit_data.health(self._me, ok, detail)
+                self._unit_data.health(self._caller, ok, detail)
             case ReportMessage():
                 await self._report(message)
             case WatchMessage():
@@ -170,29 +170,29 @@ class UnitConnection(WebSocketConnection):
             case DroppedMessage(count):
                 self._unit_data.dropped += max(0, count)
             case TargetsMessage(targets):
-                self._unit_data.note_targets(self._me, targets)
+                self._unit_data.record_targets(self._caller, targets)
             case HelloMessage(after):
                 is_new, self._after = self._after < 0, max(0, after)
-                await self.send({"type": "hello", "run": self._me.run})
+                await self.send({"type": "hello", "run": self._caller.run})
                 if is_new:
                     self.start_task(self._send_pushes)
 
-    async def _set(self, readings: Sequence[Reading], unread: dict[str, str]) -> None:
+    async def _set_values(self, readings: Sequence[Reading], unread: dict[str, str]) -> None:
         """Store readings. If any are rejected, raise an error with their count and the first reason."""
-        written = await self._unit_data.values.set(readings, self._me.instance)
+        written = await self._unit_data.values.set(readings, self._caller.instance)
         if refused := {**unread, **written.refused}:
-            name, why = next(iter(refused.items()))
+            name, reason = next(iter(refused.items()))
             count = len(readings) - written.taken + len(unread)
-            text = f"cannot accept {count} values, including {name!r}: {why}"
-            raise Refused(text, code="values", count=count, name=name, why=why)
+            text = f"cannot accept {count} values, including {name!r}: {reason}"
+            raise Refused(text, code="values", count=count, name=name, why=reason)
 
     async def _report(self, message: ReportMessage) -> None:
         try:
             data = base64.b64decode(message.report, validate=True) if message.base64 else message.report.encode()
         except (binascii.Error, ValueError):
             raise Refused("cannot decode the report: invalid base64") from None
-        report = reports.reported(data, self._me.run, self._context.clock.now().wall, message.id[:100])
-        await self._unit_data.reporter.write(self._me.instance, report)
+        report = reports.reported(data, self._caller.run, self._context.clock.now().wall, message.id[:100])
+        await self._unit_data.reporter.write(self._caller.instance, report)
         await self.send({"type": "kept", "id": message.id})
 
     async def _follow(self, subscription: WatchMessage) -> None:
@@ -206,8 +206,8 @@ class UnitConnection(WebSocketConnection):
 
     async def _send_pushes(self) -> None:
         while not self._unit_data.over:  # after that, the event stays set and the loop would never yield
-            changed = self._unit_data.pushes.changed(self._me.run)
-            run = self._unit_data.run_of(self._me)
+            changed = self._unit_data.pushes.changed(self._caller.run)
+            run = self._unit_data.run_of(self._caller)
             for push in self._unit_data.pushes.after(
                 self._context.controller.state, run, self._after, self._context.clock.now()
             ):
@@ -218,8 +218,8 @@ class UnitConnection(WebSocketConnection):
     async def _send_values(self, watch: Watch) -> None:
         while watch is self._watch:
             changes = await watch.next()
-            for first in range(0, max(1, len(changes.values)), VALUES_AT_ONCE):
-                part = changes.values[first : first + VALUES_AT_ONCE]
+            for first in range(0, max(1, len(changes.values)), VALUES_BATCH_MAX):
+                part = changes.values[first : first + VALUES_BATCH_MAX]
                 await self.send({"type": "values", "values": part, "lost": 0 if first else changes.lost})
 
     async def updates(self, lost: int) -> list[dict[str, Any]]:
@@ -231,7 +231,7 @@ class UnitConnection(WebSocketConnection):
         return self._subscription.events
 
     def _on_shared(self, app: str, name: str, head: Head) -> None:
-        if app == self._me.app and name in self._subscription.shared:
+        if app == self._caller.app and name in self._subscription.shared:
             update = {"last_update": head.last_update, "last_update_by": head.last_update_by}
             self.put({"type": "shared", "name": name, **update, "headers_version": head.headers_version})
 
@@ -242,20 +242,20 @@ def endpoint(context: ApiContext) -> Callable[[WebSocket], Awaitable[None]]:
 
     async def channel(socket: WebSocket) -> None:
         try:
-            me = unit_of(context, socket)
-            if connections[me.run] >= CONNECTIONS_MAX:
+            caller = unit_of(context, socket)
+            if connections[caller.run] >= CONNECTIONS_MAX:
                 raise Unavailable(
                     "cannot accept the connection: this run has too many open connections", code="too_many"
                 )
         except Error as error:
             await socket.close(1008, str(error.message)[:120])  # closing before the handshake sends a 403
             return
-        connections[me.run] += 1
+        connections[caller.run] += 1
         try:
-            await UnitConnection(context, socket, me).run()
+            await UnitConnection(context, socket, caller).run()
         finally:
-            connections[me.run] -= 1
-            if not connections[me.run]:
-                del connections[me.run]
+            connections[caller.run] -= 1
+            if not connections[caller.run]:
+                del connections[caller.run]
 
     return channel

@@ -46,7 +46,7 @@ def named(data: bytes) -> Sorted:
         try:
             readings.append(_to_reading(name, _one.decode(raw)))
         except (msgspec.DecodeError, RecursionError) as error:
-            refused[name[:NAME_MAX]] = _why(error)
+            refused[name[:NAME_MAX]] = _readable_error(error)
     return readings, refused
 
 
@@ -61,7 +61,7 @@ def listed(text: str | bytes) -> Sorted | None:
         try:
             readings.append(_reading.decode(raw))
         except (msgspec.DecodeError, RecursionError) as error:
-            refused[_name_in(raw) or f"reading {number}"] = _why(error)
+            refused[_name_in(raw) or f"reading {number}"] = _readable_error(error)
     return readings, refused
 
 
@@ -77,6 +77,6 @@ def _name_in(raw: msgspec.Raw) -> str:
         return ""
 
 
-def _why(error: Exception) -> str:
+def _readable_error(error: Exception) -> str:
     """Replace msgspec's list of expected types with a readable message."""
     return KINDS if "`bool | " in str(error) else str(error)

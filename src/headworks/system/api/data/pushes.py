@@ -80,13 +80,13 @@ async def push(context: ApiContext, http: Http) -> PushesSent:
 @endpoint("GET", "/v1/self/pushes", numbers=("after", "wait"))
 async def pushes(context: ApiContext, http: Http) -> PushList:
     """Read the calling run's messages following the number `after`; `wait` enables long polling."""
-    me, after = unit_of(context, http), int(number(http, "after", 0, 2**62))
+    caller, after = unit_of(context, http), int(number(http, "after", 0, 2**62))
 
     async def poll() -> PushList:
-        run = context.unit_data.run_of(me)
+        run = context.unit_data.run_of(caller)
         pending = context.unit_data.pushes.after(context.controller.state, run, after, context.clock.now())
         return PushList(pending, pending[-1].seq if pending else after)
 
     return await long_poll(
-        context, http, lambda: context.unit_data.pushes.changed(me.run), poll, lambda response: response.pushes
+        context, http, lambda: context.unit_data.pushes.changed(caller.run), poll, lambda response: response.pushes
     )

@@ -34,8 +34,8 @@ async def own_reports(context: ApiContext, http: Http) -> Reports:
 @endpoint("POST", "/v1/self/reports", query=("id",), body=bytes)
 async def report(context: ApiContext, http: Http) -> StoredId:
     """Store a report of arbitrary bytes. `id` is an idempotency key."""
-    me = unit_of(context, http)
+    caller = unit_of(context, http)
     data = await content(http, REPORT_BYTES_MAX)
-    entry = reported(data, me.run, context.clock.now().wall, http.query_params.get("id", "")[:100])
-    await context.unit_data.reporter.write(me.instance, entry)
+    entry = reported(data, caller.run, context.clock.now().wall, http.query_params.get("id", "")[:100])
+    await context.unit_data.reporter.write(caller.instance, entry)
     return StoredId(entry.id)

@@ -75,14 +75,14 @@ class Health(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 @endpoint("GET", "/v1/self")
 async def about(context: ApiContext, http: Http) -> Self:
     """Identify the run that owns the token."""
-    me = unit_of(context, http)
-    run, state = context.unit_data.run_of(me), context.controller.state
-    instance = state.instances.get(me.instance)
+    caller = unit_of(context, http)
+    run, state = context.unit_data.run_of(caller), context.controller.state
+    instance = state.instances.get(caller.instance)
     spec = state.spec_of(instance) if instance is not None else None
     return Self(
-        run=me.run,
-        instance=me.instance,
-        app=me.app,
+        run=caller.run,
+        instance=caller.instance,
+        app=caller.app,
         platform=state.spec.name if state.spec is not None else "",
         version=spec.version if spec is not None else "",
         ready=run.ready_at is not None,
@@ -106,8 +106,8 @@ def _stage_home(context: ApiContext, unit: UnitSpec) -> StageHome:
     home = stage_history.stage_home(path, stage_history.current(path), platform.name if platform else "", unit)
     is_starting = 0 <= context.clock.now().wall - context.started_at < NODE_START_S
     if home.is_clustered and (members.may_be_copy() if members else is_starting):
-        trouble = members.trouble if members else ""
-        return replace(home, shared_problem=trouble or "checking whether a copy of this node is running")
+        problem = members.trouble if members else ""
+        return replace(home, shared_problem=problem or "checking whether a copy of this node is running")
     return home
 
 
@@ -172,14 +172,14 @@ def _topic_writers(state: State) -> dict[str, str]:
 @endpoint("POST", "/v1/self/ready")
 async def ready(context: ApiContext, http: Http) -> Done:
     """Report readiness. The response is sent once it is recorded."""
-    me = unit_of(context, http)
-    if not context.unit_data.ready(me):
+    caller = unit_of(context, http)
+    if not context.unit_data.ready(caller):
         return Done(heeded=False)
 
     def noted(state: State) -> bool:
-        instance = state.instances.get(me.instance)
+        instance = state.instances.get(caller.instance)
         run = instance.run if instance is not None else None
-        return run is None or run.id != me.run or run.ready_at is not None
+        return run is None or run.id != caller.run or run.ready_at is not None
 
     try:
         await context.controller.until(noted, READY_S_MAX)
@@ -191,15 +191,15 @@ async def ready(context: ApiContext, http: Http) -> Done:
 @endpoint("POST", "/v1/self/status", body=bytes)
 async def status(context: ApiContext, http: Http) -> Done:
     """Set the calling run's status text to the request body."""
-    me = unit_of(context, http)
-    context.unit_data.status(me, (await content(http, 10_000)).decode("utf-8", "replace").strip())
+    caller = unit_of(context, http)
+    context.unit_data.status(caller, (await content(http, 10_000)).decode("utf-8", "replace").strip())
     return Done()
 
 
 @endpoint("POST", "/v1/self/health", body=Health)
 async def health(context: ApiContext, http: Http) -> Done:
     """Report the calling run's health, which counts as a health check result."""
-    me = unit_of(context, http)
+    caller = unit_of(context, http)
     body = await body_of(http, Health, 10_000)
-    context.unit_data.health(me, body.ok, body.detail)
+    context.unit_data.health(caller, body.ok, body.detail)
     return Done()

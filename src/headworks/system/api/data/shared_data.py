@@ -126,8 +126,8 @@ async def table(context: ApiContext, http: Http) -> Shared:
 @endpoint("PUT", TABLE, body=NewHeaders)
 async def define(context: ApiContext, http: Http) -> Shared:
     """Create a table or change its headers."""
-    me, app = unit_of(context, http), _own(context, http)
-    body, writer = await body_of(http, NewHeaders, 100_000), context.unit_data.writer(me)
+    caller, app = unit_of(context, http), _caller_app(context, http)
+    body, writer = await body_of(http, NewHeaders, 100_000), context.unit_data.writer(caller)
 
     def decide(table: SharedTable) -> TableChange:
         headers = list(table.head.headers) if body.headers is None else body.headers
@@ -142,7 +142,7 @@ async def define(context: ApiContext, http: Http) -> Shared:
 @endpoint("POST", TABLE, query=("id",), body=bytes)
 async def append(context: ApiContext, http: Http) -> StoredId:
     """Append a record of arbitrary bytes. `id` is an idempotency key."""
-    app, key = _own(context, http), http.query_params.get("id", "")[:100]
+    app, key = _caller_app(context, http), http.query_params.get("id", "")[:100]
     data = await content(http, shared_data.DATA_BYTES_MAX)
     writer = context.unit_data.writer(unit_of(context, http))
     known = 0
@@ -167,7 +167,7 @@ async def record(context: ApiContext, http: Http) -> Response:
 @endpoint("PUT", RECORD, body=bytes)
 async def replace(context: ApiContext, http: Http) -> StoredId:
     """Replace a record's content."""
-    app, id = _own(context, http), http.path_params["record"]
+    app, id = _caller_app(context, http), http.path_params["record"]
     data = await content(http, shared_data.DATA_BYTES_MAX)
     writer = context.unit_data.writer(unit_of(context, http))
     table = http.path_params["table"]
@@ -179,7 +179,7 @@ async def replace(context: ApiContext, http: Http) -> StoredId:
 @endpoint("DELETE", f"{RECORD}/lock")
 async def lock(context: ApiContext, http: Http) -> StoredId:
     """Lock a record against changes by other runs for `for` seconds (default 10); DELETE unlocks it."""
-    app, id = _own(context, http), http.path_params["record"]
+    app, id = _caller_app(context, http), http.path_params["record"]
     writer, for_s = context.unit_data.writer(unit_of(context, http)), number(http, "for", 10.0, float("inf"))
 
     def decide(table: SharedTable) -> TableChange:
@@ -193,18 +193,20 @@ async def lock(context: ApiContext, http: Http) -> StoredId:
 
 def _app(context: ApiContext, http: Http) -> str:
     """Return the requested app. For a unit, the default is its own."""
-    own = "" if "app" in http.path_params else unit_of(context, http).app
-    app = http.path_params.get("app") or http.query_params.get("app", own)
-    if app != own and not any(
+    caller_app = "" if "app" in http.path_params else unit_of(context, http).app
+    app = http.path_params.get("app") or http.query_params.get("app", caller_app)
+    if app != caller_app and not any(
         instance.unit.startswith(f"{app}/") for instance in context.controller.state.instances.values()
     ):
         raise NotFound(f"cannot find the app {app!r}", code="no_such_app")
     return app
 
 
-def _own(context: ApiContext, http: Http) -> str:
+def _caller_app(context: ApiContext, http: Http) -> str:
     """Return the calling unit's app. Raises Denied if the request specifies another."""
-    me = unit_of(context, http)
-    if http.query_params.get("app", me.app) != me.app:
-        raise Denied(f"cannot write to the shared data of {http.query_params['app']}: this unit belongs to {me.app}")
-    return me.app
+    caller = unit_of(context, http)
+    if http.query_params.get("app", caller.app) != caller.app:
+        raise Denied(
+            f"cannot write to the shared data of {http.query_params['app']}: this unit belongs to {caller.app}"
+        )
+    return caller.app

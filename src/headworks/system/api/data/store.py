@@ -111,11 +111,11 @@ async def read(context: ApiContext, http: Http) -> Response:
 
 async def _read_chunked(store: Store, key: str) -> tuple[Entry, bytes]:
     """Read a chunked entry in one transaction."""
-    got, listed = (await store.txn((), (Get(key), List(prefix_of(key))))).results
-    assert isinstance(got, GetResult) and isinstance(listed, ListResult)
-    if got.entry is None:
+    fetched, listed = (await store.txn((), (Get(key), List(prefix_of(key))))).results
+    assert isinstance(fetched, GetResult) and isinstance(listed, ListResult)
+    if fetched.entry is None:
         raise NotFound(f"cannot find the entry {key}: it was deleted", code="no_such_entry")
-    return got.entry, joined(key, got.entry.value, {chunk.key: chunk.value for chunk in listed.entries})
+    return fetched.entry, joined(key, fetched.entry.value, {chunk.key: chunk.value for chunk in listed.entries})
 
 
 @endpoint("PUT", "/v1/store/{key:path}", body=bytes)

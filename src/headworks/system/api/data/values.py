@@ -6,7 +6,7 @@
 Invalid readings in a batch are listed by name in a successful response, and the rest are accepted.
 
 `/v1/values/watch` streams one line of JSON per batch of changes, starting immediately with all matching values. `lost`
-counts the readings dropped because the client was slow. An empty line every `ALIVE_S` serves as a heartbeat.
+counts the readings dropped because the client was slow. An empty line every `KEEP_ALIVE_S` serves as a heartbeat.
 
 Read next: `headworks/values/` (the engine), `channel.py` (high-volume writes).
 """
@@ -27,9 +27,9 @@ from headworks.system.api.request_body import caller_of, content, is_for_units, 
 from headworks.system.unit_data.unit_data import UnitData
 from headworks.values import Scalar, SetResult, Value
 
-ANSWER_MAX = 10_000
+RESPONSE_VALUES_MAX = 10_000
 BODY_BYTES_MAX = 8 << 20
-ALIVE_S = 15.0
+KEEP_ALIVE_S = 15.0
 WATCHES_MAX = 200
 
 
@@ -48,7 +48,7 @@ async def values(context: ApiContext, http: Http) -> Values:
     Returns the values whose names match `name`, starting after `after`.
     """
     query = http.query_params
-    limit = int(number(http, "limit", 1000, ANSWER_MAX))
+    limit = int(number(http, "limit", 1000, RESPONSE_VALUES_MAX))
     return Values(await context.unit_data.values.list(query.getlist("name"), after=query.get("after", ""), limit=limit))
 
 
@@ -85,7 +85,7 @@ async def _lines(unit_data: UnitData, patterns: list[str]) -> AsyncIterator[byte
     try:
         while True:
             try:
-                async with asyncio.timeout(ALIVE_S):
+                async with asyncio.timeout(KEEP_ALIVE_S):
                     changes = await watching.next()
             except TimeoutError:
                 yield b"\n"

@@ -73,7 +73,7 @@ async def apps(context: ApiContext, http: Http) -> Apps:
     candidate_shapes = await asyncio.to_thread(
         lambda: [CandidateShape(*candidate) for candidate in candidates(context.home)]
     )
-    by_name = {name: _app(state, name, count, now) for name, count in counts.items()}
+    by_name = {name: _app_shape(state, name, count, now) for name, count in counts.items()}
     by_name |= await cluster_apps.shown(context)
     by_name |= {name: cluster_apps.marked(context, shape) for name, shape in by_name.items()}
     by_name = {name: _with_web(context, shape, state) for name, shape in by_name.items()}
@@ -91,7 +91,7 @@ def _with_web(context: ApiContext, shape: AppShape, state: State) -> AppShape:
     return msgspec.structs.replace(shape, addresses=addresses, urls=urls, traffic=traffic)
 
 
-def _app(state: State, name: str, units: int, now: Now) -> AppShape:
+def _app_shape(state: State, name: str, units: int, now: Now) -> AppShape:
     deployment = state.deployments.get(name)
     if deployment is None:
         return AppShape(name, "file", units)
@@ -140,7 +140,10 @@ async def releases(context: ApiContext, http: Http) -> Releases:
             return Releases(app, [ReleaseShape(**entry) for entry in platform_versions.history(versions)])
     used = set(folders_in_use(state, app))
     shared = cluster_apps.releases(context, app, used)
-    local = [_release(state, release, used) for release in (releases_of(state, app) if shared else _known(state, app))]
+    local = [
+        _release_shape(state, release, used)
+        for release in (releases_of(state, app) if shared else _known_releases(state, app))
+    ]
     if app != OF_FILES:
         local = await asyncio.to_thread(_with_removed, local, AppFolder(Path(context.home), app))
     if shared:
@@ -152,9 +155,11 @@ async def releases(context: ApiContext, http: Http) -> Releases:
 async def installation(context: ApiContext, http: Http) -> Installation:
     """Return the source name and variables of an app's current release, or of the latest release with a given name."""
     app, name, state = http.path_params["app"], http.query_params.get("release"), context.controller.state
-    own = releases_of(state, app)
-    settings = {release.number: release.installation or None for release in own}
-    shapes = {release.number: _release(state, release, ()) for release in own} | cluster_apps.releases(context, app, ())
+    local_releases = releases_of(state, app)
+    settings = {release.number: release.installation or None for release in local_releases}
+    shapes = {release.number: _release_shape(state, release, ()) for release in local_releases} | cluster_apps.releases(
+        context, app, ()
+    )
     if context.nodes.apps is not None:
         shared = context.nodes.apps.registry.releases.get(app, {})
         settings |= {number: release.installation for number, release in shared.items()}
@@ -179,7 +184,7 @@ def _with_pruned(shared: dict[int, ReleaseShape], state: State, app_directory: A
     return shared | {shape.number: shape for shape in _with_removed(prepared, app_directory)}
 
 
-def _known(state: State, app: str) -> list[Release]:
+def _known_releases(state: State, app: str) -> list[Release]:
     app_releases = releases_of(state, app)
     from_file = state.spec is not None and any(unit.app == app for unit in state.spec.units.values())
     if not app_releases and not from_file:
@@ -187,7 +192,7 @@ def _known(state: State, app: str) -> list[Release]:
     return app_releases
 
 
-def _release(state: State, release: Release, used: Iterable[str]) -> ReleaseShape:
+def _release_shape(state: State, release: Release, used: Iterable[str]) -> ReleaseShape:
     deployment = state.deployments.get(release.app)
     rollout = deployment.rollout if deployment is not None else None
     phase: ReleaseState = release.outcome or "new"
@@ -239,7 +244,7 @@ async def upgrade(context: ApiContext, http: Http) -> Upgrade:
         state = context.controller.state
         if body.control is not None:
             return await _control(context, app, body.control, by)
-        app_releases = _known(state, app)
+        app_releases = _known_releases(state, app)
         if not app_releases or app == OF_FILES:
             hint = "apply the file with `hw apply`, or create releases of an app with `hw deploy`"
             raise Refused(f"cannot upgrade {app}: the app is declared in platform.yaml", hint=hint, code="from_file")
@@ -267,7 +272,7 @@ async def rollback(context: ApiContext, http: Http) -> Upgrade:
             waves_of = [WaveShape(0, done.changes)] if done.changes else []
             return Upgrade(app, done.old, done.new.name, done.new.number, done.request or None, waves_of)
         state = context.controller.state
-        app_releases, history = _known(state, app), local_history(state, app)
+        app_releases, history = _known_releases(state, app), local_history(state, app)
         target = body.release if body.release is not None else validate_release.previous_release(app, history)
         release = _find_release(app_releases, app, target)
         validate_release.check_rollback(history, release)
@@ -313,13 +318,13 @@ def _find_release(app_releases: list[Release], app: str, selector: str | int) ->
 
 
 async def _begin(
-    context: ApiContext, release: Release, by: str, how: Literal["new", "known", "back"], *, only_plan: bool = False
+    context: ApiContext, release: Release, by: str, mode: Literal["new", "known", "back"], *, only_plan: bool = False
 ) -> Upgrade:
     """Validate the transition to a release and start it. The caller must hold `Controller.applying`."""
     state, app, now = context.controller.state, release.app, context.clock.now()
     deployment = state.deployments.get(app, Deployment(app))
     rollout = deployment.rollout
-    if rollout is not None and how == "back":
+    if rollout is not None and mode == "back":
         to = name_of(state, app, rollout.new)
         hint = f"wait, or roll back with `hw upgrade {app} --cancel`"
         raise Conflict(f"cannot change {app}: the deployment of {to} is in progress", hint=hint, code="upgrading")
@@ -335,14 +340,14 @@ async def _begin(
     for number in numbers:
         await asyncio.to_thread(validate_release.check_way, state, number, release, now, limit)
     before, after = units_of(state, app, numbers[-1]), release.spec.units
-    planned = [WaveShape(*wave) for wave in plan_waves(before, after, runs_tasks=how != "back")]
+    planned = [WaveShape(*wave) for wave in plan_waves(before, after, runs_tasks=mode != "back")]
     old_name = name_of(state, app, numbers[-1]) if numbers[-1] else ""
-    response = Upgrade(app, old_name, release.name, release.number, None, planned[::-1] if how == "back" else planned)
+    response = Upgrade(app, old_name, release.name, release.number, None, planned[::-1] if mode == "back" else planned)
     if only_plan:
         return response
     args = {"app": app, "release": release.name}
     request = Request(f"r-{secrets.token_hex(5)}", "apply", (), by, now.wall, args)
-    event = UpgradeRequested(app, release.number, request, release if how == "new" else None, how == "back")
+    event = UpgradeRequested(app, release.number, request, release if mode == "new" else None, mode == "back")
     await _committed(context, event, request.id)
     return msgspec.structs.replace(response, request=request.id)
 
@@ -380,16 +385,16 @@ async def _control(context: ApiContext, app: str, action: Literal["pause", "resu
 async def upgrade_notes(context: ApiContext, snapshot: Snapshot) -> list[str]:
     """Describe each upgrade in progress and each rollback, for apps, platform.yaml and Headworks itself."""
     versions = await asyncio.to_thread(platform_versions.versions_of, context.home)
-    own = platform_versions.note(versions)
+    version_note = platform_versions.note(versions)
     shared = context.nodes.apps.registry.apps if context.nodes.apps is not None else {}
-    here = _notes(snapshot.state, snapshot.now, but=shared)
-    return [*([own] if own else []), *here, *cluster_apps.notes(context)]
+    local_notes = _notes(snapshot.state, snapshot.now, but=shared)
+    return [*([version_note] if version_note else []), *local_notes, *cluster_apps.notes(context)]
 
 
 def _notes(state: State, now: Now, but: Collection[str]) -> list[str]:
     notes = []
     for name in sorted(state.deployments.keys() - set(but)):
-        app = _app(state, name, 0, now)
+        app = _app_shape(state, name, 0, now)
         if (upgrade := app.upgrade) is not None and upgrade.paused:
             notes.append(f"deployment of {name} {upgrade.to} is paused: {upgrade.paused}")
         elif upgrade is not None and upgrade.goes_back:

@@ -38,16 +38,18 @@ if TYPE_CHECKING:
 
 
 REASONS_MAX = 5  # per app
-BACK_S = 5.0  # how long a change waits for an unavailable cluster store
-NOT_YET = "the cluster store has not responded yet"
+STORE_WAIT_S = 5.0  # how long a change waits for an unavailable cluster store
+STORE_PENDING = "the cluster store has not responded yet"
 
 
-def of(context: ApiContext, about: str | Release) -> ClusterApps | None:
+def of(context: ApiContext, subject: str | Release) -> ClusterApps | None:
     """Return the cluster apps if the given app is one of them, or the given release makes it one."""
     cluster = context.nodes.apps
     if cluster is None:
         return None
-    is_cluster_app = cluster.has(about) or cluster.had(about) if isinstance(about, str) else cluster.concerns(about)
+    is_cluster_app = (
+        cluster.has(subject) or cluster.had(subject) if isinstance(subject, str) else cluster.concerns(subject)
+    )
     if not is_cluster_app:
         return None
     if cluster.registry.mirror.place is None:  # not loaded since this process started
@@ -57,13 +59,13 @@ def of(context: ApiContext, about: str | Release) -> ClusterApps | None:
 
 async def check_store(several: ClusterApps) -> None:
     """Reject a change while the cluster store is unavailable, before anything is recorded on this node."""
-    if not await several.has_store(BACK_S):
+    if not await several.has_store(STORE_WAIT_S):
         raise _store_unavailable(several)
 
 
 def _store_unavailable(apps: ClusterApps) -> Unavailable:
     hint = "nothing was changed; check `hw node ls` and try again when the cluster store is available"
-    return Unavailable(f"cannot change cluster apps: {apps.trouble or NOT_YET}", hint=hint)
+    return Unavailable(f"cannot change cluster apps: {apps.trouble or STORE_PENDING}", hint=hint)
 
 
 def newest(context: ApiContext, app: str) -> int:
@@ -169,7 +171,7 @@ async def shown(context: ApiContext) -> dict[str, AppShape]:
             instances=placements,
             reasons=app.reasons,
             nodes=_node_releases(cluster, name),
-            missing=_missing(cluster, name),
+            missing=_missing_reasons(cluster, name),
         )
     return shapes
 
@@ -179,7 +181,7 @@ def _node_releases(apps: ClusterApps, app: str) -> dict[str, NodeRelease]:
     return node_releases(cluster, app) if cluster is not None else {}
 
 
-def _missing(apps: ClusterApps, app: str) -> dict[str, str]:
+def _missing_reasons(apps: ClusterApps, app: str) -> dict[str, str]:
     """Why instances are not running. Those that are assigned to a node are named like `api.2@edge`."""
     cluster = apps.status.cluster()
     missing = missing_instances(cluster, app) if cluster is not None else ()
@@ -191,7 +193,7 @@ def marked(context: ApiContext, app: AppShape) -> AppShape:
     cluster = context.nodes.apps
     if cluster is None or not cluster.has(app.name):
         return app
-    stale = cluster.trouble or (NOT_YET if cluster.registry.mirror.place is None else "")
+    stale = cluster.trouble or (STORE_PENDING if cluster.registry.mirror.place is None else "")
     return msgspec.structs.replace(app, stale=stale)
 
 
@@ -257,19 +259,20 @@ def _upgrade(apps: ClusterApps, name: str, app: ClusterApp) -> UpgradeShape | No
 def releases(context: ApiContext, app: str, used: Collection[str]) -> dict[int, ReleaseShape]:
     """Return a cluster app's releases by number; empty for other apps."""
     cluster = context.nodes.apps
-    if cluster is None or app not in cluster.registry.apps or (cluster.has_own(app) and not cluster.has(app)):
+    if cluster is None or app not in cluster.registry.apps or (cluster.has_local_app(app) and not cluster.has(app)):
         return {}
-    state, own = cluster.registry.apps[app], context.controller.state
+    state, local_state = cluster.registry.apps[app], context.controller.state
     ended = {outcome.tried: outcome for outcome in state.ended}
     running = {node: actual.number for node, actual in _node_releases(cluster, app).items() if actual.up}
     shapes = {}
     for number, release in sorted(cluster.registry.releases.get(app, {}).items()):
-        end, here = ended.get(number), release_of(own, app, number)
+        end, local_release = ended.get(number), release_of(local_state, app, number)
         needed = release.name in used or number in (state.current, state.goal)
         shapes[number] = ReleaseShape(
             number, release.name, release.digest, release.source, release.by, release.at, _state(state, number, end),
             end.reason if end is not None else "", end.at if end is not None else None, needed,
-            here is not None and here.kept, nodes=[node for node, actual in running.items() if actual == number],
+            local_release is not None and local_release.kept,
+            nodes=[node for node, actual in running.items() if actual == number],
         )  # fmt: skip
     return shapes
 

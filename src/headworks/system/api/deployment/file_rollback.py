@@ -38,7 +38,7 @@ class FileRollback(msgspec.Struct, frozen=True):
 async def roll_back_files(context: ApiContext, selector: str | int | None, by: str, *, only_plan: bool) -> FileRollback:
     """Apply an earlier configuration, by default the previous one. The caller must hold `Controller.applying`."""
     state, now = context.controller.state, context.clock.now()
-    old, release = from_files(state), _chosen(state, selector)
+    old, release = from_files(state), _select_config(state, selector)
     planned = [
         change
         for _, changes in plan_waves(old.units if old is not None else {}, release.spec.units)
@@ -57,7 +57,7 @@ async def roll_back_files(context: ApiContext, selector: str | int | None, by: s
     return msgspec.structs.replace(rollback, request=request.id)
 
 
-def _chosen(state: State, selector: str | int | None) -> Release:
+def _select_config(state: State, selector: str | int | None) -> Release:
     """Return the configuration with this name or number, or by default the newest that was not rolled back."""
     applied = applied_before(state)
     current = applied[-1].digest if applied else ""

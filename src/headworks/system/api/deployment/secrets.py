@@ -126,9 +126,9 @@ async def _change_on_node(context: ApiContext, http: Http, value: str | None) ->
     if node == context.distribution.node:
         return await context.distribution.change(name, value, local=True, force=False, restart=False)
     body = b"" if value is None else msgspec.json.encode(NewSecret(value))
-    question = Question(http.method, NODE_SECRET.format(name=name, node=node), body)
+    request = Question(http.method, NODE_SECRET.format(name=name, node=node), body)
     try:
-        change = decoded(node, await context.nodes.peers.ask_patiently(node, question, RESPONSE_S), SecretChange)
+        change = decoded(node, await context.nodes.peers.ask_long_running(node, request, RESPONSE_S), SecretChange)
     except Denied as error:
         error.hint = error.hint or f"run the command on {node}, with --local instead of --node"
         raise

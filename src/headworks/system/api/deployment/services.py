@@ -19,7 +19,7 @@ from headworks.model.merged_response import MergedResponse
 from headworks.model.offsite import RECIPE, offsite_settings
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.views.snapshot import Snapshot, found_of
+from headworks.system.views.snapshot import Snapshot, actual_state
 
 
 class ServiceShape(msgspec.Struct, frozen=True):
@@ -81,7 +81,7 @@ def _services(home: Path, snapshot: Snapshot, now: float) -> Iterator[ServiceSha
             instance = state.instances.get(unit.full_name)
             row = msgspec.structs.replace(
                 row,
-                state=found_of(snapshot, instance).value if instance else "stopped",
+                state=actual_state(snapshot, instance).value if instance else "stopped",
                 ports=unit.provides.ports,
                 bindings=[client.unit for client in clients_of(units, unit.full_name)],
                 last_backup_at=last_backup(DataDirectory(home, unit)) if unit.data else None,

@@ -33,8 +33,8 @@ from headworks.system.api.supervision.requests import asked_by
 from headworks.system.nodes.peers import ALIVE, Question, decoded
 from headworks.system.replicas.guards import STOPPING_VERBS, protect_quorums
 
-ACCEPT_S = 60.0  # a node with thousands of units may take this long to commit a request
-AND = "+"  # separates the nodes in a request ID
+ACCEPT_TIMEOUT_S = 60.0  # a node with thousands of units may take this long to commit a request
+NODE_SEPARATOR = "+"  # separates the nodes in a request ID
 NAMED_MAX = 3
 Answer = dict[str, Any]
 
@@ -46,7 +46,7 @@ async def answer(context: ApiContext, declared: Endpoint, http: Http) -> Any:
         body = msgspec.json.decode(data, type=dict[str, Any])
         targets = msgspec.convert(body.get("targets", []), list[str])
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return await declared.handler(context, _again(http, data))  # the handler reports the error
+        return await declared.handler(context, _rebuild_request(http, data))  # the handler reports the error
     change = _Change(context, declared, http, body)
     words = await change.words(targets)
     if words.keys() <= {change.here} and not change.down:
@@ -54,7 +54,7 @@ async def answer(context: ApiContext, declared: Endpoint, http: Http) -> Any:
     return await change.everywhere(words)
 
 
-def _again(http: Http, data: bytes, query: str = "") -> Http:
+def _rebuild_request(http: Http, data: bytes, query: str = "") -> Http:
     """Rebuild the request with a body that was already consumed."""
     messages = [{"type": "http.request", "body": data, "more_body": False}]
 
@@ -93,21 +93,21 @@ class _Change:
         for target in targets:
             name, named = split_node(target)
             for node in [named] if named else self._nodes or [""]:
-                if node == EVERY or (not node and not self._is_here(name)):
+                if node == EVERY or (not node and not self._is_local_only(name)):
                     unresolved.append((name, node))
                 else:
                     by_node.setdefault(other_nodes.checked(self._context, node or self.here), []).append(name)
         if unresolved:
-            known, missing = await other_nodes.known(self._context, self._up()[1:], self._was_unit)
+            known, missing = await other_nodes.known(self._context, self._live_nodes()[1:], self._was_unit)
             for name, node in unresolved:
                 for target_node, resolved in self._places(known, name, is_everywhere=node == EVERY):
                     by_node.setdefault(target_node, []).append(resolved)
             for node, error in missing.items():
                 if not self._skip(node, error):
-                    raise _unchanged(error)
+                    raise _with_unchanged_hint(error)
         return {node: list(dict.fromkeys(node_targets)) for node, node_targets in by_node.items()}
 
-    def _up(self) -> list[str]:
+    def _live_nodes(self) -> list[str]:
         """Return this node and those believed to be up. The rest are recorded in `down` for the response."""
         members, others = self._context.nodes.members, self._context.nodes.peers.managed
         self.down = [name for name in others if members and not members.cut_off_at and not members.is_up(name)]
@@ -115,7 +115,7 @@ class _Change:
 
     async def _responsive(self) -> list[str]:
         """The nodes that are up, without silent edge nodes, whose heartbeats take minutes to expire."""
-        nodes = self._up()
+        nodes = self._live_nodes()
         responses = await self._peers.ask_all({node: ALIVE for node in nodes[1:] if self._peers.is_edge(node)})
         return [node for node in nodes if not self._skip(node, responses.get(node))]
 
@@ -131,7 +131,7 @@ class _Change:
         reason = f"{self._skipped[node].message}; it" if node in self._skipped else f"{node} is down and"
         return Unreachable(node, f"{reason} did not receive the request", self._peers.is_edge(node))
 
-    def _is_here(self, name: str) -> bool:
+    def _is_local_only(self, name: str) -> bool:
         """Whether a name refers to a unit that exists only on this node."""
         try:
             return not self._is_shared(names.resolve(name, self._context.controller.state.instances, self._was_unit)[0])
@@ -162,18 +162,18 @@ class _Change:
     async def own(self, targets: Sequence[str], query: str = "") -> Any:
         """Run the handler on this node for its targets."""
         data = msgspec.json.encode(self._body_for(self.here, targets))
-        return await self._declared.handler(self._context, _again(self._http, data, query))
+        return await self._declared.handler(self._context, _rebuild_request(self._http, data, query))
 
     async def everywhere(self, words: Mapping[str, Sequence[str]]) -> Answer:
         """Validate the change on all affected nodes, then submit it and merge the responses."""
         if "verb" in self._body:
             self._body.setdefault("id", f"r-{secrets.token_hex(5)}")
-        checked = await self._ask_nodes(words, "check=1")
+        checked = await self._send_to_nodes(words, "check=1")
         agreed = {node: response for node, response in checked.items() if not self._skip(node, response)} or checked
         selected = {node: result for node, result in agreed.items() if not _selects_nothing(result)}
         for error in (selected or agreed).values():
             if isinstance(error, Error):
-                raise _unchanged(error)
+                raise _with_unchanged_hint(error)
         if self._body.get("verb") in STOPPING_VERBS and not self._body.get("args", {}).get("force"):
             stopped = {node: part["targets"] for node, part in selected.items() if not isinstance(part, Error)}
             await protect_quorums(self._context.replicas, f"{self._body['verb']} these members", stopped)
@@ -181,19 +181,19 @@ class _Change:
             targets = {node: part["targets"] for node, part in selected.items() if not isinstance(part, Error)}
             servers = {node: units for node, units in targets.items() if not self._peers.is_edge(node)}
             self._predecessors = predecessors(servers, self.here)  # edge nodes may not query other nodes
-        answers = await self._ask_nodes(
+        responses = await self._send_to_nodes(
             {node: node_targets for node, node_targets in words.items() if node in selected}
         )
-        failed = [result.message for result in answers.values() if isinstance(result, Error)]
+        failed = [result.message for result in responses.values() if isinstance(result, Error)]
         if failed:  # despite passing the check
-            id = on_node(str(self._body.get("id", "")), AND.join(sorted(answers)))
+            id = on_node(str(self._body.get("id", "")), NODE_SEPARATOR.join(sorted(responses)))
             hint = (
                 f"some nodes may still execute the request; check with `hw requests {id}`"
                 if "id" in self._body
                 else "some nodes may still execute the request"
             )
             raise Unavailable("; ".join(failed), hint=hint, code=NODE_AWAY)
-        joined = merge_responses({node: result for node, result in answers.items() if not isinstance(result, Error)})
+        joined = merge_responses({node: result for node, result in responses.items() if not isinstance(result, Error)})
         missing = [self._not_delivered(node) for node in self.down]
         if self._misses_edge_units(joined.get("targets", ())):
             joined["incomplete"] = True
@@ -212,23 +212,25 @@ class _Change:
         }
         return any(unit_of(split_node(target)[0]) in assigned for target in targets)
 
-    async def _ask_nodes(self, words: Mapping[str, Sequence[str]], query: str = "") -> dict[str, Answer | Error]:
+    async def _send_to_nodes(self, words: Mapping[str, Sequence[str]], query: str = "") -> dict[str, Answer | Error]:
         """Send each node its targets, and return the responses or errors."""
-        responses = await asyncio.gather(*(self._ask_node(node, targets, query) for node, targets in words.items()))
+        responses = await asyncio.gather(*(self._send_to_node(node, targets, query) for node, targets in words.items()))
         return dict(zip(words, responses, strict=True))
 
-    async def _ask_node(self, node: str, targets: Sequence[str], query: str) -> Answer | Error:
+    async def _send_to_node(self, node: str, targets: Sequence[str], query: str) -> Answer | Error:
         try:
             if node == self.here:
-                own: Answer = msgspec.to_builtins(await self.own(targets, query))
-                return own
+                local_response: Answer = msgspec.to_builtins(await self.own(targets, query))
+                return local_response
             by = asked_by(str(self._body.get("by", ""))) or await caller_of(self._http)
             body = {name: value for name, value in self._body_for(node, targets).items() if name != "by"}
             data = msgspec.json.encode(body)
             path = self._declared.path + (f"?{query}" if query else "")
-            response = await self._context.nodes.peers.ask_patiently(node, Question("POST", path, data, by), ACCEPT_S)
-            answered: Answer = decoded(node, response, dict[str, Any])
-            return answered
+            response = await self._context.nodes.peers.ask_long_running(
+                node, Question("POST", path, data, by), ACCEPT_TIMEOUT_S
+            )
+            remote_response: Answer = decoded(node, response, dict[str, Any])
+            return remote_response
         except Error as error:
             return error
 
@@ -238,7 +240,7 @@ def _selects_nothing(response: Answer | Error) -> bool:
     return isinstance(response, Error) and response.code == "nothing_selected"
 
 
-def _unchanged(error: Error) -> Error:
+def _with_unchanged_hint(error: Error) -> Error:
     """Copy the error, adding the hint that no node was changed."""
     same = from_dict(error.to_dict())
     same.hint = "\n".join(filter(None, [error.hint, "nothing was changed on any node"]))
@@ -248,33 +250,35 @@ def _unchanged(error: Error) -> Error:
 # --- merging responses
 
 
-def merge_responses(answers: Mapping[str, Answer]) -> Answer:
+def merge_responses(responses: Mapping[str, Answer]) -> Answer:
     """Merge the nodes' responses, which are either a request or lists."""
-    first, *_ = answers.values()
+    first, *_ = responses.values()
     if "verb" in first:
-        return _joined_request(answers)
+        return _merge_request(responses)
     if "requests" in first:
-        parts = {node: response["requests"][0] for node, response in answers.items()}
-        return {**first, "requests": [_joined_request(parts)]}
+        parts = {node: response["requests"][0] for node, response in responses.items()}
+        return {**first, "requests": [_merge_request(parts)]}
     return {
-        name: [entry for response in answers.values() for entry in response[name]] if isinstance(value, list) else value
+        name: [entry for response in responses.values() for entry in response[name]]
+        if isinstance(value, list)
+        else value
         for name, value in first.items()
     }
 
 
-def _joined_request(answers: Mapping[str, Answer]) -> Answer:
+def _merge_request(responses: Mapping[str, Answer]) -> Answer:
     """Merge the nodes' copies of a request. It is finished once it has finished on all of them."""
-    first, *_ = answers.values()
-    statuses = {request["status"] for request in answers.values()}
+    first, *_ = responses.values()
+    statuses = {request["status"] for request in responses.values()}
     status = next((status for status in ("open", "failed") if status in statuses), "done")
-    nodes = AND.join(sorted(answers))
+    nodes = NODE_SEPARATOR.join(sorted(responses))
     return {
         **first,
         "id": on_node(split_node(first["id"])[0], nodes),
         "status": status,
-        "targets": [name for request in answers.values() for name in request["targets"]],
-        "runs": {name: run for request in answers.values() for name, run in request["runs"].items()},
-        "result": "; ".join(request["result"] for request in answers.values() if request["result"]),
-        "ended_at": max((request["ended_at"] or 0.0 for request in answers.values()), default=0.0) or None,
-        **{name: sum(request[name] for request in answers.values()) for name in ("ended", "failed", "taken_back")},
+        "targets": [name for request in responses.values() for name in request["targets"]],
+        "runs": {name: run for request in responses.values() for name, run in request["runs"].items()},
+        "result": "; ".join(request["result"] for request in responses.values() if request["result"]),
+        "ended_at": max((request["ended_at"] or 0.0 for request in responses.values()), default=0.0) or None,
+        **{name: sum(request[name] for request in responses.values()) for name in ("ended", "failed", "taken_back")},
     }

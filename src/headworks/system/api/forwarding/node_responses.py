@@ -18,8 +18,9 @@ from headworks.foundation.http_server import json_response
 from headworks.names import app_of, on_node
 from headworks.system.api.context import ApiContext
 
-NAMED = {"run", "unit", "instance", "about", "output_of", "id"}  # fields with the name of a unit, an instance or a run
-OF_PROGRAMS = {"output", "stderr", "lines", "arguments"}  # fields with program output or arguments
+# fields with the name of a unit, an instance or a run
+NAME_FIELDS = {"run", "unit", "instance", "about", "output_of", "id"}
+PROGRAM_FIELDS = {"output", "stderr", "lines", "arguments"}  # fields with program output or arguments
 EVENT = {"about", "text", "kind"}  # fields that identify an event …
 REQUEST = {"id", "verb", "targets"}  # … a request …
 UNIT = {"app", "name", "instance", "wanted"}  # … and an entry of `hw.ps/1`
@@ -58,18 +59,18 @@ class Marks:
         if isinstance(value, str):
             if "/" not in value:
                 return on_node(value, self._node) if field == "request" and value else value
-            if field in NAMED and _NAME.fullmatch(value):
+            if field in NAME_FIELDS and _NAME.fullmatch(value):
                 return on_node(value, self._node)
-            return value if field in OF_PROGRAMS else self._in_text.sub(rf"\g<0>@{self._node}", value)
+            return value if field in PROGRAM_FIELDS else self._in_text.sub(rf"\g<0>@{self._node}", value)
         if isinstance(value, list | tuple):
             return [self.marked(item, field) for item in value]
         if isinstance(value, dict) and field != OF_FILES:
-            if field in OF_PROGRAMS:
-                return {name: self.marked(item, name if name in NAMED else field) for name, item in value.items()}
+            if field in PROGRAM_FIELDS:
+                return {name: self.marked(item, name if name in NAME_FIELDS else field) for name, item in value.items()}
             marked = {self.marked(name): self.marked(item, name) for name, item in value.items()}
             if value.keys() >= EVENT and marked["about"] == value["about"]:  # `platform`, `storage:/var`, an ID
-                about = marked["about"] = on_node(value["about"], self._node)
-                marked["text"] = re.sub(f"^{re.escape(value['about'])}(?![\\w-])", about, marked["text"])
+                subject = marked["about"] = on_node(value["about"], self._node)
+                marked["text"] = re.sub(f"^{re.escape(value['about'])}(?![\\w-])", subject, marked["text"])
             elif value.keys() >= REQUEST:
                 marked["id"] = on_node(value["id"], self._node)
             elif value.keys() >= UNIT:

@@ -57,9 +57,9 @@ def checked(context: ApiContext, node: str) -> str:
 
 async def ask(context: ApiContext, path: str, queries: Mapping[str, Query], shape: Any) -> NodeResponses:
     """Send a GET to several nodes, each with its own query."""
-    questions = {node: Question("GET", target(path, query)) for node, query in queries.items()}
+    requests = {node: Question("GET", target(path, query)) for node, query in queries.items()}
     responses, missing = dict[str, Any](), dict[str, Error]()
-    for node, response in (await context.nodes.peers.ask_all(questions)).items():
+    for node, response in (await context.nodes.peers.ask_all(requests)).items():
         try:
             responses[node] = decoded(node, response, shape)
         except Error as error:
@@ -72,7 +72,7 @@ async def known(
 ) -> tuple[Names, dict[str, Error]]:
     """Collect the instance names of this node and the given ones, and the errors of nodes that did not respond."""
     assert context.nodes.identity is not None
-    answers = await ask(context, "/v1/units", {node: [("names", 1)] for node in nodes}, _NameList)
-    others = [on_node(split_node(name)[0], node) for node, listing in answers.found.items() for name in listing.names]
+    responses = await ask(context, "/v1/units", {node: [("names", 1)] for node in nodes}, _NameList)
+    others = [on_node(split_node(name)[0], node) for node, listing in responses.found.items() for name in listing.names]
     names = Names([*context.controller.state.instances, *others], was_unit, context.nodes.identity.name)
-    return names, answers.missing
+    return names, responses.missing

@@ -70,9 +70,9 @@ class Secret(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     secret: str
 
 
-def _state(context: ApiContext, trouble: str) -> ConsoleState:
+def _state(context: ApiContext, problem: str) -> ConsoleState:
     console = context.console
-    return ConsoleState(console.state, console.url(), console.configured is not None, trouble)
+    return ConsoleState(console.state, console.url(), console.configured is not None, problem)
 
 
 def _shape(grant: Grant) -> Access:
@@ -89,8 +89,8 @@ async def console(context: ApiContext, http: Http) -> ConsoleState:
 async def start(context: ApiContext, http: Http) -> ConsoleState:
     """Start the console if necessary, and return its status once it is ready."""
     if not await context.console.come_up():
-        trouble = await asyncio.to_thread(context.console.process.trouble) or "it failed to start"
-        raise Unavailable(f"cannot use the console: {trouble}", code="no_console")
+        problem = await asyncio.to_thread(context.console.process.trouble) or "it failed to start"
+        raise Unavailable(f"cannot use the console: {problem}", code="no_console")
     return _state(context, "")
 
 

@@ -72,9 +72,9 @@ class OwnData(msgspec.Struct, frozen=True):
     schema: str = "hw.session.data/1"
 
 
-def _check_token(context: ApiContext, id: str, given: str) -> None:
+def _check_token(context: ApiContext, id: str, token: str) -> None:
     """Raise Denied unless the token is the session's."""
-    if not hmac.compare_digest(given, context.installation.token(f"{SESSION}{id}")):
+    if not hmac.compare_digest(token, context.installation.token(f"{SESSION}{id}")):
         raise Denied(
             f"cannot access the data of session {id}: it is private to that session",
             hint=f"read its published values with `hw values get 'sessions/{id}/*'`",
@@ -89,11 +89,11 @@ async def sessions(context: ApiContext, http: Http) -> Sessions:
     return Sessions(await asyncio.to_thread(_listed, directory, is_set(http, "all")))
 
 
-def _listed(directory: Path, ended_too: bool) -> list[SessionShape]:
+def _listed(directory: Path, include_ended: bool) -> list[SessionShape]:
     shapes = []
     for path in directory.glob("*"):
         metadata, pid = about(path), running_pid(path / "pid")
-        if metadata is None or (pid is None and not ended_too):
+        if metadata is None or (pid is None and not include_ended):
             continue
         timers, triggers = (len(entries(path / name)) for name in ("scheduler", "triggers"))
         alive, since_at = pid is not None, metadata.since_at

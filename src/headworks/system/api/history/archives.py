@@ -23,7 +23,7 @@ from headworks.system.api.request_body import body_of, caller_of
 from headworks.system.cleanup.removable import KEPT_ARCHIVE
 from headworks.system.journals.process_folders import move_segments, restore_segments
 
-ROOM_BYTES = 1 << 18  # enough for two new segments and the archive event
+FREE_BYTES_MIN = 1 << 18  # enough for two new segments and the archive event
 ARCHIVED = ("data", "requests")
 _NAME = re.compile(r"[0-9]{10,20}", re.ASCII)
 
@@ -45,7 +45,7 @@ class Archives(msgspec.Struct, frozen=True):
 @endpoint("GET", "/v1/archives")
 async def archives(context: ApiContext, http: Http) -> Archives:
     """List history archives."""
-    return Archives(await asyncio.to_thread(_names, _folder(context)))
+    return Archives(await asyncio.to_thread(_names, _directory(context)))
 
 
 @endpoint("POST", "/v1/archives", body=Archive)
@@ -54,11 +54,11 @@ async def archive(context: ApiContext, http: Http) -> Archives:
     body, by = await body_of(http, Archive, 1000), await caller_of(http)
     async with context.history.moving:
         done = await _put_away(context, by) if body.restore is None else await _restore(context, body.restore)
-    return Archives(await asyncio.to_thread(_names, _folder(context)), done)
+    return Archives(await asyncio.to_thread(_names, _directory(context)), done)
 
 
 async def _restore(context: ApiContext, name: str) -> str:
-    directory, system = _folder(context), Path(context.home) / Layout.SYSTEM_FOLDER
+    directory, system = _directory(context), Path(context.home) / Layout.SYSTEM_FOLDER
     if not _NAME.fullmatch(name) or not (directory / name).is_dir():
         raise NotFound(f"cannot restore {name!r}: no such archive", hint="list archives with `hw archive --list`")
     for journal in ARCHIVED:
@@ -70,7 +70,7 @@ async def _restore(context: ApiContext, name: str) -> str:
 
 
 async def _put_away(context: ApiContext, by: str) -> str:
-    directory, system = _folder(context), Path(context.home) / Layout.SYSTEM_FOLDER
+    directory, system = _directory(context), Path(context.home) / Layout.SYSTEM_FOLDER
     name = str(int(time.time() * 1000))
     await asyncio.to_thread(_require_space, system)
     before = await context.history.begin_segments()
@@ -96,7 +96,7 @@ def _require_space(directory: Path) -> None:
     """
     try:
         with tempfile.TemporaryFile(dir=directory) as probe:
-            probe.write(bytes(ROOM_BYTES))
+            probe.write(bytes(FREE_BYTES_MIN))
             probe.flush()
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
@@ -105,7 +105,7 @@ def _require_space(directory: Path) -> None:
         ) from error
 
 
-def _folder(context: ApiContext) -> Path:
+def _directory(context: ApiContext) -> Path:
     return Path(context.home) / Layout.ARCHIVES
 
 

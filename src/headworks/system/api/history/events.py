@@ -80,21 +80,21 @@ async def events(context: ApiContext, http: Http) -> Events:
     limit = int(number(http, "limit", LIMIT, EVENTS_MAX))
     since = number(http, "since", 0, float("inf"))
     kinds, instances = set(query.getlist("kind")), context.controller.state.instances
-    abouts = {_resolve_subject(word, instances, context.home) for word in query.getlist("about")}
+    subjects = {_resolve_subject(name, instances, context.home) for name in query.getlist("about")}
     # An app's name may also abbreviate a unit, which must not hide the events of the app itself.
-    abouts |= {release.app for release in context.controller.state.releases.values()} & set(query.getlist("about"))
+    subjects |= {release.app for release in context.controller.state.releases.values()} & set(query.getlist("about"))
 
     def wanted(note: HistoryEvent) -> bool:
         return (
             (not kinds or note.kind in kinds)
             and note.at >= since
-            and (not abouts or (any(word in note.about for word in abouts) and _is_about(note, abouts)))
+            and (not subjects or (any(name in note.about for name in subjects) and _matches_subjects(note, subjects)))
         )
 
     await context.history.wait_until_readable()
     if "after" not in query:
         last_seq = context.history.last_seq
-        latest = await context.history.latest(limit, wanted, abouts, since)
+        latest = await context.history.latest(limit, wanted, subjects, since)
         newest = max([last_seq, *(entry.seq for entry in latest)])
         return Events([event_shape(entry) for entry in latest], newest, latest.more)
     after = int(number(http, "after", 0, 2**62))
@@ -109,16 +109,16 @@ async def events(context: ApiContext, http: Http) -> Events:
     return await long_poll(context, http, lambda: context.history.grew, poll, lambda response: response.events)
 
 
-def _is_about(note: HistoryEvent, abouts: set[str]) -> bool:
-    return not abouts.isdisjoint(names.spellings(note.about))
+def _matches_subjects(note: HistoryEvent, subjects: set[str]) -> bool:
+    return not subjects.isdisjoint(names.spellings(note.about))
 
 
-def _resolve_subject(word: str, known: Iterable[str], home: str) -> str:
+def _resolve_subject(name: str, known: Iterable[str], home: str) -> str:
     """Resolve a name to a unit or instance. Return it unchanged for removed units and other subjects."""
     try:
-        return names.resolve_one(word, known, partial(was_unit, home))
+        return names.resolve_one(name, known, partial(was_unit, home))
     except Error:
-        return word
+        return name
 
 
 def event_shape(entry: HistoryEntry) -> EventShape:

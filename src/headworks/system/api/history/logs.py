@@ -31,7 +31,7 @@ STDERR_LINES = 10
 RUN_LINES = 5  # of a run that explains a state
 STDERR_INSTANCES_MAX = 50
 STDERR_BYTES_MAX = 2 * 1024 * 1024  # output searched for the lines of stderr or of one run
-LOOK_S = 1.0  # interval for detecting a disconnected client
+DISCONNECT_POLL_S = 1.0  # interval for detecting a disconnected client
 
 Found = TypeVar("Found")
 _threads = ThreadPoolExecutor(4, "logs")  # separate from the threads for history, units and the store
@@ -128,7 +128,7 @@ async def in_thread(http: Http, read: Callable[[], Found], query: LogQuery) -> F
     """Run `read` in the thread pool for logs, and abort it if the client disconnects."""
     reading = asyncio.get_running_loop().run_in_executor(_threads, read)
     try:
-        while not (await asyncio.wait([reading], timeout=LOOK_S))[0] and not await http.is_disconnected():
+        while not (await asyncio.wait([reading], timeout=DISCONNECT_POLL_S))[0] and not await http.is_disconnected():
             pass
         if not reading.done():
             raise Unavailable("cannot continue reading: the client has disconnected")

@@ -32,7 +32,7 @@ async def search(context: ApiContext, http: Http) -> LogSearch:
     log_query = part_query(
         query.get("find"), query.get("stream"), query.get("level"), await redactor_for(context, http)
     )
-    word = query.get("filter", "").lower()
-    instances = [name for name in context.controller.state.instances if word in names.short(name).lower()]
+    filter_text = query.get("filter", "").lower()
+    instances = [name for name in context.controller.state.instances if filter_text in names.short(name).lower()]
     limit, cursor = int(number(http, "limit", 5, PART_LINES_MAX)), query.get("cursor", "")
     return await in_thread(http, lambda: search_logs(home, instances, log_query, cursor=cursor, limit=limit), log_query)

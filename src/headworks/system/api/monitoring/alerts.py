@@ -78,20 +78,20 @@ async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
         raise Refused(
             f"cannot save a note of {len(body.note)} characters", hint=f"use at most {NOTE_CHARS_MAX} characters"
         )
-    about = _resolve_subject(context.controller.state, http.path_params["about"])
+    subject = _resolve_subject(context.controller.state, http.path_params["about"])
     by, note = asked_by(body.by) or await caller_of(http), asked_by(body.note, NOTE_CHARS_MAX)
 
     def is_done(state: State) -> bool:
-        alert = state.alerts.get(about)  # it may have been resolved meanwhile
+        alert = state.alerts.get(subject)  # it may have been resolved meanwhile
         return alert is None or (alert.taken_by, alert.note) == (("", "") if body.release else (by, note))
 
-    state = await committed(context, AlertAcknowledged(about, by, note, body.release), is_done)
-    if about not in state.alerts:
-        raise _not_found(about)
-    return shape(state.alerts[about])
+    state = await committed(context, AlertAcknowledged(subject, by, note, body.release), is_done)
+    if subject not in state.alerts:
+        raise _not_found(subject)
+    return shape(state.alerts[subject])
 
 
-def alert_about(state: State, name: str) -> AlertShape | None:
+def alert_for(state: State, name: str) -> AlertShape | None:
     """Return the alert for an instance's unit, if there is one."""
     alert = state.alerts.get(unit_of(name))
     return shape(alert) if alert is not None else None
@@ -123,7 +123,7 @@ def _resolve_subject(state: State, name: str) -> str:
         raise _not_found(name) from None
     if unit in state.alerts:
         return unit
-    related = [about for about in state.alerts if unit in map(unit_of, about.split(":"))]
+    related = [subject for subject in state.alerts if unit in map(unit_of, subject.split(":"))]
     if len(related) > 1:
         raise Refused(f"cannot choose among the alerts for {short(unit)}", hint=f"name one of: {', '.join(related)}")
     if not related:
@@ -131,7 +131,7 @@ def _resolve_subject(state: State, name: str) -> str:
     return related[0]
 
 
-def _not_found(about: str) -> NotFound:
+def _not_found(subject: str) -> NotFound:
     return NotFound(
-        f"cannot find an alert for {short(about)[:200]}", hint="list alerts with `hw alert ls`", code="no_alert"
+        f"cannot find an alert for {short(subject)[:200]}", hint="list alerts with `hw alert ls`", code="no_alert"
     )

@@ -138,11 +138,13 @@ async def _mark_release(context: ApiContext, body: Mark) -> KeptItem:
 def _mark_run(context: ApiContext, body: Mark) -> KeptItem:
     home, state = Path(context.home), context.controller.state
     number = names.run_number(body.name)
-    word = names.instance_of(body.name)
-    (instance, *others) = (word,) if has_folder(home, word) else names.resolve(word, instances(home))
+    instance_name = names.instance_of(body.name)
+    (instance, *others) = (
+        (instance_name,) if has_folder(home, instance_name) else names.resolve(instance_name, instances(home))
+    )
     if others:
         raise Refused(
-            f"cannot mark {body.name}: {word} has several instances",
+            f"cannot mark {body.name}: {instance_name} has several instances",
             hint=f"specify the instance, for example `{instance}#{number}`",
         )
     run = f"{instance}#{number}"

@@ -28,10 +28,10 @@ async def alive(context: ApiContext, http: Http) -> PlainTextResponse:
 @endpoint("GET", "/readyz")
 async def ready(context: ApiContext, http: Http) -> PlainTextResponse:
     """Readiness check: the boot process responds and the store is writable."""
-    trouble = context.state_store.trouble or (
+    problem = context.state_store.trouble or (
         "" if context.boot_connection.up else "the boot process is not responding"
     )
-    return PlainTextResponse(trouble or "ready\n", 503 if trouble else 200)
+    return PlainTextResponse(problem or "ready\n", 503 if problem else 200)
 
 
 @endpoint("GET", "/v1/health", query=("part", "all"), numbers=("at",), anywhere=True)
@@ -46,13 +46,13 @@ async def health(context: ApiContext, http: Http) -> HealthReport:
         await context.survey.update()
     report = await context.health.history.at(at) if at else await context.health.measure()
     if is_set(http, "all") and not at and report.enabled:
-        everything = shortened(units(await context.health.snapshot(), all_of_them=True), PARTS_MAX)
-        report = structs.replace(report, parts=[everything if part.id == UNITS else part for part in report.parts])
+        all_units = shortened(units(await context.health.snapshot(), include_healthy=True), PARTS_MAX)
+        report = structs.replace(report, parts=[all_units if part.id == UNITS else part for part in report.parts])
     part_id = http.query_params.get("part")
-    return structs.replace(report, parts=[_named(report, part_id)]) if part_id else report
+    return structs.replace(report, parts=[_find_part(report, part_id)]) if part_id else report
 
 
-def _named(report: HealthReport, selector: str) -> HealthPart:
+def _find_part(report: HealthReport, selector: str) -> HealthPart:
     """Return the part with this ID, or else the first whose ID has it as a suffix."""
     parts = list(all_parts(report.parts))
     matches = [part for part in parts if part.id == selector] or [

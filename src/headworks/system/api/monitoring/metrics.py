@@ -91,13 +91,13 @@ async def metrics(context: ApiContext, http: Http) -> PlainTextResponse:
     versions = await asyncio.to_thread(versions_of, context.home)
     conditions = [condition for condition in await context.survey.current() if not condition.pending]
     health = samples(await context.health.measure(), context.health.machine)
-    more = [*await _of_topics(context.broker, context.topics), *health, *_of_versions(versions)]
+    more = [*await _topic_samples(context.broker, context.topics), *health, *_version_samples(versions)]
     more += [*stages.samples(context), *context.proxy.traffic.samples(), ("headworks_conditions", {}, len(conditions))]
     more += [("headworks_condition", {"id": condition.id, "kind": condition.kind}, 1) for condition in conditions]
     for where, count in context.unit_data.dropped_values().items():
         more.append(("headworks_values_dropped_total", {"where": where}, count))
     if context.broker.state == "up":
-        more += _of_usage(read_usage(Path(context.home)))
+        more += _usage_samples(read_usage(Path(context.home)))
     body = text(await context.snapshot(usage=True), totals, more)
     return PlainTextResponse(body, media_type="text/plain; version=0.0.4")
 
@@ -130,8 +130,8 @@ def text(snapshot: Snapshot, totals: Mapping[str, float], more: Iterable[Sample]
         lines["headworks_pool_waiting"].append(_line({"pool": pool}, len(use.waiting)))
     for app, deployment in sorted(snapshot.state.deployments.items()):
         labels = {"app": app, "release": release_name(snapshot.state, app)}
-        is_back = failed_release(snapshot.state, app) is not None
-        lines["headworks_app_rolled_back"].append(_line(labels, is_back))
+        is_rolled_back = failed_release(snapshot.state, app) is not None
+        lines["headworks_app_rolled_back"].append(_line(labels, is_rolled_back))
         lines["headworks_app_upgrading"].append(_line(labels, deployment.rollout is not None))
     totals = {
         "headworks_requests_open": sum(request.status == "open" for request in snapshot.state.requests.values()),
@@ -158,18 +158,18 @@ def _escape(text: str) -> str:
     return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 
 
-def _of_versions(versions: Versions | None) -> Iterator[Sample]:
+def _version_samples(versions: Versions | None) -> Iterator[Sample]:
     """Yield the version metrics, which treat Headworks itself as an app."""
-    own = versions.get(versions.current) if versions is not None else None
-    name = own.name if own is not None else headworks.__version__
+    current = versions.get(versions.current) if versions is not None else None
+    name = current.name if current is not None else headworks.__version__
     yield "headworks_version", {"version": name}, 1
-    if versions is not None and own is not None:
+    if versions is not None and current is not None:
         labels = {"app": OF_PLATFORM, "release": name}
         yield "headworks_app_rolled_back", labels, versions.rejected is not None
-        yield "headworks_app_upgrading", labels, own.state == "trial"
+        yield "headworks_app_upgrading", labels, current.state == "trial"
 
 
-def _of_usage(usage: Usage) -> Iterator[Sample]:
+def _usage_samples(usage: Usage) -> Iterator[Sample]:
     for limit in usage.limits:
         yield "headworks_broker_limit", {"resource": limit.name}, limit.limit
         yield "headworks_broker_used", {"resource": limit.name}, limit.used
@@ -181,7 +181,7 @@ def _of_usage(usage: Usage) -> Iterator[Sample]:
         yield "headworks_broker_user_delayed_seconds_total", labels, quota.delayed_s
 
 
-async def _of_topics(broker: Broker, topics: DeclaredTopics) -> list[Sample]:
+async def _topic_samples(broker: Broker, topics: DeclaredTopics) -> list[Sample]:
     """Query the broker for the metrics of topics and consumer groups."""
     offsets: list[Sample] = []
     if broker.state in ("up", "external"):

@@ -18,7 +18,7 @@ from headworks.host.offsite_status import OffsiteSummary, offsite_summary
 from headworks.model.conditions import Condition, Kind, merge_conditions, of_kind
 from headworks.model.fault_tolerance import FaultTolerance, Redundancy, assess
 from headworks.model.faults import Fault, faults_among, merge_faults
-from headworks.model.merged_response import MergedResponse, on_the_node
+from headworks.model.merged_response import MergedResponse, with_node_suffix
 from headworks.model.offsite import offsite_settings
 from headworks.model.state import Status
 from headworks.model.triggers import OnStart
@@ -96,14 +96,16 @@ class Platform(MergedResponse, frozen=True):
     @classmethod
     def joined(cls, answers: Mapping[str, Platform], here: str, query: Mapping[str, str]) -> Platform:
         """Merge the nodes' status. Per-node fields, such as the home, come from the first response."""
-        counts, troubles = Counter[str](), list[str]()
+        counts, problems = Counter[str](), list[str]()
         for node, response in answers.items():
             counts.update(response.counts)
             if node != here and response.store["trouble"]:
-                troubles.append(f"{node} cannot persist its state: {response.store['trouble']}")
+                problems.append(f"{node} cannot persist its state: {response.store['trouble']}")
 
         def of_all_nodes(texts: Callable[[Platform], Iterable[str]]) -> list[str]:
-            return [on_the_node(text, node, here) for node, response in answers.items() for text in texts(response)]
+            return [
+                with_node_suffix(text, node, here) for node, response in answers.items() for text in texts(response)
+            ]
 
         return msgspec.structs.replace(
             next(iter(answers.values())),
@@ -124,12 +126,12 @@ class Platform(MergedResponse, frozen=True):
             skipped=sorted({name for response in answers.values() for name in response.skipped}),
             topics_trouble="\n".join(of_all_nodes(lambda response: response.topics_trouble.splitlines())),
             damages=[
-                {**damage, "text": on_the_node(damage["text"], node, here)}
+                {**damage, "text": with_node_suffix(damage["text"], node, here)}
                 for node, response in answers.items()
                 for damage in response.damages
             ],
             output=[output for response in answers.values() for output in response.output],
-            machine=[*troubles, *of_all_nodes(lambda response: response.machine)],
+            machine=[*problems, *of_all_nodes(lambda response: response.machine)],
             upgrades=list(dict.fromkeys(text for response in answers.values() for text in response.upgrades)),
             shared_store=next(iter(of_all_nodes(lambda response: filter(None, [response.shared_store]))), ""),
             instances={node: sum(response.counts.values()) for node, response in answers.items()},

@@ -15,13 +15,13 @@ import headworks
 from headworks.model.conditions import FAULT_KINDS, Condition, Kind
 from headworks.model.fault_tolerance import FaultTolerance, Redundancy, assess
 from headworks.model.faults import fault_id
-from headworks.model.merged_response import MergedResponse, on_the_node
+from headworks.model.merged_response import MergedResponse, with_node_suffix
 from headworks.names import instance_of, on_node, unit_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.apps import upgrade_notes
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.history.logs import run_output
-from headworks.system.api.monitoring.alerts import AlertShape, alert_about
+from headworks.system.api.monitoring.alerts import AlertShape, alert_for
 from headworks.system.api.monitoring.platform import CONDITIONS_MAX, unmet_names
 from headworks.system.api.monitoring.redundancy import redundancy_of
 from headworks.system.api.supervision.output_hints import hint
@@ -32,7 +32,7 @@ from headworks.system.views.snapshot import Snapshot, is_deploying
 PROBLEMS_MAX = 50
 EXPLAINED_MAX = 10  # problems that include their last output
 WAITING_MAX = 20  # listed per problem
-LOOKED_AT_MAX = 10_000  # instances
+EXAMINED_MAX = 10_000  # instances
 
 
 class WaitingUnit(msgspec.Struct, frozen=True):
@@ -110,7 +110,7 @@ class Problems(MergedResponse, frozen=True):
                 if node == here or problem.cluster_wide or problem.node:
                     platform.setdefault(problem.id or problem.fault or problem.text, problem)
                 else:
-                    text, command = on_the_node(problem.text, node, here), f"hw health --node {node}"
+                    text, command = with_node_suffix(problem.text, node, here), f"hw health --node {node}"
                     id = problem.id and on_node(problem.id.replace(f"@{node}", ""), node)
                     platform[text] = msgspec.structs.replace(problem, text=text, try_=command, id=id, node=node)
         return cls(
@@ -129,7 +129,7 @@ async def problems(context: ApiContext, http: Http) -> Problems:
     """List problems by root cause, with the instances that each one blocks."""
     snapshot, conditions = await context.survey.inspect()
     unmet = unmet_names(conditions)
-    causes = await asyncio.to_thread(_causes, snapshot, unmet[:LOOKED_AT_MAX])
+    causes = await asyncio.to_thread(_causes, snapshot, unmet[:EXAMINED_MAX])
     listed = [_problem(snapshot, names, waiting) for names, waiting in list(causes.values())[:PROBLEMS_MAX]]
     for number, problem in enumerate(listed[:EXPLAINED_MAX]):
         run = explanations.diagnostic_run(snapshot, problem.instance)
@@ -137,7 +137,7 @@ async def problems(context: ApiContext, http: Http) -> Problems:
             cause = await hint(output, snapshot.state.unit(instance_of(run)))
             listed[number] = msgspec.structs.replace(problem, output_of=run, output=output, cause=cause)
     platform_problems, upgrades = (
-        list(islice(_of_platform(conditions), CONDITIONS_MAX)),
+        list(islice(_platform_problems(conditions), CONDITIONS_MAX)),
         await upgrade_notes(context, snapshot),
     )
     return Problems(
@@ -157,7 +157,7 @@ def _causes(snapshot: Snapshot, unmet: list[str]) -> dict[str, tuple[list[str], 
     for name in unmet:
         if is_deploying(snapshot, snapshot.state.instances[name]):
             continue
-        cause = explanations.original_cause(snapshot, name)
+        cause = explanations.root_cause(snapshot, name)
         names, waiting = by_unit.setdefault(unit_of(cause), ([], []))
         if cause not in names:
             names.append(cause)
@@ -186,11 +186,11 @@ def _problem(snapshot: Snapshot, names: list[str], waiting: list[str]) -> Proble
             for name in waiting[:WAITING_MAX]
         ],
         waiting_count=len(waiting),
-        alert=alert_about(snapshot.state, names[0]),
+        alert=alert_for(snapshot.state, names[0]),
     )
 
 
-def _of_platform(conditions: list[Condition]) -> Iterator[PlatformProblem]:
+def _platform_problems(conditions: list[Condition]) -> Iterator[PlatformProblem]:
     """The conditions other than those of this node's units, which are explained separately."""
     for condition in conditions:
         if condition.kind != Kind.UNIT or condition.node:

@@ -42,8 +42,8 @@ def redundancy_of(context: ApiContext) -> Redundancy | None:
             unverified.append("the external Kafka cluster")
     elif topics.node and not topics.kafka and (topics.is_needed or SingleCopy("topics", "", topics.node) in copies):
         essential.append(SingleCopy("topics", "", topics.node))
-    services = list(catalog.health({catalog.node: catalog.knowledge()}).values())
-    servers, is_cut_off = [catalog.node, *catalog.servers], bool(store.trouble() or context.nodes.store_trouble())
+    services = list(catalog.health({catalog.node: catalog.local_state()}).values())
+    servers, is_cut_off = [catalog.node, *catalog.servers], bool(store.trouble() or context.nodes.store_error())
     return Redundancy(servers, services, copies, essential, unverified, is_cut_off, dependencies)
 
 
@@ -73,16 +73,16 @@ def _local_units(context: ApiContext) -> list[UnitSpec]:
     return [unit for unit in spec.units.values() if unit.here != () and not unit.replica_of] if spec else []
 
 
-def _dependencies(context: ApiContext, here: str) -> Iterator[Dependency]:
+def _dependencies(context: ApiContext, local_node: str) -> Iterator[Dependency]:
     seen = context.nodes.members.seen if context.nodes.members is not None else {}
     nodes = [Node(name, node.member.labels, edge=node.member.edge) for name, node in seen.items()]
     units = _local_units(context)
     provided = {name for unit in units if unit.provides for name in unit.provides.units}  # count through their clients
     for unit in units:
         for binding in unit.bindings:
-            yield Dependency(unit.app, short(binding.client.service), binding.node or here)
+            yield Dependency(unit.app, short(binding.client.service), binding.node or local_node)
         if unit.kind != "task" and unit.full_name not in provided and _is_pinned(unit, nodes):
-            yield Dependency(unit.app, unit.name, here)
+            yield Dependency(unit.app, unit.name, local_node)
 
 
 def _is_pinned(unit: UnitSpec, nodes: list[Node]) -> bool:

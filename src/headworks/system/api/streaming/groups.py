@@ -87,19 +87,19 @@ async def listed(context: ApiContext, http: Http) -> GroupPage:
     `filter` matches a substring of the name. `sort=lag` lists the largest lag first, which requires the offsets of all
     matching groups instead of one page.
     """
-    word, by_lag = http.query_params.get("filter", ""), http.query_params.get("sort") == "lag"
+    filter_text, by_lag = http.query_params.get("filter", ""), http.query_params.get("sort") == "lag"
     first = int(number(http, "offset", 0, 2**31))
     part = slice(first, first + int(number(http, "limit", 50, GROUPS_MAX)))
     if context.broker.state == "off" and not context.topics.specs:
         return GroupPage([], 0)
-    return await with_client(context, lambda client: page_of_groups(client, word, part, by_lag=by_lag))
+    return await with_client(context, lambda client: page_of_groups(client, filter_text, part, by_lag=by_lag))
 
 
-def page_of_groups(client: KafkaClient, word: str, part: slice, *, by_lag: bool) -> GroupPage:
-    """Return the slice `part` of the groups whose names contain `word`."""
+def page_of_groups(client: KafkaClient, filter_text: str, part: slice, *, by_lag: bool) -> GroupPage:
+    """Return the slice `part` of the groups whose names contain `filter_text`."""
     from headworks.streams.client import group_offsets
 
-    names = [name for name in group_offsets.readers(client) if word in name]
+    names = [name for name in group_offsets.readers(client) if filter_text in name]
     behind: dict[str, dict[str, int]] = {name: {} for name in (names if by_lag else names[part])}
     for lag in group_offsets.lags(client, behind):
         behind[lag.group][lag.topic] = behind[lag.group].get(lag.topic, 0) + lag.records
@@ -150,7 +150,7 @@ async def move(context: ApiContext, http: Http) -> GroupMove:
         from headworks.streams.client import group_offsets
 
         group_offsets.check_movable(group)
-        offsets = _checked(client, body)
+        offsets = _validated_offsets(client, body)
         group_offsets.check_no_members(client, group, hint)
         before = client.offsets_and_lost(group)[0]
         client.commit_offsets(group, offsets)
@@ -178,7 +178,7 @@ def _event(done: GroupMove, unit: str | None, by: str, at: float) -> HistoryEven
     return HistoryEvent("GroupMoved", unit or "platform", at, text, data)
 
 
-def _checked(client: KafkaClient, body: NewOffsets) -> dict[TopicPartition, int]:
+def _validated_offsets(client: KafkaClient, body: NewOffsets) -> dict[TopicPartition, int]:
     """Return the requested offsets. Raises Refused for an unknown partition or an offset out of range."""
     from headworks.streams.client.interface import END, START
 

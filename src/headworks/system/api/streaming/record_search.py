@@ -46,9 +46,9 @@ class Search(Struct):
             pieces = {
                 partition: self._piece(*span, -(-step // len(open_ranges))) for partition, span in open_ranges.items()
             }
-            room = limit - len(matches) + 1  # one extra, to detect that more remain
+            remaining = limit - len(matches) + 1  # one extra, to detect that more remain
             read = {
-                partition: self._truncate(self._read(client, partition, *piece), room)
+                partition: self._truncate(self._read(client, partition, *piece), remaining)
                 for partition, piece in pieces.items()
             }
             matches += self._take(pieces, read, limit - len(matches))
@@ -60,9 +60,9 @@ class Search(Struct):
     def _piece(self, start: int, end: int, step: int) -> tuple[int, int]:
         return (max(start, end - step), end) if self.backwards else (start, min(end, start + step))
 
-    def _truncate(self, records: Iterable[Record], room: int) -> list[Record]:
-        """Keep the first `room` records in search order. A piece may have thousands of matches."""
-        return list(deque(records, room) if self.backwards else islice(records, room))
+    def _truncate(self, records: Iterable[Record], remaining: int) -> list[Record]:
+        """Keep the first `remaining` records in search order. A piece may have thousands of matches."""
+        return list(deque(records, remaining) if self.backwards else islice(records, remaining))
 
     def _read(self, client: KafkaClient, partition: TopicPartition, start: int, end: int) -> Iterable[Record]:
         at = start
@@ -77,7 +77,7 @@ class Search(Struct):
                 at = max(at, batch.following)
 
     def _take(
-        self, pieces: dict[TopicPartition, tuple[int, int]], read: dict[TopicPartition, list[Record]], room: int
+        self, pieces: dict[TopicPartition, tuple[int, int]], read: dict[TopicPartition, list[Record]], remaining: int
     ) -> list[Found]:
         """Merge the records by time, preserving partition order, and advance the ranges. The excess is read again."""
         sign = -1 if self.backwards else 1
@@ -85,7 +85,7 @@ class Search(Struct):
             [(sign * record.timestamp_ms, partition, record) for record in records[::sign]]
             for partition, records in read.items()
         )
-        taken = list(islice(heapq.merge(*streams, key=lambda entry: entry[0]), room))
+        taken = list(islice(heapq.merge(*streams, key=lambda entry: entry[0]), remaining))
         counts = dict.fromkeys(pieces, 0)
         for _, partition, _ in taken:
             counts[partition] += 1

@@ -44,7 +44,7 @@ READERS_MAX = 200  # listed for each topic
 SHOWN_BYTES = 4096  # of a value; the single-record endpoint returns all of it
 TIME_MAX = 4e9
 ALL_ASKED_MAX = 200  # with more groups in an external cluster, their topics are cached …
-REMEMBERED_S = 30.0  # … for this long
+CACHE_TTL_S = 30.0  # … for this long
 
 
 class TopicUse(msgspec.Struct, frozen=True):
@@ -104,7 +104,7 @@ class GroupTopics:
 
     def __init__(self) -> None:
         self._topics: dict[str, set[str]] = {}
-        self._asked_all_at = -REMEMBERED_S
+        self._full_query_at = -CACHE_TTL_S
 
     def lags(self, client: KafkaClient, topics: Collection[str]) -> list[Lag]:
         """Return the lag of all groups that consume these topics, and possibly of others. Callable from any thread."""
@@ -114,7 +114,7 @@ class GroupTopics:
         if (exact := client.groups_of_topics(sorted(topics))) is not None:
             return group_offsets.lags(client, [name for name in exact if not is_internal(name)])
         names, now = group_offsets.readers(client), time.monotonic()
-        asks_all = len(names) <= ALL_ASKED_MAX or now - self._asked_all_at > REMEMBERED_S
+        asks_all = len(names) <= ALL_ASKED_MAX or now - self._full_query_at > CACHE_TTL_S
         cached = {} if asks_all else self._topics
         queried = [name for name in names if not cached.get(name) or not cached[name].isdisjoint(topics)]
         group_lags = group_offsets.lags(client, queried)
@@ -122,7 +122,7 @@ class GroupTopics:
         for lag in group_lags:
             read.setdefault(lag.group, set()).add(lag.topic)
         self._topics = cached | read
-        self._asked_all_at = now if asks_all else self._asked_all_at
+        self._full_query_at = now if asks_all else self._full_query_at
         return group_lags
 
 
@@ -136,14 +136,14 @@ async def uses(context: ApiContext, http: Http) -> TopicUses:
     `filter` matches a substring of the name, `all=1` includes the platform's journals, and `sort=lag` sorts by
     descending lag instead of by name.
     """
-    word, specs = http.query_params.get("filter", ""), context.topics.specs
+    filter_text, specs = http.query_params.get("filter", ""), context.topics.specs
     if context.broker.state == "off" and not specs:
         return TopicUses([], 0)
     faults, by_lag = await asyncio.to_thread(context.topics.faults_now), http.query_params.get("sort") == "lag"
     shows_all = is_set(http, "all")
 
     def is_wanted(name: str) -> bool:
-        return word in name and not name.startswith("__") and (shows_all or not is_reserved(name))
+        return filter_text in name and not name.startswith("__") and (shows_all or not is_reserved(name))
 
     existing, count = await with_client(context, lambda client: _uses(client, is_wanted, by_lag=by_lag))
     state = context.controller.state
@@ -199,7 +199,7 @@ async def value(context: ApiContext, http: Http) -> Response:
 
     def read_topic(client: KafkaClient) -> Record | None:
         topic_partition = (topic, partition)
-        if topic_partition not in partitions_of(client, topic) or not _has(client, topic_partition, offset):
+        if topic_partition not in partitions_of(client, topic) or not _has_offset(client, topic_partition, offset):
             return None
         # A fetch returns whole batches.
         fetched = (candidate for batch in client.fetch({topic_partition: offset}) for candidate in batch.records)
@@ -214,18 +214,18 @@ async def value(context: ApiContext, http: Http) -> Response:
     return Response(data or b"", media_type="application/octet-stream", headers=headers)
 
 
-async def with_client(context: ApiContext, look: Callable[[KafkaClient], T]) -> T:
-    """Connect to the broker and call `look` with the client, in a thread."""
+async def with_client(context: ApiContext, operation: Callable[[KafkaClient], T]) -> T:
+    """Connect to the broker and call `operation` with the client, in a thread."""
     broker = context.broker
     if broker.state not in ("up", "external"):
-        trouble = await asyncio.to_thread(broker.trouble)
-        raise Unavailable(f"cannot read topics: {trouble or 'the broker is not running'}", code="no_broker")
+        problem = await asyncio.to_thread(broker.trouble)
+        raise Unavailable(f"cannot read topics: {problem or 'the broker is not running'}", code="no_broker")
 
     def work() -> T:
         from headworks.streams.client.connect import connect
 
         with connect(broker.place(), PATIENCE_S) as client:
-            return look(client)
+            return operation(client)
 
     return await asyncio.to_thread(work)
 
@@ -255,12 +255,12 @@ def _uses(client: KafkaClient, is_wanted: Callable[[str], bool], *, by_lag: bool
     members = client.count_all_members(sorted({group for groups in listed.values() for group in groups}))
     rows = []
     for name in shown:
-        own = [partition for partition in partitions if partition[0] == name and partition in ends]
+        topic_partitions = [partition for partition in partitions if partition[0] == name and partition in ends]
         rows.append(
             TopicUse(
                 name,
                 len(topics[name].partitions),
-                sum(counts.get(partition, 0) for partition in own),
+                sum(counts.get(partition, 0) for partition in topic_partitions),
                 rates.get(name, 0.0),
                 [Reader(group, behind[name][group], members.get(group, 0)) for group in sorted(listed[name])],
                 groups=len(behind[name]),
@@ -294,7 +294,7 @@ def partitions_of(client: KafkaClient, topic: str) -> list[TopicPartition]:
     return [(topic, part.number) for part in topics[topic].partitions]
 
 
-def _has(client: KafkaClient, partition: TopicPartition, offset: int) -> bool:
+def _has_offset(client: KafkaClient, partition: TopicPartition, offset: int) -> bool:
     from headworks.streams.client.interface import END, START
 
     return client.offsets([partition], START)[partition] <= offset < client.offsets([partition], END)[partition]
@@ -347,8 +347,10 @@ def _shape(match: Found) -> RecordShape:
     (key, is_key), (data, is_data) = _text(record.key), _text(record.value)
     binary: list[Literal["key", "value"]] = [*(() if is_key else ("key",)), *(() if is_data else ("value",))]
     headers = [(name, _text(content)[0] or "") for name, content in record.headers]
-    at, whole = record.timestamp_ms / 1000, record.value or b""
-    return RecordShape(partition, record.offset, at, key, data, len(whole), headers, binary, decoding_fault(whole))
+    at, full_value = record.timestamp_ms / 1000, record.value or b""
+    return RecordShape(
+        partition, record.offset, at, key, data, len(full_value), headers, binary, decoding_fault(full_value)
+    )
 
 
 def _text(data: bytes | None) -> tuple[str | None, bool]:

@@ -52,10 +52,10 @@ async def topics(context: ApiContext, http: Http) -> Topics:
     """Get the broker's location and the declared topics."""
     broker, declared = context.broker, context.topics
     bootstrap = await asyncio.to_thread(broker.bootstrap)
-    trouble, faults = await asyncio.to_thread(lambda: (broker.trouble(), declared.faults_now()))
+    problem, faults = await asyncio.to_thread(lambda: (broker.trouble(), declared.faults_now()))
     state, restarts, node = broker.state, broker.process.restarts, broker.topic_place.node * broker.is_elsewhere
     response = Topics(
-        bootstrap, broker.engine, state, restarts, faults, declared.specs, trouble, declared.away, node=node
+        bootstrap, broker.engine, state, restarts, faults, declared.specs, problem, declared.away, node=node
     )
     link, storing = bootstrap if node else broker.topic_place.shared_address, broker.topic_place.node
     return msgspec.structs.replace(
@@ -66,20 +66,20 @@ async def topics(context: ApiContext, http: Http) -> Topics:
 @endpoint("GET", "/v1/self/topics")
 async def own_topics(context: ApiContext, http: Http) -> Topics:
     """Get the broker's location and the topics as declared by the calling run's release."""
-    response, me = await topics(context, http), unit_of(context, http)
-    instance = context.controller.state.instances.get(me.instance)
+    response, caller = await topics(context, http), unit_of(context, http)
+    instance = context.controller.state.instances.get(caller.instance)
     version = instance.run.version if instance is not None and instance.run is not None else ""
-    own, other = topics_by_release(context.controller.state, me.app, version)
-    return msgspec.structs.replace(response, topics={**response.topics, **own}, other=other)
+    own_topics, other = topics_by_release(context.controller.state, caller.app, version)
+    return msgspec.structs.replace(response, topics={**response.topics, **own_topics}, other=other)
 
 
 @endpoint("POST", "/v1/topics")
 async def start(context: ApiContext, http: Http) -> Topics:
     """Start the broker if necessary, and return its location and the declared topics once it is ready."""
     if not await context.broker.come_up():
-        trouble = await asyncio.to_thread(context.topics.trouble) or "the broker failed to start"
+        problem = await asyncio.to_thread(context.topics.trouble) or "the broker failed to start"
         hint = "check which nodes are up with `hw node ls`; nothing was written" if context.broker.away else ""
-        raise Unavailable(f"cannot use topics: {trouble}", hint=hint, code="no_broker")
+        raise Unavailable(f"cannot use topics: {problem}", hint=hint, code="no_broker")
     return await topics(context, http)
 
 
@@ -110,7 +110,7 @@ class NodeTopicsBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 @endpoint("GET", "/v1/nodes/topics")
 async def storing_node(context: ApiContext, http: Http) -> NodeTopicsShape:
     """Show which node stores the cluster's topics, and which topics this node uses."""
-    shared = _shared(context)
+    shared = _cluster_topics(context)
     await shared.update()
     location = context.broker.topic_place
     unused = await _with_records(context) if location.role == "uses" else []
@@ -128,7 +128,7 @@ async def storing_node(context: ApiContext, http: Http) -> NodeTopicsShape:
 @endpoint("PUT", "/v1/nodes/topics", body=NodeTopicsBody)
 async def choose(context: ApiContext, http: Http) -> NodeTopicsShape:
     """Choose whether this node keeps local topics, uses the cluster's topics, or stores them."""
-    shared, body = _shared(context), await body_of(http, NodeTopicsBody, BODY_BYTES_MAX)
+    shared, body = _cluster_topics(context), await body_of(http, NodeTopicsBody, BODY_BYTES_MAX)
     await shared.update()  # the node may have just joined
     location = context.broker.topic_place
     if context.broker.is_paused:
@@ -138,15 +138,15 @@ async def choose(context: ApiContext, http: Http) -> NodeTopicsShape:
     if body.use == "here":
         if location.kafka and not body.yes:
             left = f"the records and positions in {location.kafka.service} would be left behind"
-            raise _needs_yes(f"cannot store the topics on {location.here}: {left}")
+            raise _confirmation_required(f"cannot store the topics on {location.here}: {left}")
         if location.role != "stores" and location.is_needed and not body.yes:
             text = f"cannot store the topics on {location.here}: the records on {location.node} would be left behind"
-            raise _needs_yes(text)
+            raise _confirmation_required(text)
         await shared.store_here()
         return await storing_node(context, http)
     if body.use == "shared" and location.role == "own" and not body.yes and (names := await _with_records(context)):
         named = ", ".join(names[:NAMES_MAX]) + " and more" * (len(names) > NAMES_MAX)
-        raise _needs_yes(
+        raise _confirmation_required(
             f"cannot use the shared topics on {location.here}: its records of {named} would be left behind"
         )
     await shared.choose("own" if body.use == "own" else "shared")
@@ -166,7 +166,7 @@ def check_removal(context: ApiContext, name: str) -> None:
         raise Refused(f"cannot remove {name}: it stores the cluster's topics", hint=hint, code="stores_topics")
 
 
-def _needs_yes(text: str) -> Conflict:
+def _confirmation_required(text: str) -> Conflict:
     hint = (
         "to keep the records, run `hw topic export` before and `hw topic import` after; confirm with --yes; "
         "nothing was changed"
@@ -180,7 +180,7 @@ async def _with_records(context: ApiContext) -> list[str]:
     return await asyncio.to_thread(lambda: sorted(set(with_records(Path(context.home)))))
 
 
-def _shared(context: ApiContext) -> ClusterTopics:
+def _cluster_topics(context: ApiContext) -> ClusterTopics:
     if context.node_topics.shared is None or context.nodes.identity is None:
         raise NotFound("cannot find any nodes: this platform is not part of a cluster", hint=ONE_NODE, code="one_node")
     if context.broker.external and not context.broker.topic_place.kafka:

@@ -26,7 +26,7 @@ from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import number
 from headworks.system.api.streaming.group_readers import is_late, renamed_stage
 from headworks.system.api.streaming.records import rates_of
-from headworks.system.views.snapshot import Snapshot, found_of
+from headworks.system.views.snapshot import Snapshot, actual_state
 
 if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient, TopicPartition
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 NODES_MAX = 80  # more would be unreadable; `around` selects a different part
 TOPICS_MAX = 200
 STEPS_MAX = 5
-PATIENCE_S = 1.0
+BROKER_TIMEOUT_S = 1.0
 UNIT, TOPIC = "unit:", "topic:"
 
 
@@ -88,43 +88,43 @@ async def graph(context: ApiContext, http: Http) -> Graph:
             edges += flows
     edges = list({(edge.from_, edge.to, edge.kind): edge for edge in edges}.values())  # flows carry the lag
     linked = {node for edge in edges for node in (edge.from_, edge.to)}
-    around = http.query_params.get("around", "")
-    if around and not around.startswith(TOPIC):
-        around = UNIT + names.unit_of(names.resolve_one(around.removeprefix(UNIT), state.instances))
-    if not around and len(linked) > NODES_MAX:
-        around = most_connected(edges)
-    shown = near(edges, around, int(number(http, "steps", 2, STEPS_MAX))) if around else linked
-    alone = [name for name in specs if UNIT + name not in linked]
+    center = http.query_params.get("around", "")
+    if center and not center.startswith(TOPIC):
+        center = UNIT + names.unit_of(names.resolve_one(center.removeprefix(UNIT), state.instances))
+    if not center and len(linked) > NODES_MAX:
+        center = most_connected(edges)
+    shown = near(edges, center, int(number(http, "steps", 2, STEPS_MAX))) if center else linked
+    isolated = [name for name in specs if UNIT + name not in linked]
     edges = [edge for edge in edges if edge.from_ in shown and edge.to in shown]
     units = [node.removeprefix(UNIT) for node in shown if node.startswith(UNIT)]
     states = {name: _worst_state(snapshot, name) for name in units}
     rates = {topic: rate for topic, rate in rates.items() if TOPIC + topic in shown}
-    return Graph(sorted(shown), edges, alone[:NODES_MAX], len(linked), around, states, rates)
+    return Graph(sorted(shown), edges, isolated[:NODES_MAX], len(linked), center, states, rates)
 
 
 def _worst_state(snapshot: Snapshot, unit: str) -> str:
     spec, instances = snapshot.state.unit(unit), snapshot.state.instances
     existing = [instances[name] for name in spec.instance_names() if name in instances] if spec is not None else []
-    return min((found_of(snapshot, instance).value for instance in existing), key=severity, default="")
+    return min((actual_state(snapshot, instance).value for instance in existing), key=severity, default="")
 
 
 def configured(specs: Iterable[UnitSpec]) -> Iterable[Edge]:
     """Yield the edges that the configuration declares."""
     for spec in specs:
-        own = UNIT + spec.full_name
+        unit_id = UNIT + spec.full_name
         for needed, condition in spec.depends_on.items():
-            yield Edge(UNIT + needed, own, "needs", condition)
+            yield Edge(UNIT + needed, unit_id, "needs", condition)
         for trigger in spec.triggers:
             if isinstance(trigger, After):
                 for source, condition in trigger.units.items():
-                    yield Edge(UNIT + source, own, "after", condition)
+                    yield Edge(UNIT + source, unit_id, "after", condition)
             elif isinstance(trigger, Data):
-                yield Edge(TOPIC + trigger.topic, own, "starts")
+                yield Edge(TOPIC + trigger.topic, unit_id, "starts")
         if spec.stage is not None:
             if is_topic(spec.stage.source):
-                yield Edge(TOPIC + spec.stage.source, own, "reads")
-            yield from (Edge(TOPIC + topic, own, "reads") for topic in spec.stage.lookup_topics.values())
-            yield from (Edge(own, TOPIC + target, "writes") for target in spec.stage.target_topics)
+                yield Edge(TOPIC + spec.stage.source, unit_id, "reads")
+            yield from (Edge(TOPIC + topic, unit_id, "reads") for topic in spec.stage.lookup_topics.values())
+            yield from (Edge(unit_id, TOPIC + target, "writes") for target in spec.stage.target_topics)
 
 
 def most_connected(edges: Iterable[Edge]) -> str:
@@ -145,9 +145,9 @@ def near(edges: Iterable[Edge], start: str, steps: int) -> set[str]:
     reached, frontier = {start}, {start}
     for _ in range(steps):
         frontier = {other for node in frontier for other in neighbours.get(node, ())} - reached
-        room = NODES_MAX - len(reached)
-        reached |= set(sorted(frontier)[:room])
-        if len(frontier) >= room:
+        remaining = NODES_MAX - len(reached)
+        reached |= set(sorted(frontier)[:remaining])
+        if len(frontier) >= remaining:
             break
     return reached
 
@@ -158,7 +158,7 @@ def _flows(broker: Broker, units: Mapping[str, UnitSpec]) -> tuple[list[Edge], d
     from headworks.streams.client.connect import connect
     from headworks.streams.client.interface import END
 
-    with connect(broker.place(), PATIENCE_S) as client:
+    with connect(broker.place(), BROKER_TIMEOUT_S) as client:
         topics = client.topics()
         shown = [name for name in sorted(topics) if not name.startswith("__") and not is_reserved(name)][:TOPICS_MAX]
         partitions = [(name, part.number) for name in shown for part in topics[name].partitions]

@@ -32,15 +32,15 @@ if TYPE_CHECKING:
     from headworks.system.api.context import ApiContext
 
 LAST = "last"  # the newest failed run that has not been rerun
-LOOK_AT_MAX = 1000  # failed runs of a unit to search for it
-OVER = frozenset({"RunEnded", "RunFailed", "RunStopped", "StartDropped"})  # `StartDropped` ends a pending retry
-CLOCK_S = 5.0  # a larger timestamp difference means a different record, in a recreated topic
+SEARCHED_RUNS_MAX = 1000  # failed runs of a unit to search for it
+END_EVENTS = frozenset({"RunEnded", "RunFailed", "RunStopped", "StartDropped"})  # `StartDropped` ends a pending retry
+CLOCK_TOLERANCE_S = 5.0  # a larger timestamp difference means a different record, in a recreated topic
 
 
 async def input_for(context: ApiContext, request: Request) -> tuple[Request, RunInput | None]:
     """The input for the requested run, and the request addressed to the instance that gets it."""
-    again = request.args.get("again")
-    if request.verb != "run" or again is None:
+    rerun = request.args.get("again")
+    if request.verb != "run" or rerun is None:
         return request, None
     if "arguments" in request.args:
         raise Refused(
@@ -51,7 +51,9 @@ async def input_for(context: ApiContext, request: Request) -> tuple[Request, Run
         raise Refused("cannot schedule a rerun: `again` and `at` are mutually exclusive")
     state = context.controller.state
     run_input = (
-        await _last(context, request.targets) if again == LAST else await _of_run(context, request.targets, str(again))
+        await _last_input(context, request.targets)
+        if rerun == LAST
+        else await _input_of_run(context, request.targets, str(rerun))
     )
     streams = StreamsEngine.of(context.home, state.spec).for_unit(state.unit(names.unit_of(run_input.run)))
     remaining = await asyncio.to_thread(_without_missing, streams, run_input)
@@ -83,7 +85,7 @@ def _is_waiting(instance: Instance, run_input: RunInput) -> bool:
     return any(run_input.is_part_of(start) for start in instance.starts)
 
 
-def undone(notes: Iterable[HistoryEvent]) -> list[RunInput]:
+def unprocessed_inputs(notes: Iterable[HistoryEvent]) -> list[RunInput]:
     """Return the inputs of failed runs that have not been rerun, oldest first."""
     notes = list(notes)
     taken = {note.data["again"] for note in notes if "again" in note.data}
@@ -91,9 +93,13 @@ def undone(notes: Iterable[HistoryEvent]) -> list[RunInput]:
     return [run_input for run_input in inputs if run_input.run not in taken]
 
 
-def how_to_run_again(notes: Iterable[HistoryEvent], unit: str) -> list[str]:
+def rerun_hint(notes: Iterable[HistoryEvent], unit: str) -> list[str]:
     """Return a hint for `hw why` if the records, files or arguments of a failed run are still unprocessed."""
-    pending = [run_input for run_input in undone(notes) if run_input.trigger_input is not None or run_input.arguments]
+    pending = [
+        run_input
+        for run_input in unprocessed_inputs(notes)
+        if run_input.trigger_input is not None or run_input.arguments
+    ]
     if not pending:
         return []
     newest = pending[-1]
@@ -103,7 +109,7 @@ def how_to_run_again(notes: Iterable[HistoryEvent], unit: str) -> list[str]:
     return [f"{newest.run} failed with {description}; rerun it on the same input with `{command}`{more}"]
 
 
-async def _last(context: ApiContext, targets: tuple[str, ...]) -> RunInput:
+async def _last_input(context: ApiContext, targets: tuple[str, ...]) -> RunInput:
     instances = set(targets)
     for last in (run for name in targets if (run := context.controller.state.instances[name].last) and run.ok is False):
         run_input = last.input
@@ -111,13 +117,15 @@ async def _last(context: ApiContext, targets: tuple[str, ...]) -> RunInput:
             return run_input
     await context.history.wait_until_readable()
     notes = await context.history.latest(
-        LOOK_AT_MAX, lambda note: note.about in instances and ("input" in note.data or "again" in note.data), instances
+        SEARCHED_RUNS_MAX,
+        lambda note: note.about in instances and ("input" in note.data or "again" in note.data),
+        instances,
     )
-    pending = undone(entry.note for entry in notes)
+    pending = unprocessed_inputs(entry.note for entry in notes)
     if pending:
         return pending[-1]
-    lasts = [run for name in targets if (run := context.controller.state.instances[name].last) and run.ok is False]
-    inputs = [run.input for run in lasts if not run.input.is_empty]
+    last_runs = [run for name in targets if (run := context.controller.state.instances[name].last) and run.ok is False]
+    inputs = [run.input for run in last_runs if not run.input.is_empty]
     if not inputs or any(entry.note.data.get("again") == inputs[-1].run for entry in notes):
         hint = f"list failed runs with `hw events {targets[0]} --kind RunFailed`"
         message = f"no failed run of {targets[0]} has unprocessed records, files, arguments or a scheduled time"
@@ -125,17 +133,17 @@ async def _last(context: ApiContext, targets: tuple[str, ...]) -> RunInput:
     return inputs[-1]
 
 
-async def _of_run(context: ApiContext, targets: tuple[str, ...], word: str) -> RunInput:
+async def _input_of_run(context: ApiContext, targets: tuple[str, ...], reference: str) -> RunInput:
     """Return the input of the run given as `main/load#5`, `load#5` or `5`."""
     state = context.controller.state
-    about, number = names.split_run(word if "#" in word else f"#{word}")
+    subject, number = names.split_run(reference if "#" in reference else f"#{reference}")
     if not number.isdecimal():
         hint = "use the form that `hw events` prints, such as main/load#5"
-        raise Refused(f"cannot parse the run ID {word!r}", hint=hint, code="bad_run")
-    instances = names.resolve_all([about], state.instances) if about else targets
+        raise Refused(f"cannot parse the run ID {reference!r}", hint=hint, code="bad_run")
+    instances = names.resolve_all([subject], state.instances) if subject else targets
     if not set(instances) <= set(targets):
         raise Refused(
-            f"cannot pass the input of {word} to {targets[0]}: the run belongs to another unit", code="bad_run"
+            f"cannot pass the input of {reference} to {targets[0]}: the run belongs to another unit", code="bad_run"
         )
     runs = [f"{name}#{int(number)}" for name in instances]
     for name in instances:
@@ -143,7 +151,9 @@ async def _of_run(context: ApiContext, targets: tuple[str, ...], word: str) -> R
         if last is not None and last.id in runs:
             return _require_input(last.input)
     await context.history.wait_until_readable()
-    notes = await context.history.latest(1, lambda note: note.data.get("run") in runs and note.kind in OVER, instances)
+    notes = await context.history.latest(
+        1, lambda note: note.data.get("run") in runs and note.kind in END_EVENTS, instances
+    )
     if not notes:
         raise _unknown(state, instances, runs[0])
     if "input" in notes[-1].note.data:
@@ -206,6 +216,6 @@ def _remaining_records(streams: StreamsEngine, trigger_input: TriggerInput) -> t
     for line in read_again(streams, trigger_input):
         record = msgspec.json.decode(line)
         item = items[record["partition"], record["offset"]]
-        if abs(record["time"] - item.at) <= CLOCK_S:
+        if abs(record["time"] - item.at) <= CLOCK_TOLERANCE_S:
             remaining.append(item)
     return tuple(remaining)

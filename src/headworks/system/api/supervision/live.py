@@ -58,7 +58,7 @@ class LiveConnection(WebSocketConnection):
         self._followed: frozenset[str] = frozenset()
         self._changed: set[str] = set()
         self._health: HealthReport | None = None  # the latest unsent report
-        self._looks = False  # whether `_watch_health` is running
+        self._is_watching_health = False  # whether `_watch_health` is running
 
     async def run(self) -> None:
         """Serve the connection until it closes."""
@@ -87,8 +87,8 @@ class LiveConnection(WebSocketConnection):
         self._follow_logs(chosen if "logs" in kinds and chosen else frozenset())
         self._changed = set(instances if chosen is None else chosen) if "units" in kinds else set()
         self._wake.set()
-        if "health" in kinds and not self._looks:
-            self._looks = True
+        if "health" in kinds and not self._is_watching_health:
+            self._is_watching_health = True
             self.start_task(self._watch_health)
 
     async def _watch_health(self) -> None:
@@ -96,7 +96,7 @@ class LiveConnection(WebSocketConnection):
             self._health = await self._context.health.measure()
             self._wake.set()
             await asyncio.sleep(HEALTH_EVERY_S)
-        self._looks = False
+        self._is_watching_health = False
 
     def _follow_logs(self, instances: frozenset[str]) -> None:
         """Subscribe to the output of exactly these instances."""

@@ -16,7 +16,7 @@ from headworks.system.api.request_body import is_set, number
 from headworks.system.views.upcoming import FIRINGS_MAX, TIME_MAX, Firing, Range, next_of_each, upcoming
 
 COUNT = 10  # default
-MOMENT_S = 1e-3  # makes `since` inclusive, because a `Range` excludes its start
+EPSILON_S = 1e-3  # makes `since` inclusive, because a `Range` excludes its start
 
 
 class Next(MergedResponse, frozen=True):
@@ -45,7 +45,7 @@ async def firings(context: ApiContext, http: Http) -> Next:
     instances = names.resolve_all(http.query_params.getlist("name"), snapshot.state.instances)
     since = number(http, "since", snapshot.now.wall, TIME_MAX)
     period = Range(
-        since=since - MOMENT_S if "since" in http.query_params else since,
+        since=since - EPSILON_S if "since" in http.query_params else since,
         until=number(http, "until", TIME_MAX, TIME_MAX),
         count=int(number(http, "count", COUNT, FIRINGS_MAX)),
         units=frozenset(snapshot.state.instances[name].unit for name in instances) if instances else None,

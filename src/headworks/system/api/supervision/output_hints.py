@@ -61,8 +61,8 @@ async def hint(output: Sequence[str], spec: UnitSpec | None) -> str:
     """Explain the newest recognized line, or return an empty string."""
     for line in reversed(output):
         if match := _NO_MODULE.match(line):
-            which = "`python3` and `pip` come from your shell, while `python` uses the Headworks environment"
-            return f"the Python package `{match[1]}` was not found; {which}"
+            explanation = "`python3` and `pip` come from your shell, while `python` uses the Headworks environment"
+            return f"the Python package `{match[1]}` was not found; {explanation}"
         if spec is None:
             continue
         if spec.container is not None and not spec.container.port and _BIND_FAILED.search(line):

@@ -133,7 +133,7 @@ async def requests(context: ApiContext, http: Http) -> Requests:
     by_id.update(context.controller.state.requests)
     listed: list[Any] = [candidate for candidate in by_id.values() if candidate.status == "open" or not only_open]
     if is_set(http, "sessions"):
-        of_sessions = await asyncio.to_thread(lambda: list(_of_sessions(home / Layout.SESSIONS_FOLDER)))
+        of_sessions = await asyncio.to_thread(lambda: list(_session_requests(home / Layout.SESSIONS_FOLDER)))
         listed += [candidate for candidate in of_sessions if candidate.status in ("open", "waiting") or not only_open]
     return Requests(sorted(listed, key=lambda entry: entry.at))
 
@@ -153,7 +153,7 @@ def _old(directory: Path) -> dict[str, Request]:
     return by_id
 
 
-def _of_sessions(directory: Path) -> Iterator[SessionRequest]:
+def _session_requests(directory: Path) -> Iterator[SessionRequest]:
     for session in directory.glob("*"):
         for entry in entries(session / "requests").values():
             fields = {
@@ -174,7 +174,7 @@ async def _from_journals(context: ApiContext, id: str) -> Any:
 def _find(home: Path, id: str) -> Any:
     sessions = home / Layout.SESSIONS_FOLDER
     if id.partition("-")[0] in [entry.name for entry in sessions.glob("*")]:  # compared, as the ID is untrusted
-        return next((stored for stored in _of_sessions(sessions) if stored.id == id), None)
+        return next((stored for stored in _session_requests(sessions) if stored.id == id), None)
     with JournalReader(home / Layout.REQUESTS) as reader:
         for block in reader.backward():
             values = [record.value or b"{}" for batch in block for record in unpack(batch.data)]
@@ -198,7 +198,7 @@ async def request(context: ApiContext, http: Http) -> Requests:
         return Requests([await _from_journals(context, name)])
     if wait_s:
         with suppress(TimeoutError):
-            await context.controller.until(lambda state: _is_over(state, name), wait_s)
+            await context.controller.until(lambda state: _is_finished(state, name), wait_s)
     return Requests([context.controller.state.requests.get(name, current)])
 
 
@@ -219,7 +219,7 @@ def _target_result(target: str, response: tuple[bool, str] | None) -> TargetResu
     return TargetResult(target, "done" if response[0] else "failed", response[1])
 
 
-def _is_over(state: State, name: str) -> bool:
+def _is_finished(state: State, name: str) -> bool:
     return name not in state.requests or state.requests[name].status != "open"
 
 
@@ -251,7 +251,7 @@ async def ask(context: ApiContext, http: Http) -> Request:
             )
             raise Refused(f"cannot accept `args` of {size_bytes} bytes", hint=hint, code="too_large")
         if everything and body.verb in ("pause", "resume"):
-            words = _everything(state, body.verb)
+            words = _pausable_units(state, body.verb)
         else:
             words = await _selected(context, body, choice) if everything or any(choice) else body.targets
         targets = names.resolve_all(words, state.instances, partial(was_unit, context.home))
@@ -285,7 +285,7 @@ def asked_by(text: str, chars_max: int = BY_CHARS_MAX) -> str:
     return " ".join("".join(char if char.isprintable() else " " for char in text[:chars_max]).split())
 
 
-def _everything(state: State, verb: str) -> list[str]:
+def _pausable_units(state: State, verb: str) -> list[str]:
     """Return the units whose schedules or triggers can currently be paused or resumed."""
     paused = {name for name, trigger_state in state.trigger_states.items() if trigger_state.paused_until is not None}
     units = [spec.full_name for spec in scheduled_units(state) if verb == "pause" or spec.full_name in paused]
@@ -307,10 +307,10 @@ async def _selected(context: ApiContext, body: NewRequest, choice: Selector) -> 
     return targets
 
 
-def _deadline(ask: NewRequest, now: Now) -> float | None:
-    if ask.deadline_s is not None and not ask.deadline_s > 0:
+def _deadline(body: NewRequest, now: Now) -> float | None:
+    if body.deadline_s is not None and not body.deadline_s > 0:
         raise Refused("cannot accept a deadline in the past", hint="specify `deadline_s` in seconds from now")
-    return None if ask.deadline_s is None else now.steady + ask.deadline_s
+    return None if body.deadline_s is None else now.steady + body.deadline_s
 
 
 async def committed(context: ApiContext, event: Event, done: Callable[[State], bool]) -> State:

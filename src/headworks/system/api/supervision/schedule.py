@@ -102,8 +102,8 @@ async def schedule(context: ApiContext, http: Http) -> Schedule:
     )
     if not 0 < until - since <= RANGE_S_MAX:
         raise Refused("cannot show the schedule: the range must start before it ends and span at most 7 days")
-    word = http.query_params.get("filter", "")
-    specs = [spec for spec in scheduled_units(snapshot.state) if word in spec.full_name]
+    filter_text = http.query_params.get("filter", "")
+    specs = [spec for spec in scheduled_units(snapshot.state) if filter_text in spec.full_name]
     shown = specs[:UNITS_MAX]
     names = {spec.full_name for spec in shown}
 
@@ -164,9 +164,9 @@ def past_runs(events: Sequence[HistoryEvent] | tuple[()], slot_s: float) -> list
 
 def _past_run(event: HistoryEvent) -> PastRun:
     if event.kind in ENDS:
-        began_at = event.at - float(event.data.get("ran_s") or 0.0)
+        started_at = event.at - float(event.data.get("ran_s") or 0.0)
         result: Result = "skipped" if event.data.get("skipped") else ENDS[event.kind]  # type: ignore[assignment]
-        return PastRun(began_at, event.at, result, event.text, str(event.data.get("run", "")))
+        return PastRun(started_at, event.at, result, event.text, str(event.data.get("run", "")))
     planned = event.data.get("first") or next(iter(event.data.get("nominal_at") or ()), None) or event.at
     reason = str(event.data.get("reason") or event.text)
     return PastRun(float(planned), event.at, "skipped", reason, count=int(event.data.get("count") or 1))
@@ -175,5 +175,5 @@ def _past_run(event: HistoryEvent) -> PastRun:
 def _running(snapshot: Snapshot, spec: UnitSpec) -> Iterable[PastRun]:
     for name in spec.instance_names():
         run = snapshot.state.instances[name].run if name in snapshot.state.instances else None
-        if run is not None and (began_at := snapshot.wall(run.started_at)) is not None:
-            yield PastRun(began_at, snapshot.now.wall, "running", run.cause, run.id)
+        if run is not None and (started_at := snapshot.wall(run.started_at)) is not None:
+            yield PastRun(started_at, snapshot.now.wall, "running", run.cause, run.id)

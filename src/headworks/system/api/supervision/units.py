@@ -15,7 +15,7 @@ from msgspec import structs
 
 from headworks import names
 from headworks.core.supervision import rollout
-from headworks.model.merged_response import MergedResponse, counted, joined_trouble
+from headworks.model.merged_response import MergedResponse, counted, merged_errors
 from headworks.model.selection import Selector
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Exit, Instance, Run, Status
@@ -26,8 +26,8 @@ from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.history.logs import last_words
 from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import is_set, number
-from headworks.system.views.hanging_tasks import why_hanging
-from headworks.system.views.snapshot import GONE, Snapshot, found_of, is_deploying, is_met, why_late
+from headworks.system.views.hanging_tasks import hanging_reason
+from headworks.system.views.snapshot import GONE, Snapshot, actual_state, is_deploying, is_met, late_reason
 from headworks.system.views.upcoming import Firing, Range, upcoming
 
 
@@ -66,7 +66,7 @@ class Units(MergedResponse, frozen=True):
         return cls(
             next((response.platform for response in answers.values() if response.platform), None),
             [listed.unit for listed in chosen[part]],
-            trouble=joined_trouble(answers, here),
+            trouble=merged_errors(answers, here),
             count=sum(response.count for response in answers.values()),
             counts=dict(counts),
             names=names[part],
@@ -133,7 +133,7 @@ class UnitDetail(MergedResponse, frozen=True):
             ],
             next=sorted((firing for response in answers.values() for firing in response.next), key=attrgetter("at")),
             stderr=[line for response in answers.values() for line in response.stderr],
-            trouble=joined_trouble(answers, here),
+            trouble=merged_errors(answers, here),
         )
 
 
@@ -219,8 +219,8 @@ def unit_shape(snapshot: Snapshot, instance: Instance) -> UnitShape:
     number = instance.name.removeprefix(instance.unit).removeprefix(".")
     run, last = instance.run, instance.last
     cpu_percent, rss_bytes = snapshot.usage.get(run.id, (None, None)) if run is not None else (None, None)
-    status, is_gone = found_of(snapshot, instance), run is not None and run.id in snapshot.gone
-    hangs, late = why_hanging(snapshot.state, instance, snapshot.now), why_late(snapshot.state, instance)
+    status, is_gone = actual_state(snapshot, instance), run is not None and run.id in snapshot.gone
+    hangs, late = hanging_reason(snapshot.state, instance, snapshot.now), late_reason(snapshot.state, instance)
     return UnitShape(
         app=app,
         name=name,

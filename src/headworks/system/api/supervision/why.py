@@ -17,7 +17,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.history.events import EventShape, event_shape
 from headworks.system.api.history.logs import run_output
-from headworks.system.api.monitoring.alerts import AlertShape, alert_about
+from headworks.system.api.monitoring.alerts import AlertShape, alert_for
 from headworks.system.api.request_body import is_set
 from headworks.system.api.supervision import inputs
 from headworks.system.api.supervision.output_hints import hint
@@ -68,10 +68,10 @@ async def why(context: ApiContext, http: Http) -> Why:
     shapes = {name: unit_shape(snapshot, snapshot.state.instances[name]) for name in matches}
     name = next((name for name, shape in shapes.items() if not shape.ok), matches[0])
     full_name = snapshot.state.instances[name].unit
-    about = {name, full_name}
+    subjects = {name, full_name}
     shown = 0 if is_set(http, "brief") else EVENTS_SHOWN
     await context.history.wait_until_readable()
-    events = await context.history.latest_about(shown, about)
+    events = await context.history.latest_about(shown, subjects)
     recent = [entry.note for entry in context.history.recent if entry.note.about in shapes]
     shape, run = shapes[name], explanations.diagnostic_run(snapshot, name)
     output = await run_output(http, context.home, run) if run else []
@@ -94,7 +94,7 @@ async def why(context: ApiContext, http: Http) -> Why:
         because=[
             *explanations.because(snapshot, name),
             *explain_limits(snapshot.state.instances[name], limits, usage),
-            *inputs.how_to_run_again(recent, full_name),
+            *inputs.rerun_hint(recent, full_name),
             *([cause] if cause else []),
         ],
         next=explanations.next_step(snapshot, name),
@@ -106,10 +106,10 @@ async def why(context: ApiContext, http: Http) -> Why:
         output=output,
         topics_trouble=outage,
         cause=cause,
-        alert=alert_about(snapshot.state, name),
+        alert=alert_for(snapshot.state, name),
         faults=faults_among(conditions),
         conditions=conditions,
-        shared_store=context.nodes.store_trouble() or "",
+        shared_store=context.nodes.store_error() or "",
         delivery=_guarantees(snapshot.state.unit(name)),
     )
 

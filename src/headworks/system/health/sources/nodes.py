@@ -20,9 +20,9 @@ def cluster_conditions(nodes: Nodes) -> Iterator[Condition]:
     if nodes.removed_from:
         text = f"this node was removed from {nodes.removed_from}; its units keep running, and it can rejoin"
         yield Condition("store:removed", text, command=COMMAND, kind=Kind.CLUSTER_STORE)
-    if trouble := nodes.store_trouble():
+    if problem := nodes.store_error():
         is_server = nodes.identity is not None and not nodes.identity.edge  # an edge node has a link of its own
-        yield Condition(CLUSTER_STORE, trouble, command=COMMAND, cluster_wide=is_server, kind=Kind.CLUSTER_STORE)
+        yield Condition(CLUSTER_STORE, problem, command=COMMAND, cluster_wide=is_server, kind=Kind.CLUSTER_STORE)
     if nodes.trouble:
         fix = "free the port, or change the address with `hw node address`"
         yield Condition("listener:nodes", nodes.trouble, fix, COMMAND, kind=Kind.NODE)

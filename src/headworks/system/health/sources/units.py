@@ -20,7 +20,7 @@ from headworks.system.views import explanations
 from headworks.system.views.snapshot import Snapshot, is_met
 
 BAD = frozenset({HealthState.DEGRADED, HealthState.FAILED})
-HELD_UP = frozenset({Status.WAITING, Status.SKIPPED})
+BLOCKED = frozenset({Status.WAITING, Status.SKIPPED})
 BETWEEN_RUNS = frozenset({Status.STARTING, Status.WAITING, Status.STOPPING})
 
 
@@ -64,7 +64,7 @@ class UnitConditions:
             unsettled.add(instance.name)
             if reason := unmet_reason(snapshot, instance):
                 unmet.setdefault(instance.unit, []).append(f"{instance.name} {reason}")
-            cause = explanations.original_cause(snapshot, instance.name) if instance.status in HELD_UP else ""
+            cause = explanations.root_cause(snapshot, instance.name) if instance.status in BLOCKED else ""
             if cause not in ("", instance.name):
                 blocked.setdefault(unit_of(cause), []).append(finding)
             elif finding.health in BAD:
@@ -104,7 +104,7 @@ def _conditions(
         first = findings[0]
         yield Condition(
             unit,
-            _sentence(snapshot.state.unit(unit), first.instance, first.reason, len(findings)),
+            _describe(snapshot.state.unit(unit), first.instance, first.reason, len(findings)),
             command=f"hw why {short(unit)}",
             affects=(unit,),
             final=any(is_final(finding.instance) for finding in findings),
@@ -124,7 +124,7 @@ def _is_settled(state: State, instance: Instance) -> bool:
     return is_met(instance, spec.kind if spec is not None else "service") and instance.status not in BETWEEN_RUNS
 
 
-def _sentence(spec: UnitSpec | None, instance: Instance, reason: str, count: int) -> str:
+def _describe(spec: UnitSpec | None, instance: Instance, reason: str, count: int) -> str:
     """Describe `count` instances of a unit by the first of them."""
     if not reason.startswith(instance.status.phrase) or instance.status is Status.DEGRADED:
         return f"{instance.unit} {reason}"  # running, but degraded

@@ -77,21 +77,21 @@ class AppRegistry:
         self._changed = asyncio.Event()  # replaced after each change
 
     def _update(self) -> None:
-        apps, wanted, releases = dict[str, ClusterApp](), dict[str, Wanted](), dict[str, dict[int, ClusterRelease]]()
+        apps, desired, releases = dict[str, ClusterApp](), dict[str, Wanted](), dict[str, dict[int, ClusterRelease]]()
         holds, self.access = dict[str, Hold](), {}
         for name, value in self.mirror.values.items():
             app = app_of(name)
             if isinstance(value, ClusterApp):
                 apps[app] = value
             elif isinstance(value, Wanted):
-                wanted[app] = value
+                desired[app] = value
             elif isinstance(value, Hold):
                 holds[app] = value
             elif isinstance(value, ReleaseAccess):
                 self.access[app, int(name.rpartition("/")[2])] = value
             else:
                 releases.setdefault(app, {})[int(name.rpartition("/")[2])] = value
-        self.apps, self.wanted, self.releases, self.holds = apps, wanted, releases, holds
+        self.apps, self.wanted, self.releases, self.holds = apps, desired, releases, holds
         self._changed.set()
         self._changed = asyncio.Event()
 
@@ -106,8 +106,8 @@ class AppRegistry:
 
     def is_shared(self, app: str) -> bool:
         """Whether this is a cluster app."""
-        state, wanted = self.apps.get(app, ClusterApp()), self.wanted.get(app, NOTHING)
-        return bool(state.current) or state.rollout is not None or wanted.request != state.taken
+        state, desired = self.apps.get(app, ClusterApp()), self.wanted.get(app, NO_REQUEST)
+        return bool(state.current) or state.rollout is not None or desired.request != state.taken
 
     def app_of(self, request: str) -> str:
         """The cluster app that a request belongs to; empty if there is none."""
@@ -122,9 +122,9 @@ class AppRegistry:
         """The outcome of a request; None while it is pending."""
         return _result(self.apps.get(self.app_of(request), ClusterApp()), request)
 
-    def new_number(self, app: str, own: int) -> int:
-        """The next release number of an app. `own` is the highest number that this node has used locally."""
-        return 1 + max(own, *self.releases.get(app, {0: None}))
+    def new_number(self, app: str, local_highest: int) -> int:
+        """The next release number of an app. `local_highest` is the highest number that this node has used locally."""
+        return 1 + max(local_highest, *self.releases.get(app, {0: None}))
 
     async def request(self, id: str, wait_s: float) -> Request | None:
         """Look up a cluster request as a `Request`, waiting up to `wait_s` for it to finish. None if it is unknown."""
@@ -132,10 +132,10 @@ class AppRegistry:
         if not app:
             return None
         await self.until(lambda: self.result(id) is not None or not self.app_of(id), wait_s)
-        end, wanted, releases = self.result(id), self.wanted.get(app, NOTHING), self.releases.get(app, {})
-        tried = releases.get(end.tried if end is not None else wanted.release)
+        end, desired, releases = self.result(id), self.wanted.get(app, NO_REQUEST), self.releases.get(app, {})
+        tried = releases.get(end.tried if end is not None else desired.release)
         args = {"app": app, "release": tried.name if tried is not None else ""}
-        request = Request(id, "apply", (), wanted.by, wanted.at, args)
+        request = Request(id, "apply", (), desired.by, desired.at, args)
         if (hold := self.holds.get(app)) is not None and hold.request == id:
             request = Request(id, "hold" if hold.held else "unhold", (), hold.by, hold.at)
         if end is None:
@@ -148,7 +148,7 @@ class AppRegistry:
         if not end.has_place:
             request = replace(request, args={**args, "has_place": False})
         names = {number: release.name for number, release in releases.items()}
-        is_rollback = wanted.is_back if wanted.request == id else end.tried < end.release
+        is_rollback = desired.is_back if desired.request == id else end.tried < end.release
         result = _result_text(app, end, names, is_rollback=is_rollback) + pending
         return replace(request, status="failed" if end.reason else "done", result=result, ended_at=end.at)
 
@@ -162,40 +162,40 @@ class AppRegistry:
             hint = "check `hw releases APP` and try again"
             raise Conflict(f"cannot deploy {app}: another node deployed a release at the same time", hint=hint)
 
-    async def want(self, app: str, wanted: Wanted) -> None:
+    async def want(self, app: str, desired: Wanted) -> None:
         """Request a release, and wait for the request to appear in the mirror."""
-        await self._store.put(_key(app, WANTED), encode(wanted))
-        await self.until(lambda: self.wanted.get(app) == wanted, SEEN_S)
+        await self._store.put(_key(app, WANTED), encode(desired))
+        await self.until(lambda: self.wanted.get(app) == desired, SEEN_S)
 
     async def hold(self, app: str, hold: Hold) -> None:
         """Request a cluster-wide stop or start of an app."""
         await self._store.put(_key(app, HOLD), encode(hold))
         await self.until(lambda: self.holds.get(app) == hold, SEEN_S)
 
-    async def control(self, app: str, word: Literal["pause", "resume", "cancel"], by: str) -> Wanted:
+    async def control(self, app: str, action: Literal["pause", "resume", "cancel"], by: str) -> Wanted:
         """Pause, resume or cancel the deployment in progress."""
         key = _key(app, WANTED)
         entry = (await self._store.get(key)).entry
         state = self.apps.get(app)
         rollout = state.rollout if state is not None else None
-        if entry is None or rollout is None or rollout.is_back or (word == "resume" and not rollout.paused):
-            reason = "no deployment is paused" if word == "resume" else "no deployment is in progress"
+        if entry is None or rollout is None or rollout.is_back or (action == "resume" and not rollout.paused):
+            reason = "no deployment is paused" if action == "resume" else "no deployment is in progress"
             raise Conflict(
-                f"cannot {word} the deployment of {app}: {reason}",
+                f"cannot {action} the deployment of {app}: {reason}",
                 hint="check the state of the app with `hw app ls`",
                 code="no_upgrade",
             )
         before = decode(entry.value, Wanted)
-        wanted = Wanted(
-            rollout.request, rollout.new, before.by, before.at, cancelled=by if word == "cancel" else "",
-            paused=f"by {by}" if word == "pause" else "",
+        desired = Wanted(
+            rollout.request, rollout.new, before.by, before.at, cancelled=by if action == "cancel" else "",
+            paused=f"by {by}" if action == "pause" else "",
         )  # fmt: skip
-        await self.want(app, wanted)
-        return wanted
+        await self.want(app, desired)
+        return desired
 
 
 SEEN_S = 5.0
-NOTHING = Wanted("", 0, "", 0.0)
+NO_REQUEST = Wanted("", 0, "", 0.0)
 
 
 def _key(app: str, suffix: str) -> str:

@@ -26,7 +26,7 @@ from headworks.core.cluster.own_assignment import (
     own_services,
     refusal,
     report_of,
-    still_ending,
+    stopping_instances,
 )
 from headworks.core.releases.deployed_apps import release_of
 from headworks.errors import Conflict, Corrupt, Error, Refused
@@ -50,8 +50,8 @@ from headworks.system.requests import validate_release
 from headworks.system.requests.validate import check_extended
 
 COMMIT_S = 60.0
-GATHER_S = 0.1  # batches changes into one report
-TELL_S = 2.0
+BATCH_DELAY_S = 0.1  # batches changes into one report
+PUBLISH_TIMEOUT_S = 2.0
 ADOPTION_POLL_S = 1.0
 ROUND_BYTES = 100_000_000  # the memory total varies slightly between kernels
 Change = AssignmentApplied | UpgradeControlled | UpgradeRequested
@@ -73,7 +73,9 @@ class OwnAssignment:
         fetch.on_change.append(self._wake.set)
         self._seen = self.known.seen
         self._accepts = False  # set by `hw node accept`
-        self.with_moving: Callable[[str, AppAssignment | None], AppAssignment | None] = lambda app, share: share
+        self.with_moving: Callable[[str, AppAssignment | None], AppAssignment | None] = lambda app, assignment: (
+            assignment
+        )
         self.stuck_with: Callable[[], frozenset[str] | None] = lambda: None  # as in `NodeReport`
         self._problems: dict[str, tuple[str, str]] = {}  # by app: a request that could not start, and the reason
         self._reported: NodeReport | None = None
@@ -96,7 +98,7 @@ class OwnAssignment:
     def running_assignments(self) -> dict[str, AppAssignment]:
         """The instances that this node runs for this cluster or a former one, by app."""
         state, apps = self._controller.state, self.apps() | self.orphans.assignments.keys()
-        return {app: share for app in sorted(apps) if (share := running_assignment(state, app)) is not None}
+        return {app: assignment for app in sorted(apps) if (assignment := running_assignment(state, app)) is not None}
 
     async def follow(self) -> None:
         """Apply assignments until cancelled."""
@@ -112,35 +114,35 @@ class OwnAssignment:
                 if app in self.known.leaving and app in self.orphans.assignments:
                     settled = await self._restore_orphan(app) and settled
                     continue
-                share = self.with_moving(app, self.known.share.apps.get(app))
-                settled = await self._change(app, share) and settled
+                assignment = self.with_moving(app, self.known.share.apps.get(app))
+                settled = await self._reconcile_app(app, assignment) and settled
         except (Error, OSError):
             if self.stuck_with() is not None:  # the leader must learn that this node is stuck
                 await self._report(settled=False)
             raise
         await self._report(settled=settled)
         await self.orphans.publish()
-        await asyncio.sleep(GATHER_S)
+        await asyncio.sleep(BATCH_DELAY_S)
         return ADOPTION_POLL_S if self.orphans.in_adoption() else None
 
     async def _advance_adoptions(self) -> None:
         await self.orphans.update_yielded(self.known.share.apps.keys())
         superseded = self.orphans.superseded(self.known.share.apps.keys())
         if ending := (superseded | self.orphans.yielded.keys()) - self.known.share.apps.keys():
-            self._keep(msgspec.structs.replace(self.known, leaving=tuple(sorted({*self.known.leaving, *ending}))))
+            self._save_known(msgspec.structs.replace(self.known, leaving=tuple(sorted({*self.known.leaving, *ending}))))
         self.orphans.forget(superseded | (self.orphans.adopted() & self.apps() & self.known.share.apps.keys()))
 
     async def _restore_orphan(self, app: str) -> bool:
         """Take one step toward an orphan's former assignment, less its yielded units. Returns True once reached."""
         former, yielded = self.orphans.assignments[app], self.orphans.yielded.get(app, ())
-        units = {name: here for name, here in former.units.items() if name not in yielded}
+        units = {name: numbers for name, numbers in former.units.items() if name not in yielded}
         former = msgspec.structs.replace(former, units=units, request=f"restore-{self.known.revision}-{app}")
-        is_settled = await self._change(app, former)
+        is_settled = await self._reconcile_app(app, former)
         deployment = self._controller.state.deployments.get(app)
         if not is_settled or (deployment is not None and deployment.rollout is not None):
             return False
         if not yielded:
-            self._keep(msgspec.structs.replace(self.known, leaving=tuple(set(self.known.leaving) - {app})))
+            self._save_known(msgspec.structs.replace(self.known, leaving=tuple(set(self.known.leaving) - {app})))
         return True
 
     # --- accepting assignments
@@ -165,7 +167,7 @@ class OwnAssignment:
             log("this node accepts assignments from the cluster store again")
         self.refuses, self._accepts, self._seen = "", False, token.rev
         if (new.store, new.epoch, revision) != (self.known.store, self.known.epoch, self.known.revision):
-            self._keep(follows(self.known, new))
+            self._save_known(follows(self.known, new))
 
     def _refuse(self, reason: str) -> None:
         if reason != self.refuses:
@@ -174,12 +176,12 @@ class OwnAssignment:
             log(text)
         self.refuses = reason
 
-    def _keep(self, known: KnownAssignment) -> None:
+    def _save_known(self, known: KnownAssignment) -> None:
         if known != self.known:
             self.known = known
             files.replace(Path(self._home, Layout.NODE_SHARE), msgspec.json.encode(known), durable=True)
 
-    def look_again(self) -> None:
+    def request_reconcile(self) -> None:
         """Schedule another reconciliation."""
         self._wake.set()
 
@@ -190,16 +192,16 @@ class OwnAssignment:
 
     # --- reconciliation
 
-    async def _change(self, app: str, share: AppAssignment | None) -> bool:
+    async def _reconcile_app(self, app: str, assignment: AppAssignment | None) -> bool:
         """Move an app one step toward its assignment. Returns whether it has settled."""
         state, now = self._controller.state, self._controller.now()
-        if share is None and app not in state.deployments:
-            self._keep(msgspec.structs.replace(self.known, leaving=tuple(set(self.known.leaving) - {app})))
+        if assignment is None and app not in state.deployments:
+            self._save_known(msgspec.structs.replace(self.known, leaving=tuple(set(self.known.leaving) - {app})))
             return True
-        event = next_event(state, app, share, self._name, now)
+        event = next_event(state, app, assignment, self._name, now)
         if event is None:
-            return await self._hold(app, share)
-        request = share.request if share is not None else ""
+            return await self._hold(app, assignment)
+        request = assignment.request if assignment is not None else ""
         if self._problems.get(app, ("", ""))[0] == request != "":
             return True
         async with self._controller.applying:
@@ -209,34 +211,34 @@ class OwnAssignment:
                 log(error.message)
                 self._problems[app] = (request, str(error))
                 return True
-            await self._controller.ask(event, lambda state: _is_done(state, event), COMMIT_S)
+            await self._controller.ask(event, lambda state: _is_committed(state, event), COMMIT_S)
         self._problems.pop(app, None)
         self._wake.set()
         return False
 
-    async def _hold(self, app: str, share: AppAssignment | None) -> bool:
+    async def _hold(self, app: str, assignment: AppAssignment | None) -> bool:
         """Stop or start the units of an app as its hold requires."""
-        if share is None or not (share.held or app in self.known.freed):
+        if assignment is None or not (assignment.held or app in self.known.freed):
             return True
         state, now = self._controller.state, self._controller.now()
-        event = hold_event(state, app, held=share.held, node=self._name, now=now)
-        if event is not None and share.held:
+        event = hold_event(state, app, held=assignment.held, node=self._name, now=now)
+        if event is not None and assignment.held:
             hold = self._registry.holds.get(app)
             held_at = hold.at if hold is not None and hold.held else 0.0
             targets = tuple(name for name in event.request.targets if self._unheld_at.get(name, 0.0) <= held_at)
             event = Requested(msgspec.structs.replace(event.request, targets=targets)) if targets else None
         if event is not None:
             await self._controller.ask(event, lambda state: event.request.id in state.requests, COMMIT_S)
-        elif not share.held:
-            self._keep(msgspec.structs.replace(self.known, freed=tuple(set(self.known.freed) - {app})))
+        elif not assignment.held:
+            self._save_known(msgspec.structs.replace(self.known, freed=tuple(set(self.known.freed) - {app})))
         return event is None
 
     async def override_hold(self, instances: Iterable[str]) -> None:
         """Exempt instances from the current `hw app stop` if the store is unavailable: they may be its server."""
-        stopped = {app for app, share in self.known.share.apps.items() if share.held}
+        stopped = {app for app, assignment in self.known.share.apps.items() if assignment.held}
         if names := [name for name in instances if app_of(name) in stopped]:
             try:
-                async with asyncio.timeout(TELL_S):
+                async with asyncio.timeout(PUBLISH_TIMEOUT_S):
                     await self._store.status()
             except (Error, TimeoutError):
                 self._unheld_at |= dict.fromkeys(names, self._controller.now().wall)
@@ -262,7 +264,7 @@ class OwnAssignment:
         revision = self.known.revision if settled and not self.refuses else 0
         memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
         state = self._controller.state
-        self._ending = still_ending(state, self.known)
+        self._ending = stopping_instances(state, self.known)
         report = NodeReport(
             revision, dict(self._apps()), self._fetch.has(), self._fetch.cannot(), self.refuses,
             memory // ROUND_BYTES * ROUND_BYTES, float(len(os.sched_getaffinity(0))),
@@ -282,16 +284,16 @@ class OwnAssignment:
         """Wait briefly until the held, stopped and started instances have been reported to the leader."""
         self._wake.set()
         with suppress(TimeoutError):
-            async with asyncio.timeout(TELL_S):
+            async with asyncio.timeout(PUBLISH_TIMEOUT_S):
                 while _operator_marks(self.last_report().apps.items()) != _operator_marks(self._apps()):
-                    await asyncio.sleep(GATHER_S / 4)
+                    await asyncio.sleep(BATCH_DELAY_S / 4)
 
     def _apps(self) -> Iterator[tuple[str, AppReport]]:
         for app in sorted(self.apps() - self.orphans.yielded.keys()):
-            share = self.known.share.apps.get(app)
-            report = report_of(self._controller.state, app, share, self._name)
+            assignment = self.known.share.apps.get(app)
+            report = report_of(self._controller.state, app, assignment, self._name)
             request, reason = self._problems.get(app, ("", ""))
-            if share is not None and request == share.request and reason:
+            if assignment is not None and request == assignment.request and reason:
                 report = msgspec.structs.replace(report, tried=request, failed=reason)
             yield app, report
 
@@ -300,7 +302,7 @@ def _operator_marks(reports: Iterable[tuple[str, AppReport]]) -> dict[str, tuple
     return {app: marks for app, report in reports if any(marks := (report.on_hold, report.stopped, report.started))}
 
 
-def _is_done(state: State, event: Change) -> bool:
+def _is_committed(state: State, event: Change) -> bool:
     """Whether an event has been committed."""
     if isinstance(event, UpgradeRequested):
         return event.request.id in state.requests

@@ -32,9 +32,9 @@ from headworks.system.nodes.apps.app_registry import ThisNode
 from headworks.system.nodes.apps.remote_clients import routed_grants
 from headworks.system.nodes.mirror import Mirror, decode, encode
 
-GATHER_S = 0.05  # batches changes into one write
-AGAIN_S = 0.5  # the retry interval while the cluster store is unavailable
-TOLD_NODES_MAX = 100
+BATCH_DELAY_S = 0.05  # batches changes into one write
+RETRY_S = 0.5  # the retry interval while the cluster store is unavailable
+TRACKED_NODES_MAX = 100
 
 
 class AwaitedUnits:
@@ -53,7 +53,7 @@ class AwaitedUnits:
         self._grants: set[str] = set()  # needed from other nodes by local units
         self._unpublished: dict[str, Reached] = {}  # includes units that have since left this node
         self._published: dict[str, str] = {}  # the last id written
-        self._heard: RemoteUnits | None = None
+        self._received: RemoteUnits | None = None
         self.on_commit(node.controller.state, set())
 
     async def follow(self) -> None:
@@ -93,7 +93,7 @@ class AwaitedUnits:
             new = NodeInstances(self._started_at, instances) if instances else NodeInstances()
             if new != self._instances.values.get(node.name, NodeInstances()):
                 await node.store.put(f"{AWAITED}/{node.name}", encode(new))
-        await asyncio.sleep(GATHER_S)
+        await asyncio.sleep(BATCH_DELAY_S)
 
     async def _publish_reached(self) -> None:
         for name, reached in list(self._unpublished.items()):
@@ -107,9 +107,9 @@ class AwaitedUnits:
     async def _receive(self) -> float | None:
         name, members = self._node.name, self._node.members
         if self._instances.place is None or self._reached.place is None or not members.is_up(name):
-            if members.trouble and self._heard is None:
+            if members.trouble and self._received is None:
                 self._report(RemoteUnits("away"))
-            return AGAIN_S
+            return RETRY_S
         live = {node: seen.alive.started_at for node, seen in members.seen.items() if seen.alive is not None}
         others = {node: published for node, published in self._instances.values.items() if node != name}
         reached = {
@@ -118,12 +118,12 @@ class AwaitedUnits:
         }
         instances, awaits_route = await routed_grants(picture(others, live), self._grants)
         self._report(RemoteUnits("store", instances, reached))
-        await asyncio.sleep(GATHER_S)
-        return AGAIN_S if awaits_route else None
+        await asyncio.sleep(BATCH_DELAY_S)
+        return RETRY_S if awaits_route else None
 
     def _report(self, remote_units: RemoteUnits) -> None:
-        if remote_units != self._heard:
-            self._heard = remote_units
+        if remote_units != self._received:
+            self._received = remote_units
             self._node.controller.report(RemoteUnitsSeen(remote_units))
 
 
@@ -139,7 +139,9 @@ async def _publish_once(store: Store, name: str, run: Reached) -> None:
         last = runs.pop(run.node, None)
         if last is not None and number <= last[0] and run.at <= last[1]:
             return
-        latest = LastReached(dict([*runs.items(), (run.node, (number, run.at))][-TOLD_NODES_MAX:]), before.serial + 1)
+        latest = LastReached(
+            dict([*runs.items(), (run.node, (number, run.at))][-TRACKED_NODES_MAX:]), before.serial + 1
+        )
         created = {f"{TOLD}/{name}/{turn}": 0 for turn in (0, 1)} | {entry.key: entry.create_rev for entry in entries}
         free, old = sorted(created, key=created.__getitem__)
         ops: list[Op] = [

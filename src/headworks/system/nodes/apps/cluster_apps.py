@@ -72,7 +72,7 @@ from headworks.system.nodes.mirror import decode, encode
 COMMIT_S = 60.0
 
 
-LIST_S, LOOK_S = 2.0, 0.1
+LIST_S, POLL_INTERVAL_S = 2.0, 0.1
 EVERYWHERE = "it runs on every node"
 Value = TypeVar("Value")
 
@@ -99,10 +99,10 @@ class ClusterApps:
         self._tree = ProcessTree(node, self.registry, self.share.apps)
         host = ThisHost(node.controller, node.boot, self.share)
         self.leases = UnitLeases(UnitHolder(node.name, f"{boot_id()}:{node.home}"), node.store, host)
-        self.share.with_moving, self.leases.on_moved = self._with_moving, self.share.look_again
+        self.share.with_moving, self.leases.on_moved = self._with_moving, self.share.request_reconcile
         self.share.stuck_with = lambda: self.leases.stuck_with
         self.leases.is_removed = self._is_removed
-        self.registry.mirror.on_change.append(self.share.look_again)
+        self.registry.mirror.on_change.append(self.share.request_reconcile)
         self._store, self._members, self._controller = node.store, node.members, node.controller
 
     def work(self) -> list[Coroutine[Any, Any, None]]:
@@ -141,19 +141,21 @@ class ClusterApps:
         self._versions.jobs.changed.set()
         self.awaited.members_changed()
 
-    def _with_moving(self, app: str, share: AppAssignment | None) -> AppAssignment | None:
+    def _with_moving(self, app: str, assignment: AppAssignment | None) -> AppAssignment | None:
         """Extend the assignment with tasks that are moving to another node and have not been handed over yet."""
         state = self._controller.state
-        wanted, deployment = share.units if share is not None else {}, state.deployments.get(app)
+        desired, deployment = assignment.units if assignment is not None else {}, state.deployments.get(app)
         units = state.spec.units if state.spec is not None else {}
         unassigned = [
-            name for name, unit in units.items() if unit.app == app and unit.leased and unit.name not in wanted
+            name for name, unit in units.items() if unit.app == app and unit.leased and unit.name not in desired
         ]
         kept = self.leases.keep_for_now(app, [name for name in unassigned if not self._is_removed(name)])
         if not kept or deployment is None:
-            return share
-        share = share or AppAssignment(deployment.current, {}, self.registry.apps.get(app, ClusterApp()).request)
-        return replace(share, units={**share.units, **{without_app(name): None for name in kept}})
+            return assignment
+        assignment = assignment or AppAssignment(
+            deployment.current, {}, self.registry.apps.get(app, ClusterApp()).request
+        )
+        return replace(assignment, units={**assignment.units, **{without_app(name): None for name in kept}})
 
     def _is_removed(self, unit: str) -> bool:
         """Whether the unit was removed from its app, rather than moved to another node."""
@@ -175,7 +177,7 @@ class ClusterApps:
 
     async def shares(self) -> Mapping[str, NodeAssignment]:
         """The leader's assignments by node; empty while the cluster store is unavailable."""
-        return {node: share for node, (share, _) in (await self.stored_assignments()).items()}
+        return {node: assignment for node, (assignment, _) in (await self.stored_assignments()).items()}
 
     async def stored_assignments(self) -> Mapping[str, tuple[NodeAssignment, int]]:
         """The assignments with their revisions, which nodes report once they have applied them."""
@@ -203,7 +205,7 @@ class ClusterApps:
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 while self.trouble:
-                    await asyncio.sleep(LOOK_S)
+                    await asyncio.sleep(POLL_INTERVAL_S)
         return not self.trouble
 
     def reason(self, app: str, instance: str, node: str) -> str:
@@ -222,13 +224,13 @@ class ClusterApps:
 
     def has(self, app: str) -> bool:
         """Whether this is a cluster app. False if this node has a local app with the same name."""
-        return app in self.share.apps() or (self.registry.is_shared(app) and not self.has_own(app))
+        return app in self.share.apps() or (self.registry.is_shared(app) and not self.has_local_app(app))
 
     def had(self, app: str) -> bool:
         """Whether this is a removed cluster app, whose releases can be reactivated."""
         return app in self.registry.releases and app not in self._controller.state.deployments
 
-    def has_own(self, app: str) -> bool:
+    def has_local_app(self, app: str) -> bool:
         """Whether this node has a local app with this name."""
         if self.registry.is_shared(app) and self.share.orphans.can_adopt(app):
             return False
@@ -238,7 +240,7 @@ class ClusterApps:
         """Whether a release goes to the cluster: one of its units sets `node:`, or the app is already a cluster app."""
         app, has_choice = release.app, any(unit.node is not None for unit in release.spec.units.values())
         is_orphan = app in self.share.orphans.assignments
-        if has_choice and self.registry.is_shared(app) and self.has_own(app) and not is_orphan:
+        if has_choice and self.registry.is_shared(app) and self.has_local_app(app) and not is_orphan:
             hint = (
                 f"remove the local app with `hw app rm {app}`; run `hw app ls` on another node to see the cluster app"
             )
@@ -276,7 +278,7 @@ class ClusterApps:
     def check_storage(self, app: str, target: Release | ClusterRelease) -> None:
         """Refuse a release that would start a unit on another node than its volume or data directory."""
         state, known = self._controller.state, self.registry.releases.get(app, {})
-        if app in self.registry.apps and not self.has_own(app):
+        if app in self.registry.apps and not self.has_local_app(app):
             shared = self.registry.apps[app]
             numbers = (*cluster_history(shared, known).active, shared.goal)
             history = [known[number] for number in numbers if number in known]
@@ -345,9 +347,9 @@ class ClusterApps:
         self, app: str, number: int, by: str, *, is_back: bool = False, before: int = 0
     ) -> Wanted:
         now = self._controller.now()
-        wanted = Wanted(f"r-{secrets.token_hex(5)}", number, by, now.wall, is_back, before=before)
-        await self.registry.want(app, wanted)
-        return wanted
+        desired = Wanted(f"r-{secrets.token_hex(5)}", number, by, now.wall, is_back, before=before)
+        await self.registry.want(app, desired)
+        return desired
 
 
 def problems(release: Release) -> Iterator[str]:
@@ -358,19 +360,19 @@ def problems(release: Release) -> Iterator[str]:
         for other in sorted(
             dependency for dependency in others if not same_placement(unit.node, units[dependency].node)
         ):
-            if reason := _bound_together(unit, units[other]):
+            if reason := _colocation_reason(unit, units[other]):
                 yield f"{short} {reason}"
         if not may_move(unit.node):
             continue
         for trigger in unit.triggers if unit.kind == "task" else ():
-            if reason := _bound_to_node(unit, trigger):
+            if reason := _node_affinity_reason(unit, trigger):
                 yield f"{short} can run on several nodes, but {reason}; set `node:` to a single node"
         bound = {other for binding in unit.bindings for other in binding.dependencies}  # dropped on other nodes
         if outside := next((other for other in needs(unit) if other not in units and other not in bound), ""):
             yield f"{short} can run on several nodes, but depends on {outside}, which is not part of the app"
 
 
-def _bound_together(unit: UnitSpec, other: UnitSpec) -> str:
+def _colocation_reason(unit: UnitSpec, other: UnitSpec) -> str:
     """Why a unit must run on the same node as its dependency; empty if it need not."""
     if other.full_name not in _started_by(unit):
         return ""
@@ -384,7 +386,7 @@ def _bound_together(unit: UnitSpec, other: UnitSpec) -> str:
     return ""
 
 
-def _bound_to_node(unit: UnitSpec, trigger: Trigger) -> str:
+def _node_affinity_reason(unit: UnitSpec, trigger: Trigger) -> str:
     """Why this trigger ties a task to one node; empty if it does not."""
     if isinstance(trigger, File):
         return f"the files in {trigger.folder} are local to one machine"

@@ -28,15 +28,15 @@ class ClusterStatus:
 
     def __init__(self, node: ThisNode, registry: AppRegistry) -> None:
         self._members, self._faults, self._registry = node.members, node.controller.conditions, registry
-        self._shares = Mirror(node.store, SHARES, lambda _, data: decode(data, NodeAssignment))
+        self._assignments = Mirror(node.store, SHARES, lambda _, data: decode(data, NodeAssignment))
         self._reports = Mirror(node.store, REPORTS, lambda _, data: decode(data, NodeReport))
         self.changed = asyncio.Event()
-        for mirror in (self._shares, self._reports, registry.mirror):
+        for mirror in (self._assignments, self._reports, registry.mirror):
             mirror.on_change.append(self.changed.set)
 
     def cluster(self) -> Cluster | None:
         """The last known state; None until it has been read from the cluster store."""
-        if any(mirror.place is None for mirror in (self._shares, self._reports, self._registry.mirror)):
+        if any(mirror.place is None for mirror in (self._assignments, self._reports, self._registry.mirror)):
             return None
         nodes = {
             name: Node(
@@ -53,20 +53,22 @@ class ClusterStatus:
             nodes,
             self._registry.apps,
             releases=self._registry.releases,
-            shares={key.partition("/")[0]: share for key, share in self._shares.values.items()},
+            shares={key.partition("/")[0]: assignment for key, assignment in self._assignments.values.items()},
             reports=dict(self._reports.values),
         )
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
         try:
-            await asyncio.gather(self._shares.follow(), self._reports.follow(), repeat(self._compare, self.changed))
+            await asyncio.gather(
+                self._assignments.follow(), self._reports.follow(), repeat(self._compare, self.changed)
+            )
         finally:
             self._faults.set(COMPONENT, [])
 
     async def _compare(self) -> float | None:
-        began, cluster = time.thread_time(), self.cluster()
+        started_at, cluster = time.thread_time(), self.cluster()
         faults = list(convergence.faults(cluster)) if cluster is not None else []
         self._faults.set(COMPONENT, faults, stale=bool(self._members.trouble))
-        await asyncio.sleep(IDLE_FACTOR * (time.thread_time() - began))
+        await asyncio.sleep(IDLE_FACTOR * (time.thread_time() - started_at))
         return RECHECK_S if faults else None

@@ -31,10 +31,10 @@ from headworks.store import Delete, Leadership, Lease, Op, Put, Store
 from headworks.system.nodes.apps.app_registry import APPS, AppRegistry, ThisNode
 from headworks.system.nodes.members import ALIVE_S
 
-FOLDERS = ("deploy", "version", "upgrade")
+DIRECTORIES = ("deploy", "version", "upgrade")
 ARCHIVE = "archive "  # the prefix of `source` for a release deployed from an archive
-GATHER_S = 0.5  # batches changes into one write
-AGAIN_S = 1.0
+BATCH_DELAY_S = 0.5  # batches changes into one write
+RETRY_S = 1.0
 WRITES_MAX = 50  # in one transaction
 PROCESSES_MAX = 1000  # per node; the limit of entries on one lease
 
@@ -51,7 +51,7 @@ class ReleaseTree:
         """Runs until it is cancelled."""
         written: dict[str, bytes] | None = None
         while True:
-            await asyncio.sleep(GATHER_S)
+            await asyncio.sleep(BATCH_DELAY_S)
             self._changed.clear()
             try:
                 if self._registry.mirror.place is not None:
@@ -61,7 +61,7 @@ class ReleaseTree:
                     written = desired
             except Error:
                 written = None  # the outcome of a write may be unknown
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(RETRY_S)
             else:
                 await self._changed.wait()
 
@@ -75,7 +75,7 @@ class ReleaseTree:
         return {key: value for key, value in entries.items() if not key_fault(key)}
 
     async def _read(self) -> dict[str, bytes]:
-        prefixes = [f"{APPS}/{app}/{section}" for app in self._registry.releases for section in FOLDERS]
+        prefixes = [f"{APPS}/{app}/{section}" for app in self._registry.releases for section in DIRECTORIES]
         return {entry.key: entry.value for prefix in prefixes for entry in (await self._store.list(prefix)).entries}
 
 
@@ -106,7 +106,7 @@ class ProcessTree:
                     await self._show(lease)
                 finally:
                     lease.release()
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
 
     async def _show(self, lease: Lease) -> None:
         """Keep the entries current until there are none, the lease is lost, or the store's history changes."""
@@ -122,7 +122,7 @@ class ProcessTree:
                 if not (written := desired):
                     return
                 await self._changed.wait()
-                await asyncio.sleep(GATHER_S)
+                await asyncio.sleep(BATCH_DELAY_S)
         finally:
             lost.cancel()
 

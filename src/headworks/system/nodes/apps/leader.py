@@ -41,9 +41,9 @@ NAME = "leader"
 SHARES, REPORTS = "/share", "/report"
 LEASE_S = 6.0
 PATIENCE_S = 8.0  # the grace period for nodes not seen since the leader connected
-AGAIN_S = 1.0
-FORGOTTEN_MAX = 20  # expired releases deleted per transaction
-NOT_AT_HAND = ("remote", "none")
+RETRY_S = 1.0
+PRUNED_MAX = 20  # expired releases deleted per transaction
+NON_LOCAL_ENGINES = ("remote", "none")
 
 
 class LeadershipLost(Exception):
@@ -61,9 +61,9 @@ class Leader:
         self._reports = Mirror(node.store, REPORTS, lambda _, data: decode(data, NodeReport))
         self._reports.on_change.append(self._wake.set)
         registry.mirror.on_change.append(self._wake.set)
-        self._gone: dict[str, float | None] = {}  # down since when; None for live nodes
+        self._down_since: dict[str, float | None] = {}  # down since when; None for live nodes
         self._apps: dict[str, ClusterApp] = {}
-        self._shares: dict[str, NodeAssignment] = {}
+        self._assignments: dict[str, NodeAssignment] = {}
         self._revisions: dict[str, int] = {}
 
     def members_changed(self) -> None:
@@ -73,7 +73,7 @@ class Leader:
     async def run(self) -> None:
         """Campaign and lead until cancelled."""
         while True:
-            if self._store.limits.engine in NOT_AT_HAND:
+            if self._store.limits.engine in NON_LOCAL_ENGINES:
                 await asyncio.sleep(PATIENCE_S)
                 continue
             try:
@@ -91,7 +91,7 @@ class Leader:
                 pass  # the store was migrated
             except Error as error:
                 log(f"cannot act as leader: {error.message}; retrying")
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
 
     async def _lead(self, leadership: Leadership) -> None:
         coroutines = self._reports.follow(), self._wake_when_lost(leadership), self._tree.follow(leadership)
@@ -108,14 +108,14 @@ class Leader:
                     log("the revision history of the cluster store changed; restarting the leader")
                     return
                 if ready and self._members.seen:
-                    nodes, again_at = self._nodes(now.steady, since)
+                    nodes, recheck_at = self._nodes(now.steady, since)
                     cluster = self._cluster(nodes)
                     silent, silent_at = self._check_ins.silent(cluster, now.steady)
                     plan = await asyncio.to_thread(decide, replace(cluster, silent=silent), plan, now)
                     await self._write(leadership, plan)
-                    await self._until(min(again_at, silent_at, plan.again_at or again_at) - now.steady)
+                    await self._until(min(recheck_at, silent_at, plan.again_at or recheck_at) - now.steady)
                 else:
-                    await self._until(AGAIN_S)
+                    await self._until(RETRY_S)
         finally:
             for task in tasks:
                 task.cancel()
@@ -138,7 +138,7 @@ class Leader:
         """Load the previous leader's assignments. From now on, only this leader changes them."""
         entries = (await self._store.list(SHARES)).entries
         names = {entry.key: name_in(entry.key) for entry in entries}
-        self._shares = {names[entry.key]: decode(entry.value, NodeAssignment) for entry in entries}
+        self._assignments = {names[entry.key]: decode(entry.value, NodeAssignment) for entry in entries}
         self._revisions = {names[entry.key]: entry.mod_rev for entry in entries}
         self._apps = {}
 
@@ -151,29 +151,30 @@ class Leader:
             registry.wanted,
             registry.holds,
             registry.releases,
-            self._shares,
+            self._assignments,
             self._revisions,
             dict(self._reports.values),
         )
 
     def _nodes(self, now: float, since: float) -> tuple[dict[str, Node], float]:
         """All members, and when to evaluate them again."""
-        again_at, nodes = inf, dict[str, Node]()
+        recheck_at, nodes = inf, dict[str, Node]()
         for name, seen in self._members.seen.items():
             if seen.alive is not None:
-                self._gone[name] = None
-            elif name == self._name and self._members.connected_s() < AGAIN_S:  # no heartbeat yet after a restart
-                self._gone[name], again_at = None, min(again_at, now + AGAIN_S)
-            elif name not in self._gone and name not in self._members.were_up and now < since + PATIENCE_S:
-                again_at = min(again_at, since + PATIENCE_S)
-            elif self._gone.get(name) is None:
-                self._gone[name] = now
+                self._down_since[name] = None
+            elif name == self._name and self._members.connected_s() < RETRY_S:  # no heartbeat yet after a restart
+                self._down_since[name], recheck_at = None, min(recheck_at, now + RETRY_S)
+            elif name not in self._down_since and name not in self._members.were_up and now < since + PATIENCE_S:
+                recheck_at = min(recheck_at, since + PATIENCE_S)
+            elif self._down_since.get(name) is None:
+                self._down_since[name] = now
             report = self._reports.values.get(name, NodeReport())
             nodes[name] = Node(
-                name, seen.member.labels, report.memory_bytes, report.cpus, seen.member.draining, self._gone.get(name),
-                report.ends_runs, report.stuck_with, capabilities=frozenset(report.capabilities), edge=seen.member.edge,
+                name, seen.member.labels, report.memory_bytes, report.cpus, seen.member.draining,
+                self._down_since.get(name), report.ends_runs, report.stuck_with,
+                capabilities=frozenset(report.capabilities), edge=seen.member.edge,
             )  # fmt: skip
-        return nodes, again_at
+        return nodes, recheck_at
 
     async def _write(self, leadership: Leadership, plan: Plan) -> None:
         """Store the changes in a plan. Another leader may take over between any two transactions."""
@@ -184,22 +185,22 @@ class Leader:
                         for entry in (await self._store.list(f"{prefix}/{name}")).entries:
                             await self._txn(leadership, [Delete(entry.key)])
                 history = cluster_history(app, self._registry.releases.get(name, {}), self._registry.wanted.get(name))
-                old = expired_records(history, RECORDS_MAX)[:FORGOTTEN_MAX]
+                old = expired_records(history, RECORDS_MAX)[:PRUNED_MAX]
                 ops: list[Op] = [Delete(key(name, number)) for number in old for key in (release_key, access_key)]
                 ops.append(Put(state_key(name), encode(app)))
                 await self._txn(leadership, ops)
                 self._apps[name] = app
-        for node, share in plan.shares.items():
-            if share is not self._shares.get(node):
-                new = replace(share, leader=self._name)
-                if node in self._shares:
-                    new = new.after(self._shares[node], self._revisions[node])
+        for node, assignment in plan.shares.items():
+            if assignment is not self._assignments.get(node):
+                new = replace(assignment, leader=self._name)
+                if node in self._assignments:
+                    new = new.after(self._assignments[node], self._revisions[node])
                 self._revisions[node] = await self._txn(leadership, [Put(assignment_key(node), encode(new))])
-                self._shares[node] = new
-        for node in self._shares.keys() - plan.shares.keys():  # removed nodes
+                self._assignments[node] = new
+        for node in self._assignments.keys() - plan.shares.keys():  # removed nodes
             keys = assignment_key(node), f"{REPORTS}/{node}", f"{AWAITED}/{node}", f"{CHECK_INS}/{node}"
             await self._txn(leadership, map(Delete, keys))
-            del self._shares[node]
+            del self._assignments[node]
 
     async def _txn(self, leadership: Leadership, ops: Iterable[Op]) -> int:
         result = await leadership.txn((), ops)

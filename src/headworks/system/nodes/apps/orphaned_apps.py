@@ -69,7 +69,7 @@ class OrphanedApps:
             app: former if app in managed else running_assignment(state, app)
             for app, former in self.assignments.items()
         }
-        self._save({app: share for app, share in current.items() if share is not None})
+        self._save({app: assignment for app, assignment in current.items() if assignment is not None})
 
     def in_adoption(self) -> set[str]:
         """The orphans that the cluster is deploying or has deployed."""
@@ -81,7 +81,7 @@ class OrphanedApps:
             return
         apps, state = self.in_adoption() - assigned, self._node.controller.state
         entries = (await self._node.store.list(SHARES)).entries if apps else ()
-        shares = [
+        assignments = [
             decode(entry.value, NodeAssignment) for entry in entries if entry.key != assignment_key(self._node.name)
         ]
         self.yielded = {}
@@ -89,7 +89,9 @@ class OrphanedApps:
             former = self.assignments[app]
             release = release_of(state, app, former.release)
             leased = {unit.name for unit in whole(release).values() if needs_lease(unit)} if release else set()
-            elsewhere = {unit for share in shares if app in share.apps for unit in share.apps[app].units}
+            elsewhere = {
+                unit for assignment in assignments if app in assignment.apps for unit in assignment.apps[app].units
+            }
             if units := leased & elsewhere & former.units.keys():
                 self.yielded[app] = units
 
@@ -107,7 +109,7 @@ class OrphanedApps:
 
     def forget(self, apps: Set[str]) -> None:
         """Treat these as ordinary apps of the cluster."""
-        self._save({app: share for app, share in self.assignments.items() if app not in apps})
+        self._save({app: assignment for app, assignment in self.assignments.items() if app not in apps})
 
     def _save(self, assignments: dict[str, AppAssignment]) -> None:
         if assignments != self.assignments:

@@ -30,8 +30,8 @@ from headworks.system.nodes.apps.app_registry import AppRegistry, ThisNode
 from headworks.system.nodes.apps.capabilities import PROBES, CapabilityMonitor
 from headworks.system.processes.release_jobs import ReleaseJobs
 
-LOOK_S = 60.0
-AGAIN_S = 5.0  # between two jobs of an app, and after a transient failure
+POLL_INTERVAL_S = 60.0
+RETRY_S = 5.0  # between two jobs of an app, and after a transient failure
 BACKOFF_S_MAX = 300.0  # each attempt downloads and builds the release
 
 
@@ -55,7 +55,7 @@ class ReleaseFetch:
         self._jobs = ReleaseJobs(node.home, node.boot, "fetch")
         self.capabilities = CapabilityMonitor()
         self._wake = self._jobs.changed
-        self._has: dict[str, tuple[int, ...]] = {}
+        self._prepared: dict[str, tuple[int, ...]] = {}
         self._failed: dict[tuple[str, int], Failure] = {}
         self._attempts: dict[str, int] = {}  # by app: the release whose job has not reported a result yet
         self._secrets: dict[str, int] = {}  # ctimes by name, as of the last turn
@@ -67,20 +67,20 @@ class ReleaseFetch:
 
     def has(self) -> dict[str, tuple[int, ...]]:
         """The prepared releases, by app."""
-        return dict(self._has)
+        return dict(self._prepared)
 
     def cannot(self) -> dict[str, dict[int, tuple[str, str]]]:
         """The request and the reason of each failed preparation, by app and release."""
         failures: dict[str, dict[int, tuple[str, str]]] = {}
         for (app, number), failure in self._failed.items():
-            if number not in self._has.get(app, ()):
+            if number not in self._prepared.get(app, ()):
                 failures.setdefault(app, {})[number] = failure.request, failure.reason
         return failures
 
     def failed(self, app: str, number: int, reason: str, *, again: bool = False) -> None:
         """Record a failed preparation. With `again`, the failure is transient and a rollout keeps waiting."""
         previous = self._failed.get((app, number))
-        backoff_s = AGAIN_S if again or previous is None else min(2 * previous.backoff_s, BACKOFF_S_MAX)
+        backoff_s = RETRY_S if again or previous is None else min(2 * previous.backoff_s, BACKOFF_S_MAX)
         request = LATER if again else self._request(app)
         self._failed[app, number] = Failure(request, reason, backoff_s, time.monotonic() + backoff_s)
         self._attempts.pop(app, None)
@@ -111,16 +111,16 @@ class ReleaseFetch:
     async def _turn(self) -> float:
         ended = self._attempts.keys() - self._jobs.running.keys()  # before the scan, which must see their results
         prepared = await asyncio.to_thread(self._scan_releases, self._controller.state)
-        if prepared != self._has:
-            self._has = prepared
+        if prepared != self._prepared:
+            self._prepared = prepared
             self._notify()
         await self._update_failures(ended)
         seen = self._members.seen.get(self._name)
         if seen is None or not self._jobs.can_start:
-            return AGAIN_S
+            return RETRY_S
         own, wait_s = (
             Node(self._name, seen.member.labels, capabilities=self.capabilities.available, edge=seen.member.edge),
-            LOOK_S,
+            POLL_INTERVAL_S,
         )
         # Every server prepares the releases of edge nodes, which may reconnect after the deploying server is lost.
         edges = [
@@ -139,8 +139,8 @@ class ReleaseFetch:
             missing = sorted(
                 (number for number, at in due_at.items() if at <= time.monotonic()), key=due_at.__getitem__
             )
-            wait_s = min(wait_s, AGAIN_S) if due_at else wait_s
-            left_s = self._jobs.ended_at.get(app, -AGAIN_S) + AGAIN_S - time.monotonic()
+            wait_s = min(wait_s, RETRY_S) if due_at else wait_s
+            left_s = self._jobs.ended_at.get(app, -RETRY_S) + RETRY_S - time.monotonic()
             if missing and left_s > 0:
                 wait_s = min(wait_s, left_s)
             elif missing and app in self._controller.state.deployments and not self.has_from_others(app):
@@ -154,7 +154,7 @@ class ReleaseFetch:
     async def _update_failures(self, ended: set[str]) -> None:
         """Record jobs that died silently, forget obsolete failures, and end the backoff if a secret has changed."""
         for app in ended & self._attempts.keys():
-            if (number := self._attempts.pop(app)) not in self._has.get(app, ()):
+            if (number := self._attempts.pop(app)) not in self._prepared.get(app, ()):
                 log = Path(self._home, Layout.DEPLOYMENTS, app, "log")
                 self.failed(
                     app, number, f"the job that prepares the release exited without a result; see {log}", again=True
@@ -163,7 +163,7 @@ class ReleaseFetch:
         self._failed = {
             (app, number): failure if secrets == self._secrets else failure._replace(retry_at=0.0)
             for (app, number), failure in self._failed.items()
-            if number in self._registry.releases.get(app, {}) and number not in self._has.get(app, ())
+            if number in self._registry.releases.get(app, {}) and number not in self._prepared.get(app, ())
         }
         self._secrets = secrets
 
@@ -191,8 +191,8 @@ class ReleaseFetch:
         return failure is not None and failure.request == self._request(app)
 
     def _request(self, app: str) -> str:
-        wanted = self._registry.wanted.get(app)
-        return wanted.request if wanted is not None else ""
+        desired = self._registry.wanted.get(app)
+        return desired.request if desired is not None else ""
 
     def _notify(self) -> None:
         for notify in self.on_change:

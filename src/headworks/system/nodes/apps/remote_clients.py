@@ -63,11 +63,11 @@ async def routed_grants(reports: Reports, needed: set[str]) -> tuple[Reports, bo
     if not needed:
         return routed, False
     listening = {sock.port for sock in await asyncio.to_thread(tcp_sockets) if sock.state == LISTENING}
-    why = ", whose port is not published to this node yet (both nodes need `hw install-nginx`)"
+    reason = ", whose port is not published to this node yet (both nodes need `hw install-nginx`)"
     grants = needed & routed.keys()
     for name in grants:
         routed[name] = tuple(
-            replace(grant, holds=(), why=why) if grant.holds and not listening.issuperset(grant.ports) else grant
+            replace(grant, holds=(), why=reason) if grant.holds and not listening.issuperset(grant.ports) else grant
             for grant in routed[name]
         )
     return routed, any(routed[name] != reports[name] for name in grants)

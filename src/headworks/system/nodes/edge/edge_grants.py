@@ -32,7 +32,7 @@ from headworks.system.nodes.apps.app_registry import AppRegistry
 from headworks.system.nodes.members import Member, Members
 
 NODE = "${node}"
-NOTHING = EdgeGrant()
+EMPTY_GRANT = EdgeGrant()
 
 
 class EdgeGrants:
@@ -54,7 +54,7 @@ class EdgeGrants:
     def of(self, name: str) -> EdgeGrant:
         """The grant of a node; empty unless it is an edge node and a member."""
         if not self._members.is_edge(name):
-            return NOTHING
+            return EMPTY_GRANT
         member, registry = self._members.seen[name].member, self._registry
         if name not in self._cache or self._cache[name][0] != member:
             cluster = Cluster({}, registry.apps, registry.wanted, releases=registry.releases)

@@ -77,11 +77,11 @@ class EdgeKafka:
         if self._registered == node.identity.serial:
             return
         stored = await asyncio.to_thread(read_secret, self._home, EDGE_SECRET)
-        question = Question("POST", ACCOUNT_PATH, msgspec.json.encode({"password": stored or self._password}))
+        request = Question("POST", ACCOUNT_PATH, msgspec.json.encode({"password": stored or self._password}))
         reason = "no server is available"
         for server in filter(node.members.is_up, self._nodes.peers.names):
             try:
-                decoded(server, await self._nodes.peers.ask(server, question, RESPONSE_S), dict)
+                decoded(server, await self._nodes.peers.ask(server, request, RESPONSE_S), dict)
             except Error as error:
                 reason = error.message
                 continue

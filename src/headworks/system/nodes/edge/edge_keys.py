@@ -33,10 +33,10 @@ DEPTH_MAX = 32
 NUMBER_MAX = 1 << 63
 
 # Readable keys, by their first segment. The second segment is a node or an app.
-OF_SERVERS = frozenset({"node", "alive", "serves", "awaited"})  # and of the edge node itself
-OF_ITSELF = frozenset({"share", "report", "orphan", "joining", "checkin"})
-OF_APPS = frozenset({"reached", "told"})
-DEPENDS_ON_GRANT = frozenset({"", "app", "serves", *OF_APPS})
+SERVER_PREFIXES = frozenset({"node", "alive", "serves", "awaited"})  # and of the edge node itself
+OWN_PREFIXES = frozenset({"share", "report", "orphan", "joining", "checkin"})
+APP_PREFIXES = frozenset({"reached", "told"})
+DEPENDS_ON_GRANT = frozenset({"", "app", "serves", *APP_PREFIXES})
 
 
 class _OwnTopics(msgspec.Struct):
@@ -70,11 +70,13 @@ class EdgeKeys(NamedTuple):
     def may_read(self, key: str) -> bool:
         """Whether the node may see this key."""
         _, kind, owner, item, *_ = f"{key}///".split("/")
-        if kind in OF_SERVERS or kind in OF_ITSELF:
-            return owner == self.node or (kind in OF_SERVERS and self.is_server(owner))
+        if kind in SERVER_PREFIXES or kind in OWN_PREFIXES:
+            return owner == self.node or (kind in SERVER_PREFIXES and self.is_server(owner))
         if kind == "topics":
             return owner != "own" or item == self.node
-        return owner in self.grant.apps and (kind in OF_APPS or (kind == "app" and item in KINDS and item != ACCESS))
+        return owner in self.grant.apps and (
+            kind in APP_PREFIXES or (kind == "app" and item in KINDS and item != ACCESS)
+        )
 
     def readable(self, key: str, value: bytes) -> bytes:
         """The part of a visible value that concerns the node."""

@@ -60,7 +60,7 @@ class EdgeView:
         self._engine, self._node, self._members, self._grants, self._moves = engine, node, members, grants, moves
         self._serial = members.seen[node].member.serial
         self._renewable: set[tuple[int, int]] = set()  # saves a read per heartbeat
-        self._granting = asyncio.Lock()
+        self._grant_lock = asyncio.Lock()
 
     @property
     def limits(self) -> Limits:
@@ -78,7 +78,7 @@ class EdgeView:
 
     async def get(self, key: str) -> GetResult:
         keys, result = self._keys(), await self._engine.get(key)
-        return GetResult(_shown(keys, result.entry), result.rev)
+        return GetResult(_visible_entry(keys, result.entry), result.rev)
 
     async def list(self, want: List) -> ListResult:
         keys = self._keys()
@@ -110,7 +110,9 @@ class EdgeView:
                 if not is_same and prefix.split("/")[1] in DEPENDS_ON_GRANT:
                     raise HistoryLost(f"cannot continue the watch: the permissions of {self._node} have changed")
                 if events := tuple(
-                    Event(entry, None, event.deleted) for event in batch.events if (entry := _shown(keys, event.entry))
+                    Event(entry, None, event.deleted)
+                    for event in batch.events
+                    if (entry := _visible_entry(keys, event.entry))
                 ):
                     yield Batch(batch.token, events)
                 elif not batch.events or (bookmark_at is not None and time.monotonic() > bookmark_at + BOOKMARK_S):
@@ -128,12 +130,12 @@ class EdgeView:
             self._renewable.add(known)
         return await self._engine.lease(ask)
 
-    async def _grant(self, ask: Grant) -> GrantedLease:
+    async def _grant(self, request: Grant) -> GrantedLease:
         prefix = f"{OWNED_LEASES}/{self._node}"
-        async with self._granting:
+        async with self._grant_lock:
             if len((await self._engine.list(List(prefix))).entries) >= LEASES_MAX:
                 raise Refused(f"cannot grant a lease: {self._node} has reached the limit of {LEASES_MAX}")
-            granted = await self._engine.lease(ask)
+            granted = await self._engine.lease(request)
             record = Put(f"{prefix}/{granted.lease}", b"", granted.lease)
             await self._engine.txn(Txn(then=(record,)), self.limits.timeout_s)
         return granted
@@ -152,7 +154,7 @@ class EdgeView:
         """The underlying engine stays open."""
 
 
-def _shown(keys: EdgeKeys, entry: Entry | None) -> Entry | None:
+def _visible_entry(keys: EdgeKeys, entry: Entry | None) -> Entry | None:
     if entry is None or not _is_visible(keys, entry):
         return None
     return replace(entry, value=keys.readable(entry.key, entry.value))
@@ -185,10 +187,10 @@ def _result(keys: EdgeKeys, op: Op, result: Result) -> Result:
     if isinstance(op, List) and isinstance(result, ListResult):
         return _filtered(keys, result, op.limit)
     if isinstance(result, GetResult):
-        return GetResult(_shown(keys, result.entry), result.rev)
+        return GetResult(_visible_entry(keys, result.entry), result.rev)
     return result
 
 
 def _filtered(keys: EdgeKeys, result: ListResult, limit: int | None) -> ListResult:
-    entries = tuple(shown for entry in result.entries if (shown := _shown(keys, entry)))
+    entries = tuple(shown for entry in result.entries if (shown := _visible_entry(keys, entry)))
     return ListResult(entries[:limit], result.rev, limit is not None and len(entries) > limit)

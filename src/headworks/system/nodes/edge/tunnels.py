@@ -27,7 +27,7 @@ from headworks.host.process_log import log
 from headworks.nodes import openssh
 from headworks.nodes.calls import TUNNEL_PATH, connect
 from headworks.nodes.identity import Identity, Peer
-from headworks.nodes.nginx import reached_at
+from headworks.nodes.nginx import listener_address
 from headworks.nodes.openssh import LOOPBACK, SshProcess
 from headworks.store.link import Connection, close
 from headworks.system.loop.tasks import start_task
@@ -114,7 +114,7 @@ class TunnelServer:
                 return
             if package := openssh.missing_package("sshd"):
                 self._report(node, f"OpenSSH is missing; run `apt-get install {package}` on this server")
-                await _race(_installed("sshd"), connection.recv())
+                await _race(_wait_until_installed("sshd"), connection.recv())
                 return
             await self._forward(node, connection, request.key)
         except (Error, OSError, msgspec.MsgspecError) as error:
@@ -196,7 +196,7 @@ async def keep_tunnel(identity: Identity, server: Peer) -> None:
 async def _open_tunnel(identity: Identity, connection: Connection, established: asyncio.Event) -> None:
     if openssh.missing_package("ssh"):
         await connection.send(msgspec.json.encode(TunnelRequest(None)))
-        await _race(_installed("ssh"), connection.recv())
+        await _race(_wait_until_installed("ssh"), connection.recv())
         return
 
     async def confirm() -> None:
@@ -210,9 +210,9 @@ async def _open_tunnel(identity: Identity, connection: Connection, established: 
         grant = msgspec.json.decode(await connection.recv(), type=TunnelGrant)  # waits while sshd is not installed
         with socket.create_server((LOOPBACK, 0)) as listener:
             listener.setblocking(False)
-            forward = f"{LOOPBACK}:{grant.port}:{reached_at(identity)}"
+            forward = f"{LOOPBACK}:{grant.port}:{listener_address(identity)}"
             ssh.start_client(listener.getsockname()[1], grant.user, grant.key, forward)
-            async with asyncio.timeout(openssh.PROCESS_S):
+            async with asyncio.timeout(openssh.PROCESS_TIMEOUT_S):
                 local, _ = await asyncio.get_running_loop().sock_accept(listener)
         with local:
             local.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -258,7 +258,7 @@ async def _race(*work: Coroutine[Any, Any, object]) -> None:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _installed(program: str) -> None:
+async def _wait_until_installed(program: str) -> None:
     while openssh.missing_package(program):
         await asyncio.sleep(5 * POLL_S)
 

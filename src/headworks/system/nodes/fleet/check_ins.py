@@ -113,22 +113,22 @@ class CheckIns:
         name, report = self._node.name, self._report()
         if (seen := self._node.members.seen.get(name)) is None or not seen.member.edge:
             return False
-        own = Node(name, seen.member.labels, capabilities=frozenset(report.capabilities), edge=True)
-        cluster = Cluster({name: own}, self._registry.apps, releases=self._registry.releases, reports={name: report})
+        node = Node(name, seen.member.labels, capabilities=frozenset(report.capabilities), edge=True)
+        cluster = Cluster({name: node}, self._registry.apps, releases=self._registry.releases, reports={name: report})
         return is_awaited(cluster, name)
 
 
 def _own_conditions(conditions: list[Condition]) -> tuple[Condition, ...]:
     """The conditions that servers cannot see for themselves, without details, because the link may be metered."""
-    own = [
+    local_conditions = [
         replace(condition, details=(), affects=condition.affects[:1])
         for condition in conditions
         if not (condition.pending or condition.cluster_wide or condition.node or condition.kind == Kind.CLUSTER_STORE)
     ]
-    if len(own) > CONDITIONS_MAX:
-        omitted = f"{len(own) - CONDITIONS_MAX + 1} further conditions are not listed"
-        own[CONDITIONS_MAX - 1 :] = [Condition("conditions:more", omitted, kind=Kind.NODE)]
-    return tuple(own)
+    if len(local_conditions) > CONDITIONS_MAX:
+        omitted = f"{len(local_conditions) - CONDITIONS_MAX + 1} further conditions are not listed"
+        local_conditions[CONDITIONS_MAX - 1 :] = [Condition("conditions:more", omitted, kind=Kind.NODE)]
+    return tuple(local_conditions)
 
 
 def _backlog(state: State, targets: StageTargets) -> int | None:

@@ -55,11 +55,11 @@ class VersionConvergence:
         """Record the nodes that have this version, by name and certificate. Return those that never had it."""
         if not self._journal.parent.exists():
             return []
-        path, own = self._journal.with_name("reached.json"), headworks.__version__
-        before = (read_record(path, dict[str, set[str]]) or {}).get(own, set())
-        reached = before | {node for node, version in nodes.items() if _numbers(version) >= _numbers(own)}
+        path, own_version = self._journal.with_name("reached.json"), headworks.__version__
+        before = (read_record(path, dict[str, set[str]]) or {}).get(own_version, set())
+        reached = before | {node for node, version in nodes.items() if _numbers(version) >= _numbers(own_version)}
         if reached != before:
-            files.replace(path, msgspec.json.encode({own: reached}), durable=True)
+            files.replace(path, msgspec.json.encode({own_version: reached}), durable=True)
         return sorted(node.partition(" ")[0] for node in nodes.keys() - reached)
 
     def _may_update(self) -> bool:

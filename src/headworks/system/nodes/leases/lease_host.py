@@ -49,11 +49,11 @@ class Host(HasState, Protocol):
 class ThisHost:
     """The `Host` of a system process."""
 
-    def __init__(self, controller: Controller, boot: BootConnection, share: OwnAssignment) -> None:
-        self._controller, self._boot, self._share = controller, boot, share
+    def __init__(self, controller: Controller, boot: BootConnection, assignment: OwnAssignment) -> None:
+        self._controller, self._boot, self._assignment = controller, boot, assignment
         self.report, self.now = controller.report, controller.now
         self.stuck, self.alive = controller.stuck, boot.alive
-        self.history = share.known.store, share.known.epoch
+        self.history = assignment.known.store, assignment.known.epoch
 
     @property
     def state(self) -> State:
@@ -68,7 +68,7 @@ class ThisHost:
     @property
     def refuses(self) -> str:
         """Why this node ignores the cluster store; empty if it does not."""
-        return self._share.refuses
+        return self._assignment.refuses
 
     async def renew(self, until: Mapping[str, float]) -> None:
         """Send boot the deadlines. Errors are ignored: if boot has died, the kernel has killed these runs."""

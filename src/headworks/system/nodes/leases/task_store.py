@@ -55,9 +55,10 @@ class TaskStore:
     def __init__(self, node: str, store: Store, host: HasState) -> None:
         self._node, self._store, self._host = node, store, host
         self._written: dict[str, TaskRecord] = {}
-        self._places: dict[str, dict[str, int]] = {}  # by task: the create revisions of its two keys; 0 if absent
+        # by task: the create revisions of its two keys; 0 if absent
+        self._create_revisions: dict[str, dict[str, int]] = {}
         self._renewed: dict[str, int] = {}  # by task: the epoch in which `renew` last completed
-        self._turns: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     def _own_tenure(self, unit: str) -> str:
         return self._host.state.trigger_states.get(unit, TriggerState(unit)).tenure
@@ -65,10 +66,10 @@ class TaskStore:
     async def _read(self, unit: str) -> Entry | None:
         """Return the newest record, and cache the create revisions of both keys."""
         entries = {entry.key: entry for entry in (await self._store.list(f"{TASKS}/{unit}")).entries}
-        self._places[unit] = {key: entries[key].create_rev if key in entries else 0 for key in keys_of(unit)}
+        self._create_revisions[unit] = {key: entries[key].create_rev if key in entries else 0 for key in keys_of(unit)}
         return max(entries.values(), key=lambda entry: entry.create_rev, default=None)
 
-    async def is_others(self, unit: str) -> bool:
+    async def was_held_elsewhere(self, unit: str) -> bool:
         """Whether another node has held the task since this one did."""
         entry = await self._read(unit)
         return entry is not None and decode(entry.value, TaskRecord).tenure != self._own_tenure(unit)
@@ -78,17 +79,17 @@ class TaskStore:
         the local state is the newest.
         """
         self._written.pop(unit, None)
-        own, entry = self._own_tenure(unit), await self._read(unit)
+        own_tenure, entry = self._own_tenure(unit), await self._read(unit)
         if entry is None:
-            return own or f"{self._node}:{epoch}.{created}", None
+            return own_tenure or f"{self._node}:{epoch}.{created}", None
         record, new = decode(entry.value, TaskRecord), f"{self._node}:{epoch}.{entry.create_rev}"
-        if own and own in (record.tenure, new):  # `new`: already taken over, and unchanged since
-            return own, None
+        if own_tenure and own_tenure in (record.tenure, new):  # `new`: already taken over, and unchanged since
+            return own_tenure, None
         return new, record
 
     async def write(self, unit: str, tenure: str, created: int) -> bool:
         """Store a task's record if it has changed. Returns False if this node has lost the lease."""
-        async with self._turns[unit]:
+        async with self._locks[unit]:
             state = self._host.state
             spec, before = state.unit(unit), self._written.get(unit)
             if spec is None or self._own_tenure(unit) != tenure:
@@ -108,14 +109,17 @@ class TaskStore:
         """Rewrite a record from an earlier epoch, unless another node has held the task since. Otherwise the next
         holder would repeat every scheduled run since the backup. This needs no lease, because it starts nothing.
         """
-        async with self._turns[unit]:
-            own = self._own_tenure(unit)
-            if not own or _began(own)[0] >= epoch or self._renewed.get(unit) == epoch:
+        async with self._locks[unit]:
+            own_tenure = self._own_tenure(unit)
+            if not own_tenure or _began(own_tenure)[0] >= epoch or self._renewed.get(unit) == epoch:
                 return
             for _ in range(TRIES):
                 entry = await self._read(unit)
-                state, other = self._host.state, decode(entry.value, TaskRecord).tenure if entry is not None else own
-                if (spec := state.unit(unit)) is None or (other != own and _began(other) >= _began(own)):
+                state, other = (
+                    self._host.state,
+                    decode(entry.value, TaskRecord).tenure if entry is not None else own_tenure,
+                )
+                if (spec := state.unit(unit)) is None or (other != own_tenure and _began(other) >= _began(own_tenure)):
                     break
                 self._written.pop(unit, None)
                 if await self._replace(unit, encode(record_of(state, spec, self._node, self._host.now())), None):
@@ -128,17 +132,17 @@ class TaskStore:
         """Replace the last record, provided that the lease entry has the create revision `created`. Returns None if the
         last record was not the expected one.
         """
-        revisions = self._places.pop(unit, None)
+        revisions = self._create_revisions.pop(unit, None)
         if revisions is None:
             await self._read(unit)
-            revisions = self._places.pop(unit)
+            revisions = self._create_revisions.pop(unit)
         old, new = sorted(revisions, key=lambda key: (-revisions[key], key))
         lease = f"{LEASES}/{unit}"
         compares = [CreateRev(key, rev) for key, rev in {lease: created, **revisions}.items() if rev is not None]
         ops: list[Op] = [Put(new, value), *([Delete(old)] if revisions[old] else [])]
         result = await self._store.txn(compares, ops, (Get(lease),))
         if result.ok:
-            self._places[unit] = {old: 0, new: result.rev}
+            self._create_revisions[unit] = {old: 0, new: result.rev}
             return True
         lease_result = result.results[0]
         assert isinstance(lease_result, GetResult)

@@ -37,15 +37,15 @@ from headworks.system.nodes.leases.lease_host import Host
 from headworks.system.nodes.leases.task_store import TaskStore, keys_of
 from headworks.system.nodes.mirror import Mirror, decode, encode
 
-AGAIN_S = 1.0
+RETRY_S = 1.0
 MARGIN_S = 1.0  # a node treats its leases as expired this much earlier than the store
 LEAVE_S = 1.0
 KEYS_MAX = 1000  # per lease, on every engine
 OLD_BOOT = "the boot process of this node is outdated; run `hw down` and `hw up` on the node"
-OVER = "its lease has expired"
+EXPIRED_REASON = "its lease has expired"
 SILENT = "the cluster store is not responding"
 RESTORED = "the cluster store was restored, and the unit may still be running on another node"
-STUCK = "this node could not persist its state"
+STUCK_REASON = "this node could not persist its state"
 MOVES = UnitLease(0, "it moves to another node", is_elsewhere=True)
 
 
@@ -72,17 +72,17 @@ class LeaseEntry(NamedTuple):
 
 
 class UnitLeases:
-    """The unit leases of this node, which `me` identifies in the store."""
+    """The unit leases of this node, which `holder` identifies in the store."""
 
-    def __init__(self, me: UnitHolder, store: Store, host: Host) -> None:
-        self._me, self._store, self._host = me, store, host
-        self._records = TaskStore(me.node, store, host)
+    def __init__(self, holder: UnitHolder, store: Store, host: Host) -> None:
+        self._holder, self._store, self._host = holder, store, host
+        self._records = TaskStore(holder.node, store, host)
         self._holders = Mirror(store, LEASES, lambda _, data: decode(data, UnitHolder))
         self._wake = asyncio.Event()
         self._holders.on_change.append(self._wake.set)
         self._held: dict[str, Held] = {}
         self._leases: Counter[KeptLease] = Counter()  # the number of units on each lease
-        self._granting = asyncio.Lock()
+        self._grant_lock = asyncio.Lock()
         self._tasks: set[asyncio.Task[None]] = set()
         self._reported: dict[str, UnitLease] = {}  # as last reported to the loop
         self._was_reported = asyncio.Event()  # set and replaced after each change
@@ -95,7 +95,7 @@ class UnitLeases:
         self.is_removed: Callable[[str], bool] = lambda unit: False  # whether the unit was removed from its app
         self.on_moved: Callable[[], None] = lambda: None  # called when a unit is released or `stuck_with` changes
         self.stuck_with: frozenset[str] | None = None  # the units that are kept while commits fail
-        self._see(host.state)
+        self._update_units(host.state)
 
     async def follow(self) -> None:
         """Runs until it is cancelled."""
@@ -113,7 +113,7 @@ class UnitLeases:
     def on_commit(self, state: State, keys: set[str]) -> None:
         """Schedule lease changes and record writes after a commit."""
         if PLATFORM_KEY in keys:
-            self._see(state)
+            self._update_units(state)
             self._wake.set()
         if not self._held:
             return
@@ -124,16 +124,16 @@ class UnitLeases:
             self._changed |= tasks
             self._write.set()
 
-    def _see(self, state: State) -> None:
+    def _update_units(self, state: State) -> None:
         units, before = state.spec.units if state.spec is not None else {}, self._units
         self._units = {name: unit for name, unit in units.items() if unit.leased and unit.instance_names()}
         for name in self._units.keys() - before.keys():  # reports from before the unit arrived are void
             self._reported.pop(name, None)
             if (held := self._held.get(name)) is not None and held.tenure:
                 self._forget(name, held)  # the loop has to take it over again
-        self._announce()
+        self._notify_reported()
 
-    def _announce(self) -> None:
+    def _notify_reported(self) -> None:
         self._was_reported.set()
         self._was_reported = asyncio.Event()
 
@@ -156,17 +156,17 @@ class UnitLeases:
         if not unneeded and not missing and not strays:
             return None
         try:
-            self._note_history((await self._store.engine.status()).token)
-            await asyncio.gather(*(self._give_back(name, held) for name, held in unneeded.items()))
-            await asyncio.gather(*map(self._give_back_stray, strays))
+            self._detect_store_change((await self._store.engine.status()).token)
+            await asyncio.gather(*(self._release(name, held) for name, held in unneeded.items()))
+            await asyncio.gather(*map(self._release_stray, strays))
         except Error as error:
             for unit in missing:
                 self._report_lease(unit.full_name, UnitLease(0, error.message))
-            return AGAIN_S
-        await asyncio.gather(*map(self._try_to_take, missing))
-        return AGAIN_S
+            return RETRY_S
+        await asyncio.gather(*map(self._try_acquire, missing))
+        return RETRY_S
 
-    def _note_history(self, token: Token) -> None:
+    def _detect_store_change(self, token: Token) -> None:
         """Detect a restored or replaced store, which may have lost the units' latest holders."""
         if (token.store_id, token.epoch) != self._history:
             self._changed_at = boottime() if self._history[0] else 0.0
@@ -174,7 +174,7 @@ class UnitLeases:
 
     async def _check_history(self) -> None:
         """Verify the held entries after a restore: the store may still renew a lease but have lost its entries."""
-        self._note_history((await self._store.engine.status()).token)
+        self._detect_store_change((await self._store.engine.status()).token)
         history, held = self._history, dict(self._held)
         if history == self._checked:
             return
@@ -192,22 +192,22 @@ class UnitLeases:
 
     # --- acquiring and releasing
 
-    async def _try_to_take(self, unit: UnitSpec) -> None:
+    async def _try_acquire(self, unit: UnitSpec) -> None:
         try:
             await self._records.renew(unit.full_name, self._history[1])
-            if obstacle := self._obstacle(unit):
+            if obstacle := self._acquire_blocker(unit):
                 self._report_lease(unit.full_name, UnitLease(0, obstacle))
             else:
                 await self._take(unit)
         except Error as error:
             self._report_lease(unit.full_name, UnitLease(0, error.message))
 
-    def _obstacle(self, unit: UnitSpec) -> str:
+    def _acquire_blocker(self, unit: UnitSpec) -> str:
         """Why this node must not acquire a unit's lease now; empty if it may."""
         if unit.exclusive and not self._host.ends_runs:
             return OLD_BOOT
         if self.stuck_with is not None and unit.full_name not in self.stuck_with:
-            return STUCK
+            return STUCK_REASON
         if self._changed_at and boottime() < self._changed_at + (unit.lease_s or UNIT_LEASE_S):
             return RESTORED
         return self._host.refuses
@@ -215,7 +215,7 @@ class UnitLeases:
     async def _take(self, unit: UnitSpec) -> None:
         """Acquire a unit's lease, or report why that failed."""
         name = unit.full_name
-        if unit.kind == "task" and self._runs_of({name}) and await self._records.is_others(name):
+        if unit.kind == "task" and self._runs_of({name}) and await self._records.was_held_elsewhere(name):
             self._report_lease(name, UnitLease(0, "a previous run is still active on this node"))
             return
         lease = await self._lease(unit.lease_s or UNIT_LEASE_S)
@@ -241,8 +241,8 @@ class UnitLeases:
 
     async def _put_entry(self, key: str, lease: KeptLease) -> LeaseEntry:
         """Create the unit's lease entry, unless another node holds it."""
-        own = encode(msgspec.structs.replace(self._me, lease_s=lease.ttl_s))
-        result = await self._store.txn((NotExists(key),), (Put(key, own, lease.id),), (Get(key),))
+        own_value = encode(msgspec.structs.replace(self._holder, lease_s=lease.ttl_s))
+        result = await self._store.txn((NotExists(key),), (Put(key, own_value, lease.id),), (Get(key),))
         if result.ok:
             return LeaseEntry(result.rev)
         current = result.results[0]
@@ -255,7 +255,7 @@ class UnitLeases:
                 await self._delete(key, entry.create_rev, entry.lease)
             return LeaseEntry()
         mine = CreateRev(key, entry.create_rev), LeaseIs(key, entry.lease)  # written by an earlier system process
-        if not (await self._store.txn(mine, (Put(key, own, lease.id),))).ok:
+        if not (await self._store.txn(mine, (Put(key, own_value, lease.id),))).ok:
             return LeaseEntry()  # it has just expired
         return LeaseEntry(entry.create_rev, was_mine=True)
 
@@ -265,12 +265,12 @@ class UnitLeases:
 
     def _held_by(self, holder: UnitHolder) -> UnitLease:
         length = f"{holder.lease_s:g} s"
-        if holder.node == self._me.node:
+        if holder.node == self._holder.node:
             return UnitLease(0, f"a run from before this node restarted may remain active for up to {length}")
         reason = f"it may still be running on {holder.node} until it exits there or its {length} lease expires"
         return UnitLease(0, reason, is_elsewhere=True)
 
-    async def _give_back(self, name: str, held: Held) -> None:
+    async def _release(self, name: str, held: Held) -> None:
         """Release a stopped unit, so that another node need not wait for the lease to expire. A task's record is kept
         for that node, unless the task was removed from its app.
         """
@@ -291,9 +291,9 @@ class UnitLeases:
         return {name for name, holder in self._holders.values.items() if self._is_mine(holder)}
 
     def _is_mine(self, holder: UnitHolder) -> bool:
-        return (holder.node, holder.place) == (self._me.node, self._me.place)
+        return (holder.node, holder.place) == (self._holder.node, self._holder.place)
 
-    async def _give_back_stray(self, name: str) -> None:
+    async def _release_stray(self, name: str) -> None:
         """Release an unneeded entry that this node acquired without receiving the response."""
         key = f"{LEASES}/{name}"
         entry = (await self._store.get(key)).entry
@@ -312,14 +312,14 @@ class UnitLeases:
     async def _watch_commits(self) -> None:
         """Release idle units while commits fail. The state is stale then, so boot is asked what still runs."""
         while await self._host.stuck.wait():
-            await asyncio.sleep(AGAIN_S)  # the next commit may succeed
+            await asyncio.sleep(RETRY_S)  # the next commit may succeed
             while self._host.stuck.is_set():
                 with suppress(Error):
-                    await self._give_up_idle()
-                await asyncio.sleep(AGAIN_S)
+                    await self._release_idle()
+                await asyncio.sleep(RETRY_S)
             self._set_stuck_with(None)
 
-    async def _give_up_idle(self) -> None:
+    async def _release_idle(self) -> None:
         """Release the units that have no live run. A task is kept until the end of its run is committed, because the
         next node might repeat that run.
         """
@@ -335,7 +335,7 @@ class UnitLeases:
         for name in self._held.keys() - kept:
             held = self._held[name]
             self._forget(name, held)
-            self._report_lease(name, UnitLease(0, STUCK))
+            self._report_lease(name, UnitLease(0, STUCK_REASON))
             expires_at = held.lease.until + MARGIN_S if name in runs.values() else 0.0
             start_task(self._delete_at(expires_at, name, held), self._tasks)
 
@@ -351,7 +351,7 @@ class UnitLeases:
         while not held.lease.is_gone:
             with suppress(Error):
                 return await self._delete(f"{LEASES}/{name}", held.created, held.lease.id)
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
         return None
 
     # --- tasks
@@ -376,7 +376,7 @@ class UnitLeases:
             await asyncio.gather(*map(self._write_record, sorted(changed)))
         except Error:
             self._changed |= changed
-            return AGAIN_S
+            return RETRY_S
         return None
 
     async def _write_record(self, name: str) -> None:
@@ -386,13 +386,13 @@ class UnitLeases:
         await self._records.renew(name, self._history[1])
         if not await self._records.write(name, held.tenure, held.created) and self._held.get(name) is held:
             self._forget(name, held)
-            self._report_lease(name, UnitLease(0, OVER))
+            self._report_lease(name, UnitLease(0, EXPIRED_REASON))
 
     # --- renewing
 
     async def _lease(self, length_s: float) -> KeptLease:
         """A lease of this length with room for one more unit. It is renewed for the life of this process."""
-        async with self._granting:
+        async with self._grant_lock:
             self._leases = Counter(
                 {candidate: count for candidate, count in self._leases.items() if not candidate.is_gone}
             )
@@ -403,11 +403,11 @@ class UnitLeases:
             )
             if (lease := next(usable, None)) is None:
                 lease = await KeptLease.grant(self._store.engine, length_s, MARGIN_S)
-                start_task(self._keep(lease), self._tasks)
+                start_task(self._keep_alive(lease), self._tasks)
             self._leases[lease] += 1
             return lease
 
-    async def _keep(self, lease: KeptLease) -> None:
+    async def _keep_alive(self, lease: KeptLease) -> None:
         async for _ in lease.beats(self._check_history):
             units = {name for name, held in self._held.items() if held.lease is lease}
             if lease.is_gone:  # the store was moved or restored, or the lease expired unnoticed: reacquire
@@ -417,7 +417,7 @@ class UnitLeases:
             for name in units:
                 if self._reported.get(name) != MOVES:
                     token = self._held[name].token if lease.is_sure else 0
-                    self._report_lease(name, UnitLease(token, "" if token else lease.trouble or OVER))
+                    self._report_lease(name, UnitLease(token, "" if token else lease.trouble or EXPIRED_REASON))
             if not lease.trouble:
                 await self._renew_runs(lease, units)
 
@@ -437,7 +437,7 @@ class UnitLeases:
                 self._host.report(UnitLeased(unit, new.token, tenure, record))
             else:
                 self._host.report(LeaseLost(unit, new.reason, new.is_elsewhere))
-            self._announce()
+            self._notify_reported()
 
     # --- starts
 
@@ -448,20 +448,20 @@ class UnitLeases:
         unit = unit_of(run)
         while unit not in self._reported and unit in self._units:
             await self._was_reported.wait()
-        held, trouble = self._held.get(unit), ""
+        held, problem = self._held.get(unit), ""
         if held is not None and held.lease.is_sure:
             try:
                 async with asyncio.timeout(held.lease.until - boottime()):
                     await self._write_record(unit)
             except TimeoutError:
-                trouble = SILENT
+                problem = SILENT
             except Error as error:
-                trouble = error.message
+                problem = error.message
             is_known = not held.tenure or self._records.has(unit, run)
-            if not trouble and is_known and held is self._held.get(unit) and held.lease.is_sure:
+            if not problem and is_known and held is self._held.get(unit) and held.lease.is_sure:
                 return StartPermit(held.token, held.lease.until if held.unit.exclusive else 0.0)
         if (reported := self._reported.get(unit, UnitLease())).token or not reported.reason:
-            reported = UnitLease(0, trouble or (held.lease.trouble if held is not None else "") or OVER)
+            reported = UnitLease(0, problem or (held.lease.trouble if held is not None else "") or EXPIRED_REASON)
             self._report_lease(unit, reported)
         self._host.report(StartWithheld(run, reported.reason))
         raise Unavailable(f"cannot start {run}: {reported.reason}")

@@ -33,7 +33,7 @@ def usable_certificate(home: Path, directory: Path, name: str, names: Sequence[s
 
     Without a secret of its own, it uses one of the service's other `names` whose certificate covers it.
     """
-    source, *others = (home / Layout.SECRETS / certificate_secret(each) for each in (name, *names))
+    source, *others = (home / Layout.SECRETS / certificate_secret(host_name) for host_name in (name, *names))
     prefix = source.stem
     for other in () if source.exists() else others:
         if (certificate := read_certificate(other)) is not None and not certificate.problem(name, 0.0):

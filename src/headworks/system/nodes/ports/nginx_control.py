@@ -34,13 +34,13 @@ _FATAL = re.compile(r"\[emerg\] (?:\d+#\d+: )?(?!\d+#|still could not bind)(.+)"
 
 
 class NginxControl:
-    """The nginx whose files are in `folder`. `query` is the request that its digest socket expects."""
+    """The nginx whose files are in `directory`. `query` is the request that its digest socket expects."""
 
-    def __init__(self, folder: Path, purpose: str = "the published ports", query: bytes = b"") -> None:
+    def __init__(self, directory: Path, purpose: str = "the published ports", query: bytes = b"") -> None:
         self._purpose, self._query = purpose, query
-        self.file, self.log = folder / "nginx.conf", folder / "log"
+        self.file, self.log = directory / "nginx.conf", directory / "log"
         self.failure = ""  # why the configuration is not active; empty while a load can still be expected to succeed
-        self._folder = folder
+        self._directory = directory
         self._pending_since: float | None = None
         self._log_offset = 0  # where the log ended when the load began
         self._active = self._signalled = ""  # digests
@@ -54,7 +54,7 @@ class NginxControl:
     def load_text(self, text: str, digest: str) -> bool:
         """Like `load`, for any configuration that serves `digest`."""
         content = os.fsencode(text)
-        (self._folder / "temporary").mkdir(mode=0o700, parents=True, exist_ok=True)
+        (self._directory / "temporary").mkdir(mode=0o700, parents=True, exist_ok=True)
         if not self.file.exists() or self.file.read_bytes() != content:
             files.replace(self.file, content, durable=False)
         previous, self._active = self._active, self._active_digest()
@@ -73,7 +73,7 @@ class NginxControl:
     def pid(self) -> int | None:
         """The pid of the master process, if it is running."""
         with suppress(OSError, ValueError):
-            pid = int((self._folder / "pid").read_text())
+            pid = int((self._directory / "pid").read_text())
             if os.fsencode(self.file) in arguments(pid):
                 return pid
         return None
@@ -103,7 +103,7 @@ class NginxControl:
     def _active_digest(self) -> str:
         with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(QUERY_S)
-            connection.connect(str(self._folder / DIGEST_SOCKET))
+            connection.connect(str(self._directory / DIGEST_SOCKET))
             if self._query:
                 connection.sendall(self._query)
             return connection.recv(64).decode(errors="replace")
@@ -121,7 +121,7 @@ class NginxControl:
 
     def _remove_stale_sockets(self) -> None:
         """A failed reload leaves its new socket files behind, and they would make every later reload fail."""
-        for path in filter(Path.is_socket, self._folder.iterdir()):
+        for path in filter(Path.is_socket, self._directory.iterdir()):
             # A bound stream socket rejects a datagram socket with EPROTOTYPE, so nginx sees no connection.
             with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe:
                 try:

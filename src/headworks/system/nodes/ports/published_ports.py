@@ -59,11 +59,11 @@ from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 SERVES = "/serves"
 FAILURES_MAX = 2  # consecutive failures for which clients wait for a restart before they go to other nodes
 ENDED = frozenset({Status.FAILED, Status.DONE, Status.SKIPPED})  # no start follows
-AGAIN_S = 5.0
+RETRY_S = 5.0
 REFRESH_S = 300.0  # picks up changed addresses
 RELOAD_S = 0.2  # between checks whether nginx has loaded its configuration
 FAILED_S = 2.0  # the same after a failure
-TAKEN_S = 0.5  # between retries of a port that is in use
+PORT_RETRY_S = 0.5  # between retries of a port that is in use
 LOOKUPS_MAX = 16  # concurrent address lookups
 GRACE_S = 3.0
 RANK = -1.0  # stops after all units, which may use it until they exit
@@ -103,25 +103,25 @@ class PublishedPorts:
         self, node: ThisNode, identity: Callable[[], Identity | None], shared: ClusterStore, edges: EdgeGrants
     ) -> None:
         self._node, self._identity, self._shared = node, identity, shared
-        self._folder = Path(node.home, Layout.NGINX_FOLDER)
+        self._nginx_directory = Path(node.home, Layout.NGINX_FOLDER)
         self._mirror: Mirror[Served] = Mirror(node.store, SERVES, lambda _, data: decode(data, dict[str, Publish]))
         self._wake = asyncio.Event()
         self._edges = edges
         edges.on_change.append(self._wake.set)
-        self._directory = ServiceDirectory(self._folder / "services.json")
+        self._directory = ServiceDirectory(self._nginx_directory / "services.json")
         self._has_reports = False  # whether the directory has entries that did not come from the store
         self._mirror.on_change.append(self._use_store)
-        shared.published = lambda: dict(self._ready(node.controller.state))
+        shared.published = lambda: dict(self._ready_services(node.controller.state))
         shared.on_published = self._use_report
         shared.on_kept = self._wake.set
         self._spec = node.controller.state.spec
-        self._here = _published(node.controller.state, identity())  # the services assigned to this node
+        self._local_services = _published(node.controller.state, identity())  # the services assigned to this node
         self._served: Served | None = None  # the ready services, as last announced
         self._ports: Ports | None = None  # what nginx must serve; None if it is not needed
         self.announcements: Sequence[Announcement] | None = None  # for the proxy; None before the first turn
         self.on_change: Callable[[], None] = lambda: None
         self._certificate_problems: dict[str, str] = {}  # by host name
-        self._nginx = NginxControl(self._folder)
+        self._nginx = NginxControl(self._nginx_directory)
         self._installed: tuple[str, tuple[int, int]] | None = None  # nginx's stream module and version, once needed
         self._missing: NotFound | None = None  # set while nginx is needed but not installed
         self._failure = ""  # why nginx does not have the desired configuration
@@ -131,15 +131,15 @@ class PublishedPorts:
         self._has_addresses = False  # whether the address of each serving node is confirmed
         self._is_loaded = True  # whether nginx has the configuration that was written last
         self._forwarded: frozenset[str] = frozenset()  # the local entries of the last loaded configuration
-        self._taken: frozenset[int] = frozenset()
+        self._ports_in_use: frozenset[int] = frozenset()
         self._process = OwnProcess(node.boot, "@nginx", self._wanted)
 
     def on_commit(self, state: State, _: set[str]) -> None:
         """Schedule an update if this node's published services or their readiness have changed."""
         if state.spec is not self._spec:
-            self._spec, self._here = state.spec, _published(state, self._identity())
+            self._spec, self._local_services = state.spec, _published(state, self._identity())
             self._wake.set()
-        elif self._here and self._ready(state) != self._served:
+        elif self._local_services and self._ready_services(state) != self._served:
             self._wake.set()
 
     def members_changed(self) -> None:
@@ -178,15 +178,15 @@ class PublishedPorts:
         if self._has_reports and self._shared.answers and self._mirror.place is not None:
             self._use_store()
         state = self._node.controller.state
-        self._here = _published(state, self._identity())
-        ready = self._ready(state)
-        before, self._ports = self._ports, await self._all_ports(state, self._here, ready)
+        self._local_services = _published(state, self._identity())
+        ready = self._ready_services(state)
+        before, self._ports = self._ports, await self._all_ports(state, self._local_services, ready)
         self._ports_known.set()
         if (announced := published.announcements(self._ports) if self._ports else []) != self.announcements:
             self.announcements = announced
             self.on_change()
         if self._ports is not None:  # bound units start as soon as `UNIT:PORT` is announced, so it must work by then
-            usable = self._forwarded.union(self._known())
+            usable = self._forwarded.union(self._last_announced())
             ready = {name: publish for name, publish in ready.items() if ":" not in name or name in usable}
         if self._ports != before:
             self._has_addresses = False
@@ -199,59 +199,60 @@ class PublishedPorts:
                 await self._process.stop()  # it may have been adopted
         self._report()
         has_names = self._ports is not None and published.browser_routes(self._ports)  # their certificates may change
-        again_s = AGAIN_S if self._missing or self._failure or self._has_reports or has_names else None
+        delay_s = RETRY_S if self._missing or self._failure or self._has_reports or has_names else None
         try:
             await asyncio.to_thread(self._directory.save)
         except OSError:  # a full disk must not keep this node from announcing its services
-            again_s = AGAIN_S
+            delay_s = RETRY_S
         if self._ports is not None and self._ports.taken:
-            again_s = TAKEN_S
+            delay_s = PORT_RETRY_S
         if self._mirror.place is None:  # the store has not been read yet
-            return again_s
-        if ready != self._known() and not self._node.edge:
+            return delay_s
+        if ready != self._last_announced() and not self._node.edge:
             try:
                 await self._node.store.put(f"{SERVES}/{self._node.name}", encode(ready))
             except Error:  # the store is unavailable
-                return again_s or AGAIN_S
+                return delay_s or RETRY_S
         self._served = ready
-        return again_s
+        return delay_s
 
-    def _known(self) -> Served:
+    def _last_announced(self) -> Served:
         """The services that this node last announced."""
         return self._directory.by_node.get(self._node.name, {}) if self._served is None else self._served
 
-    def _ready(self, state: State) -> Served:
+    def _ready_services(self, state: State) -> Served:
         """The local services that are ready, or are restarting after having been ready."""
-        known = self._known()
+        known = self._last_announced()
         return {
             name: publish
-            for name, publish in self._here.items()
+            for name, publish in self._local_services.items()
             if _is_served(state, name, publish.port, was_ready=name in known)
         }
 
-    async def _all_ports(self, state: State, here: Served, ready: Served) -> Ports | None:
+    async def _all_ports(self, state: State, local_services: Served, ready: Served) -> Ports | None:
         """Everything is read before the first `await`, so the result is one consistent snapshot."""
-        own, members = self._identity(), self._node.members
+        identity, members = self._identity(), self._node.members
         self._missing = None
-        if own is None:
+        if identity is None:
             return None
         servers = {
-            name: members.seen[name].member for name in sorted(members.seen.keys() - {own.name, *self._edges.all()})
+            name: members.seen[name].member
+            for name in sorted(members.seen.keys() - {identity.name, *self._edges.all()})
         }
         down = set() if members.cut_off_at else {name for name in servers if not members.is_up(name)}
         served = reachable({name: self._directory.by_node.get(name, {}) for name in servers}, down, state)
         others = {name: Neighbour(member.address, member.serial, served[name]) for name, member in servers.items()}
-        edge_ports = self._edge_ports(state, here)
-        routes = self._routes({**others, own.name: Neighbour(own.address, own.serial, ready)})
-        routes = store_routes.to_other_machines(routes, own.name)
+        edge_ports = self._edge_ports(state, local_services)
+        routes = self._routes({**others, identity.name: Neighbour(identity.address, identity.serial, ready)})
+        routes = store_routes.to_other_machines(routes, identity.name)
         if (
-            host_and_port(own.address)[1] == host_and_port(own.listen)[1]
+            host_and_port(identity.address)[1] == host_and_port(identity.listen)[1]
             and not routes
-            and not _needs_tunnels(own, others)
+            and not _needs_tunnels(identity, others)
         ):  # no nginx is in front
             return None
         others = store_routes.with_routes(others, routes)
-        if not here and not any(node.served for node in others.values()):
+        if not local_services and not any(node.served for node in others.values()):
             return None
         try:
             module, version = self._installed = self._installed or await asyncio.to_thread(_find_nginx)
@@ -260,11 +261,13 @@ class PublishedPorts:
             return None
         self._node_ports |= {host_and_port(node.address)[1] for node in others.values()}
         desired = {publish.port for node in others.values() for publish in node.served.values() if not publish.proxy}
-        taken = await asyncio.to_thread(self._nginx.taken_ports, desired - {publish.port for publish in here.values()})
-        for port in sorted(taken - self._taken):
+        taken = await asyncio.to_thread(
+            self._nginx.taken_ports, desired - {publish.port for publish in local_services.values()}
+        )
+        for port in sorted(taken - self._ports_in_use):
             log(f"cannot forward 127.0.0.1:{port} to other nodes: the port is in use; retrying")
-        self._taken = taken
-        ports = Ports(own, here, frozenset(ready), others, {}, module, taken, version, edge_ports)
+        self._ports_in_use = taken
+        ports = Ports(identity, local_services, frozenset(ready), others, {}, module, taken, version, edge_ports)
         return ports._replace(certificates=await asyncio.to_thread(self._certificates, ports))
 
     def _certificates(self, ports: Ports) -> dict[str, str]:
@@ -273,19 +276,19 @@ class PublishedPorts:
         certificates, problems = {}, {}
         for route in routes:
             names = [other.name for other in routes if other.unit == route.unit]
-            copy, problem = usable_certificate(home, self._folder, route.name, names)
+            copy, problem = usable_certificate(home, self._nginx_directory, route.name, names)
             if problem and (home / Layout.SECRETS / certificate_secret(route.name)).exists():
                 problems[route.name] = problem
             if copy:
-                certificates[route.name] = str(self._folder / copy)
+                certificates[route.name] = str(self._nginx_directory / copy)
         self._certificate_problems = problems
         return certificates
 
-    def _edge_ports(self, state: State, here: Served) -> dict[str, frozenset[int]] | None:
+    def _edge_ports(self, state: State, local_services: Served) -> dict[str, frozenset[int]] | None:
         """The local ports that each edge node may use."""
         if not self._edges.is_known:
             return None
-        ports = {entry: publish.port for entry, publish in here.items() if _is_for_clients(state, entry)}
+        ports = {entry: publish.port for entry, publish in local_services.items() if _is_for_clients(state, entry)}
         return {
             self._node.members.seen[name].member.serial: frozenset(
                 port for entry, port in ports.items() if grant.may_connect(entry)
@@ -327,16 +330,16 @@ class PublishedPorts:
         if self._ports is None or not self._node_ports:
             return None
         pid = self._nginx.pid()
-        return AGAIN_S if pid is None else await disconnect_dead_peers(pid, self._node_ports, edge=self._node.edge)
+        return RETRY_S if pid is None else await disconnect_dead_peers(pid, self._node_ports, edge=self._node.edge)
 
     def _wanted(self) -> ProcessSpec | None:
         if self._ports is None:
             return None
-        refresh_s = REFRESH_S if self._has_addresses else AGAIN_S
+        refresh_s = REFRESH_S if self._has_addresses else RETRY_S
         if not self._is_loaded:
             refresh_s = FAILED_S if self._failure else RELOAD_S
         return ProcessSpec(
-            folder=self._folder,
+            folder=self._nginx_directory,
             module="headworks.nodes.run_nginx",
             arguments=(str(self._nginx.file),),
             code=("nodes/run_nginx.py",),
@@ -393,7 +396,7 @@ def reporting_errors(
                 "nginx keeps its routes; Headworks retries automatically",
             )
             conditions.set(component, [Condition(component, text, fix, "hw health")])
-            return AGAIN_S
+            return RETRY_S
 
     return guarded
 
@@ -424,9 +427,9 @@ def _is_for_clients(state: State, entry: str) -> bool:
     return port in re.findall(r"\d+", " ".join(addresses))
 
 
-def _needs_tunnels(own: Identity, others: Mapping[str, Neighbour]) -> bool:
+def _needs_tunnels(identity: Identity, others: Mapping[str, Neighbour]) -> bool:
     """An edge node has no nginx in front, but uses the ports of servers on other machines."""
-    return own.edge and any(not is_loopback(host_and_port(node.address)[0]) for node in others.values())
+    return identity.edge and any(not is_loopback(host_and_port(node.address)[0]) for node in others.values())
 
 
 def _find_nginx() -> tuple[str, tuple[int, int]]:
@@ -442,9 +445,9 @@ def _published(state: State, identity: Identity | None) -> Served:
         ports = (*unit.more_ports, *unit.peer_ports)
         if unit.provides is not None and unit.provides.remote_clients:
             ports += unit.provides.published
-        own = {unit.full_name: unit.publish} if unit.publish is not None else {}
-        own |= {f"{unit.full_name}:{port}": Publish(port) for port in ports}
-        for entry, publish in own.items():
+        unit_ports = {unit.full_name: unit.publish} if unit.publish is not None else {}
+        unit_ports |= {f"{unit.full_name}:{port}": Publish(port) for port in ports}
+        for entry, publish in unit_ports.items():
             is_member = unit.replica_of or publish.port in unit.peer_ports
             entries[entry] = replace(publish, member=True) if is_member else publish
     for unit in units:

@@ -50,10 +50,10 @@ from headworks.system.nodes.store.store_location import (
 
 OWN = "/shared"  # the prefix in the hosting node's local store
 SERVER = "/headworks"  # the prefix on a server, followed by the platform name
-ASK_AGAIN_S = 10.0
-ASK_DOWN_TURNS = 6
-ASK_S = 5.0
-FILE_AGAIN_S = 30.0
+PEER_POLL_S = 10.0
+DOWN_PEER_POLL_TURNS = 6
+REQUEST_TIMEOUT_S = 5.0
+CONFIG_RETRY_S = 30.0
 
 
 class _Nodes(Membership, Protocol):
@@ -62,18 +62,18 @@ class _Nodes(Membership, Protocol):
     def refused(self) -> None: ...
     def configured_store(self) -> str: ...
     async def follow_file(self, configured: str) -> None: ...
-    def store_arrived(self, keeper: Peer, new_place: str) -> None: ...
+    def on_store_switched(self, keeper: Peer, new_place: str) -> None: ...
 
 
 class ClusterStore:
     """The connection to the cluster store. `store` remains valid across migrations."""
 
-    def __init__(self, home: str, own: Store, nodes: _Nodes, first_node: str) -> None:
-        self.home, self.own, self._nodes = Path(home), own, nodes
+    def __init__(self, home: str, local_store: Store, nodes: _Nodes, first_node: str) -> None:
+        self.home, self.own, self._nodes = Path(home), local_store, nodes
         self.known = _read(self.home, first_node)
         self.follower = StoreFollower(self.known.place, self.open_at)
         self.follower.store_id = self.known.store_id
-        self.follower.on_arrival = self._arrived
+        self.follower.on_arrival = self._on_switched
         self.store = Store(self.follower.engine)
         self.on_kept: Callable[[], None] = lambda: None  # called when `known` changes
         self.published: Callable[[], dict[str, Publish] | None] = lambda: None  # this node's ready services
@@ -81,7 +81,7 @@ class ClusterStore:
         self.moving = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
         self.file_changed = asyncio.Event()  # set when a new configuration is applied
-        self._served = Movable(PrefixedEngine(own.engine, OWN))
+        self._served = Movable(PrefixedEngine(local_store.engine, OWN))
 
     @property
     def identity(self) -> Identity:
@@ -110,7 +110,7 @@ class ClusterStore:
         waits = "units keep running, but failover and cluster deployments are suspended"
         return f"the cluster store ({self.place}) has been unavailable for {for_s}; {waits} ({reason})"
 
-    def others_up(self) -> list[str]:
+    def live_peers(self) -> list[str]:
         """The other servers that appear to be up."""
         members = self._nodes.members
         return [
@@ -127,7 +127,7 @@ class ClusterStore:
             self._tasks = [start_task(EdgeUplink(self._nodes, self._nodes.refused).run(self.follower.engine))]
             return
         self._tasks = [
-            start_task(coroutine) for coroutine in (self.follower.run(), self._ask_others(), self._follow_file())
+            start_task(coroutine) for coroutine in (self.follower.run(), self._poll_peers(), self._follow_file())
         ]
 
     async def close(self) -> None:
@@ -139,15 +139,15 @@ class ClusterStore:
 
     # --- opening
 
-    async def open_at(self, place: StoreEndpoint) -> Engine:
-        """Open the store at `place`. The engine connects and reconnects automatically."""
-        if not place.address:
+    async def open_at(self, endpoint: StoreEndpoint) -> Engine:
+        """Open the store at `endpoint`. The engine connects and reconnects automatically."""
+        if not endpoint.address:
             return (
                 Movable(PrefixedEngine(self.own.engine, OWN))
-                if place.node == self.identity.name
-                else self._remote(place)
+                if endpoint.node == self.identity.name
+                else self._remote(endpoint)
             )
-        return Movable(await self.open_server(place.address, self.known.secrets))
+        return Movable(await self.open_server(endpoint.address, self.known.secrets))
 
     async def open_server(self, address: str, secrets: dict[str, StoreSecret]) -> Engine:
         """Open the engine on a server. Local passwords take precedence if this node's platform.yaml configures that
@@ -155,17 +155,17 @@ class ClusterStore:
         """
 
         def known() -> dict[str, StoreSecret]:
-            own, others = own_secrets(self.home, address), newest(secrets, self.known.secrets)
-            return {**others, **own} if self.known.file == address else {**own, **others}
+            local_secrets, others = own_secrets(self.home, address), newest(secrets, self.known.secrets)
+            return {**others, **local_secrets} if self.known.file == address else {**local_secrets, **others}
 
         return await open_server(self.identity.platform, address, known)
 
-    def _remote(self, place: StoreEndpoint) -> Engine:
+    def _remote(self, endpoint: StoreEndpoint) -> Engine:
         from headworks.store.remote import Remote
 
         async def connected() -> Any:
             try:
-                return await connect(self.identity, self.keeper(place.node))
+                return await connect(self.identity, self.keeper(endpoint.node))
             except Denied:
                 self._nodes.refused()
                 raise
@@ -197,18 +197,20 @@ class ClusterStore:
                     self.keep(replace(self.known, file=configured))
                 except Error as error:
                     log(f"{error}; retrying")
-                    wait_s = FILE_AGAIN_S
+                    wait_s = CONFIG_RETRY_S
             with suppress(TimeoutError):
                 async with asyncio.timeout(wait_s):
                     await self.file_changed.wait()
 
     # --- exchanging store notices
 
-    def _arrived(self, place: StoreEndpoint) -> None:
-        """Record that the follower has switched to `place`."""
-        is_new = place.number != self.known.place.number
-        self.keep(replace(self.known, place=place, store_id=self.follower.store_id))
-        self._nodes.store_arrived(self.keeper(place.node) if place.node else Peer("", ""), str(place) if is_new else "")
+    def _on_switched(self, endpoint: StoreEndpoint) -> None:
+        """Record that the follower has switched to `endpoint`."""
+        is_new = endpoint.number != self.known.place.number
+        self.keep(replace(self.known, place=endpoint, store_id=self.follower.store_id))
+        self._nodes.on_store_switched(
+            self.keeper(endpoint.node) if endpoint.node else Peer("", ""), str(endpoint) if is_new else ""
+        )
 
     def keep(self, known: StoreLocation) -> None:
         """Save the store location."""
@@ -249,19 +251,19 @@ class ClusterStore:
         self.follower.go(notice.place, notice.move)
         await self.follower.arrived(notice.place, wait_s)
 
-    async def _ask_others(self) -> None:
+    async def _poll_peers(self) -> None:
         """Poll other nodes for the store's location while it is unavailable. Otherwise, occasionally poll those that
         appear to be down, in case this node has missed a migration.
         """
         for turn in itertools.count():
             names = self._nodes.peers.names
             if self.answers and (self.authority_key() or not self.place.address):
-                names = sorted(set(names) - set(self.others_up())) if turn % ASK_DOWN_TURNS == 0 else []
-            for notice in await asyncio.gather(*(self.ask(name, "GET", None, ASK_S) for name in names)):
+                names = sorted(set(names) - set(self.live_peers())) if turn % DOWN_PEER_POLL_TURNS == 0 else []
+            for notice in await asyncio.gather(*(self.ask(name, "GET", None, REQUEST_TIMEOUT_S) for name in names)):
                 if notice is not None and notice.place.number >= self.place.number:
                     self.learn(notice)
                     self.follower.go(notice.place, notice.move)
-            await asyncio.sleep(ASK_AGAIN_S)
+            await asyncio.sleep(PEER_POLL_S)
 
     async def ask(
         self, name: str, method: str, notice: StoreNotice | None, timeout_s: float, query: str = ""

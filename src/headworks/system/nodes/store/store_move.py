@@ -56,21 +56,21 @@ async def move_store(shared: ClusterStore, address: str, *, replacing: bool = Fa
 async def _move_store(shared: ClusterStore, address: str, *, replacing: bool, force: bool) -> None:
     with suppress(Error):  # it may be unavailable, or have moved before this process started
         await shared.follower.arrived(shared.place, FOUND_S)
-    own, old = shared.identity, shared.place
-    if address == (old.address or (EMBEDDED if old.node == own.name else "")):
+    identity, old = shared.identity, shared.place
+    if address == (old.address or (EMBEDDED if old.node == identity.name else "")):
         return
     number = generation(hosting_service(address)) or old.number + 1
     if number <= old.number:
         message = f"cannot move the cluster store to {hosting_service(address)}: a later move has superseded it"
         raise Conflict(message, hint="run `hw store host` again")
-    new = StoreEndpoint(number, address) if address != EMBEDDED else StoreEndpoint(number, node=own.name)
-    journey = Journey(secrets.token_hex(8), old, new, own.name, replacing)
+    new = StoreEndpoint(number, address) if address != EMBEDDED else StoreEndpoint(number, node=identity.name)
+    store_move = Journey(secrets.token_hex(8), old, new, identity.name, replacing)
     passwords = {**shared.known.secrets, **own_secrets(shared.home, address)}
-    notice = StoreNotice(new, passwords, journey.id, own.address if new.node else "", shared.authority_key())
+    notice = StoreNotice(new, passwords, store_move.id, identity.address if new.node else "", shared.authority_key())
     engine = PrefixedEngine(shared.own.engine, OWN) if new.node else await shared.open_server(address, passwords)
     try:
-        notice, users = await _checked(shared, notice, force=force)
-        notice = await _moved(shared, engine, journey, notice, users)
+        notice, users = await _check_on_servers(shared, notice, force=force)
+        notice = await _transfer(shared, engine, store_move, notice, users)
     finally:
         with suppress(Error):
             await engine.close()
@@ -80,7 +80,7 @@ async def _move_store(shared: ClusterStore, address: str, *, replacing: bool, fo
 async def switch_nodes(shared: ClusterStore, notice: StoreNotice) -> None:
     """Switch this node to a new location, then the others that are up."""
     await shared.take(notice, SWITCH_S)
-    await asyncio.gather(*(_notify(shared, name, notice) for name in shared.others_up()))
+    await asyncio.gather(*(_notify(shared, name, notice) for name in shared.live_peers()))
 
 
 def check_address(address: str) -> None:
@@ -90,14 +90,14 @@ def check_address(address: str) -> None:
         raise Refused(f"cannot move the cluster store: {problem[0]}", hint=f"{problem[1]}; nothing was changed")
 
 
-async def _checked(shared: ClusterStore, notice: StoreNotice, *, force: bool) -> tuple[StoreNotice, list[str]]:
+async def _check_on_servers(shared: ClusterStore, notice: StoreNotice, *, force: bool) -> tuple[StoreNotice, list[str]]:
     """Have all live servers test the new location. Returns the notice, with the CA key if any of them has it, and the
     servers that can use the current location.
     """
-    names = shared.others_up()
+    names = shared.live_peers()
     results = await asyncio.gather(*(_check(shared, name, notice) for name in names))
     responses = {name: response for name, response in zip(names, results, strict=True) if response is not None}
-    unchecked = ", ".join(name for name in shared.others_up() if name in names and name not in responses)
+    unchecked = ", ".join(name for name in shared.live_peers() if name in names and name not in responses)
     if unchecked and not force and await is_available(shared):  # during an outage, nodes that seem up may be lost
         raise Refused(
             f"cannot move the cluster store to {notice.place}: {unchecked} could not be reached to test the new "
@@ -124,13 +124,13 @@ async def _check(shared: ClusterStore, name: str, notice: StoreNotice) -> StoreN
         raise Refused(message, hint=f"{error.hint or f'fix the problem on {name}'}; nothing was changed") from error
 
 
-async def _moved(
-    shared: ClusterStore, engine: Engine, journey: Journey, notice: StoreNotice, users: list[str]
+async def _transfer(
+    shared: ClusterStore, engine: Engine, store_move: Journey, notice: StoreNotice, users: list[str]
 ) -> StoreNotice:
     """Copy the store, or only change its address. Returns the notice for the other nodes."""
-    old = await _opened(shared, journey.old)
+    old = await _open_current(shared, store_move.old)
     try:
-        if old is not None and await move(old, engine, journey, failpoint(shared.home / Layout.SYSTEM_FOLDER)):
+        if old is not None and await move(old, engine, store_move, failpoint(shared.home / Layout.SYSTEM_FOLDER)):
             return notice
     finally:
         if old is not None:
@@ -138,17 +138,17 @@ async def _moved(
                 await old.close()
     state = await state_of(engine)
     if old is None:
-        _check_take_over(shared, journey.new, state, users)
-    endpoint = replace(journey.new, number=1 + max(journey.old.number, state.number))
+        _check_take_over(shared, store_move.new, state, users)
+    endpoint = replace(store_move.new, number=1 + max(store_move.old.number, state.number))
     await rename(engine, endpoint)
     return replace(notice, place=endpoint, move="")
 
 
-async def _opened(shared: ClusterStore, place: StoreEndpoint) -> Engine | None:
+async def _open_current(shared: ClusterStore, endpoint: StoreEndpoint) -> Engine | None:
     """Open the store at its current location; None if it is unavailable."""
     engine = None
     try:
-        engine = await shared.open_at(place)
+        engine = await shared.open_at(endpoint)
         await state_of(engine)
         return engine
     except Unavailable:

@@ -20,7 +20,7 @@ from headworks.store.move import restore
 from headworks.store.move_state import StoreEndpoint
 from headworks.store.prefixed import PrefixedEngine
 from headworks.store.snapshot import StoreSnapshot
-from headworks.system.nodes.store.cluster_store import ASK_S, OWN, ClusterStore
+from headworks.system.nodes.store.cluster_store import OWN, REQUEST_TIMEOUT_S, ClusterStore
 from headworks.system.nodes.store.store_location import StoreNotice
 from headworks.system.nodes.store.store_move import is_available, switch_nodes
 from headworks.system.runs.data_hooks import published_installation, run_unit_hook
@@ -52,7 +52,7 @@ async def recover_store(shared: ClusterStore, state: State, servers: list[str]) 
 
 
 async def _check_lost(shared: ClusterStore, lost: StoreEndpoint, servers: list[str]) -> None:
-    responses = asyncio.gather(*(shared.ask(name, "GET", None, ASK_S) for name in servers))
+    responses = asyncio.gather(*(shared.ask(name, "GET", None, REQUEST_TIMEOUT_S) for name in servers))
     notices, is_up = await asyncio.gather(responses, is_available(shared))
     hint = "replace a lost member with `hw store host`; nothing was changed"
     if is_up or shared.place != lost:

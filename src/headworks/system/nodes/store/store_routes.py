@@ -19,7 +19,7 @@ from headworks.model.specs import Publish
 from headworks.nodes.identity import host_and_port
 from headworks.nodes.published import Neighbour
 
-USUAL_PORTS = {"postgresql": 5432, "postgres": 5432, "etcd": 2379, "zookeeper": 2181}
+DEFAULT_PORTS = {"postgresql": 5432, "postgres": 5432, "etcd": 2379, "zookeeper": 2181}
 UNIT = "(store)/{}"  # sorts before all service names, so it wins the port
 
 
@@ -37,8 +37,8 @@ def local_ports(address: str) -> list[int]:
     hosts = without_login(rest).partition("/")[0]
     ports = []
     for host, _, port in (server.partition(":") for server in hosts.split(",")):
-        if host in ("127.0.0.1", "localhost") and scheme in USUAL_PORTS:
-            ports.append(int(port) if port.isdecimal() else USUAL_PORTS[scheme])
+        if host in ("127.0.0.1", "localhost") and scheme in DEFAULT_PORTS:
+            ports.append(int(port) if port.isdecimal() else DEFAULT_PORTS[scheme])
     return ports
 
 

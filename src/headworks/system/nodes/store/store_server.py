@@ -21,7 +21,7 @@ from headworks.nodes.identity import host_and_port
 from headworks.system.nodes.peers import Peers, Question, decoded
 from headworks.system.nodes.store.cluster_store import ClusterStore
 from headworks.system.nodes.store.store_location import STORE_UNITS_PATH, StoreUnits, with_texts
-from headworks.system.nodes.store.store_routes import USUAL_PORTS
+from headworks.system.nodes.store.store_routes import DEFAULT_PORTS
 
 
 def local_units(home: Path, state: State, address: str, app: str) -> list[str]:
@@ -45,8 +45,8 @@ def _ports_on_this_machine(address: str) -> set[int]:
     for server in without_login(rest).partition("?")[0].partition("/")[0].split(","):
         with suppress(Error, OSError):  # not a TCP address, or an unknown host
             host, port = host_and_port(server)
-            port = port or USUAL_PORTS.get(scheme, 0)
-            if host and any(map(own_address.is_here, host_addresses.looked_up(host, port))):
+            port = port or DEFAULT_PORTS.get(scheme, 0)
+            if host and any(map(own_address.is_local_address, host_addresses.looked_up(host, port))):
                 ports.add(port)
     return ports
 
@@ -56,8 +56,8 @@ async def serving_units(shared: ClusterStore, peers: Peers, state: State, app: s
     if not shared.place.address:
         return set()
     names = set(await asyncio.to_thread(local_units, shared.home, state, shared.place.address, app))
-    question = Question("GET", STORE_UNITS_PATH.format(app=app))
-    for node, response in (await peers.ask_all(dict.fromkeys(shared.others_up(), question))).items():
+    request = Question("GET", STORE_UNITS_PATH.format(app=app))
+    for node, response in (await peers.ask_all(dict.fromkeys(shared.live_peers(), request))).items():
         with suppress(Error):  # behind a firewall, or an older version
             names.update(decoded(node, response, StoreUnits).units)
     return names

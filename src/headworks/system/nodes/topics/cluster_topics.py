@@ -52,8 +52,9 @@ from headworks.system.processes.declared_topics import with_converted_schemas
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 
 TOPICS, PLACE, OWN, KAFKA = "/topics", "place", "own/", "kafka"
-ASK_S, SOON_S = 3.0, 0.2  # between probes of the storing node: normally, and while it is starting
-PATIENCE_S = 20.0  # for a live node to start its broker
+# between probes of the storing node: normally, and while it is starting
+PROBE_INTERVAL_S, FAST_PROBE_INTERVAL_S = 3.0, 0.2
+BROKER_START_S = 20.0  # for a live node to start its broker
 STORE_S = 5.0
 WHY_S = 2.0  # how long `hw why` waits for the storing node
 GRACE_S = 2.0
@@ -81,15 +82,15 @@ class ClusterTopics:
         self._store: Store | None = None
         self._mirror: Mirror[Named | HostedKafka] | None = None
         self._following: asyncio.Task[None] | None = None
-        self._updating = asyncio.Lock()
-        self._wake, self._ask = asyncio.Event(), asyncio.Event()
+        self._update_lock = asyncio.Lock()
+        self._wake, self._probe_requested = asyncio.Event(), asyncio.Event()
         self._is_free = False  # the local broker has exited, so the link can bind its address
         self._settings = self._written = b""  # of the link
         self.is_reached, self._failed_at, self._probed_at = False, 0.0, 0.0
         self._outage, self._moving = "", MovingTopics(home)
         self._edge_kafka = EdgeKafka(home, nodes)
         self.process = OwnProcess(boot, "@link", self._wanted)
-        self.process.on_up += [self._ask.set, broker.reached]
+        self.process.on_up += [self._probe_requested.set, broker.reached]
         broker.process.on_up.append(self.changed)
         boot.on_seen.append(self._boot_seen)
 
@@ -106,7 +107,7 @@ class ClusterTopics:
         try:
             await asyncio.gather(
                 repeat(self._turn, self._wake),
-                repeat(self._check_link, self._ask),
+                repeat(self._check_link, self._probe_requested),
                 self.process.follow(),
                 self._edge_kafka.follow(),
             )
@@ -123,7 +124,7 @@ class ClusterTopics:
             await self.process.stop()
         if (self._broker.is_elsewhere or self._broker.is_paused) and not self._is_free:
             await self._broker.process.stop()
-            return SOON_S
+            return FAST_PROBE_INTERVAL_S
         try:
             async with asyncio.timeout(STORE_S):
                 await self._publish_location()
@@ -158,7 +159,7 @@ class ClusterTopics:
 
     async def update(self, chosen: Choice | None = None, migrated_to: HostedKafka | None = None) -> None:
         """Update the topic location. If the broker accepts a record while it shuts down, the topics stay local."""
-        async with self._updating:
+        async with self._update_lock:
             has_ended, members = not self._broker.process.run, self._nodes.members
             seen = members.seen if members is not None else last_seen(Path(self._home))
             self._members = {name: node.member for name, node in seen.items()}
@@ -172,20 +173,20 @@ class ClusterTopics:
                 known = replace(known, kafka=replace(migrated_to, node=before.here, generation=known.ended_migrations))
             elif kafka := self._published_kafka:
                 known = hosted_topics.with_published(known, kafka)
-            self._identity, location = await asyncio.to_thread(self._place, known, before)
+            self._identity, location = await asyncio.to_thread(self._update_location, known, before)
             is_paused = location.role == "stores" and not location.kafka and hosted_topics.is_migrating(self._home)
             if is_paused != self._broker.is_paused:
                 self._broker.is_paused = is_paused
                 self._broker.process.wake.set()
             self._is_free = has_ended and not self._broker.process.run
             if location != before:
-                self._moved(before, location)
+                self._on_moved(before, location)
             is_switch = location.role != "own" and _kafka_ports(location) != _kafka_ports(before)
             self._restart_stages(location, is_new=is_switch or location.shared_address != before.shared_address)
             self.process.wake.set()
-            self._ask.set()
+            self._probe_requested.set()
 
-    def _place(self, known: TopicLocation, before: TopicLocation) -> tuple[Identity | None, TopicLocation]:
+    def _update_location(self, known: TopicLocation, before: TopicLocation) -> tuple[Identity | None, TopicLocation]:
         """Load this node's identity, then compute and save its topic location. Runs in a thread."""
         try:
             identity = identities.load(self._home)
@@ -219,7 +220,7 @@ class ClusterTopics:
             topic_location.save(self._home, location)
         return identity, location
 
-    def _moved(self, before: TopicLocation, location: TopicLocation) -> None:
+    def _on_moved(self, before: TopicLocation, location: TopicLocation) -> None:
         if (location.role, location.node) != (before.role, before.node):
             self.is_reached, self._outage, self._failed_at = False, "", 0.0
             if location.is_needed or location.role == "own":
@@ -258,13 +259,13 @@ class ClusterTopics:
             key = f"{TOPICS}/{name}"
             await store.txn((), (Put(key, encode(Named(location.here))) if is_own else Delete(key),))
 
-    def _is_needed_for_edges(self, here: str) -> bool:
+    def _is_needed_for_edges(self, local_node: str) -> bool:
         """All servers see this need at once. Only the oldest live one acts, so that the location is predictable."""
         members = self._nodes.members
         if members is None or not any(user.groups for user in self._edges().values()):
             return False
         live = (server.name for server in members.servers() if members.is_up(server.name))
-        return here == min(live, key=lambda name: (members.seen[name].member.joined_at, name), default="")
+        return local_node == min(live, key=lambda name: (members.seen[name].member.joined_at, name), default="")
 
     # --- API operations
 
@@ -293,18 +294,18 @@ class ClusterTopics:
     async def store_here(self) -> None:
         """Make this node store the shared topics, which ends a migration. No records are copied."""
         require_server(self._identity, "store the topics of the cluster")
-        here, store = self._broker.topic_place.here, self._nodes.shared
+        local_node, store = self._broker.topic_place.here, self._nodes.shared
         assert store is not None
         try:
             async with asyncio.timeout(STORE_S):
-                changes = [Put(f"{TOPICS}/{PLACE}", encode(Named(here)))]
+                changes = [Put(f"{TOPICS}/{PLACE}", encode(Named(local_node)))]
                 if kafka := self._broker.topic_place.kafka:
                     changes.append(Put(f"{TOPICS}/{KAFKA}", encode(replace(kafka, ended=True))))
                 await store.txn((), changes)
-                while self._broker.topic_place.node != here or self._broker.topic_place.kafka:
-                    await asyncio.sleep(SOON_S / 4)
+                while self._broker.topic_place.node != local_node or self._broker.topic_place.kafka:
+                    await asyncio.sleep(FAST_PROBE_INTERVAL_S / 4)
         except (TimeoutError, Unavailable) as error:
-            text = f"cannot make {here} the node that stores the topics: the cluster store is not responding"
+            text = f"cannot make {local_node} the node that stores the topics: the cluster store is not responding"
             text += f" ({error.message})" if isinstance(error, Unavailable) else ""
             raise Unavailable(text, hint="run `hw node topics` to check whether the change took effect") from None
 
@@ -346,19 +347,19 @@ class ClusterTopics:
 
     async def come_up(self) -> bool:
         """Wait until the topics are available, or a new probe shows that they are not."""
-        began_at = time.monotonic()
+        started_at = time.monotonic()
         self.changed()
-        self._ask.set()
-        while time.monotonic() < began_at + 2 * PATIENCE_S and self._broker.is_elsewhere:
-            if self._probed_at >= began_at and (self._outage or (self.is_reached and self.process.up.is_set())):
+        self._probe_requested.set()
+        while time.monotonic() < started_at + 2 * BROKER_START_S and self._broker.is_elsewhere:
+            if self._probed_at >= started_at and (self._outage or (self.is_reached and self.process.up.is_set())):
                 return self.is_reached
             if await asyncio.to_thread(self.process.trouble):
                 break
-            await asyncio.sleep(SOON_S / 10)
+            await asyncio.sleep(FAST_PROBE_INTERVAL_S / 10)
         return False
 
     async def _check_link(self) -> float | None:
-        location, began_at = self._broker.topic_place, time.monotonic()
+        location, started_at = self._broker.topic_place, time.monotonic()
         if not self._broker.is_elsewhere or not (location.is_needed or self._broker.is_needed()):
             self.is_reached, self._outage, self._failed_at = False, "", 0.0
             return (
@@ -369,22 +370,22 @@ class ClusterTopics:
         reason = await self._probe(location)
         if location.node != self._broker.topic_place.node:
             return 0.0
-        was_reached, self.is_reached, self._probed_at = self.is_reached, not reason, began_at
+        was_reached, self.is_reached, self._probed_at = self.is_reached, not reason, started_at
         if not reason:
             if self._outage:
                 log(f"the topics on {location.node} are available again")
             self._outage, self._failed_at = "", 0.0
             if not was_reached:
                 self._broker.reached()
-            return ASK_S
-        self._failed_at = self._failed_at or began_at
-        if self._may_be_starting(location) and not self._outage and began_at < self._failed_at + PATIENCE_S:
-            return SOON_S
+            return PROBE_INTERVAL_S
+        self._failed_at = self._failed_at or started_at
+        if self._may_be_starting(location) and not self._outage and started_at < self._failed_at + BROKER_START_S:
+            return FAST_PROBE_INTERVAL_S
         text = _outage_text(location, reason)
         if not self._outage:
             log(text)
         self._outage = text
-        return ASK_S / 3
+        return PROBE_INTERVAL_S / 3
 
     def _may_be_starting(self, location: TopicLocation) -> bool:
         """Whether a failed probe may only mean that the remote broker or this node is still starting."""
@@ -428,7 +429,7 @@ class ClusterTopics:
             return None
         if location.role == "stores" and self._members.keys() <= {location.here}:
             return None
-        own = [broker.bootstrap()] if location.role == "uses" and self._is_free else []
+        local_addresses = [broker.bootstrap()] if location.role == "uses" and self._is_free else []
         settings = LinkSettings(
             self._peer(location),
             {name: member.serial for name, member in self._members.items() if not member.edge},
@@ -436,7 +437,7 @@ class ClusterTopics:
             broker.is_closed_to_guests,
             edges=self._edges(),
         )
-        addresses = (*own, *([f"{OWN_HOST}:{location.port}"] if location.port else []))
+        addresses = (*local_addresses, *([f"{OWN_HOST}:{location.port}"] if location.port else []))
         self._settings = msgspec.json.encode(settings, order="sorted")
         return ProcessSpec(
             folder=Path(self._home, Layout.LINK_FOLDER),
@@ -469,17 +470,17 @@ class MovingTopics:
         self._home = Path(home)
         self._done: tuple[str, dict[str, TopicSpec]] = "", {}
 
-    async def turn(self, state: State, place: TopicLocation) -> float | None:
+    async def turn(self, state: State, location: TopicLocation) -> float | None:
         """Declare any changed topics. Returns the delay until a retry, or None."""
-        units = state.spec.units.values() if state.spec is not None and place.shared_address else ()
+        units = state.spec.units.values() if state.spec is not None and location.shared_address else ()
         apps = {unit.app for unit in units if uses_shared(unit)} & state.deployments.keys()
         desired = {name: topic for app in apps for name, topic in topics_of(state, state.deployments[app]).items()}
-        if desired and (place.node, desired) != self._done:
+        if desired and (location.node, desired) != self._done:
             try:
-                await asyncio.to_thread(self._declare, place, desired)
+                await asyncio.to_thread(self._declare, location, desired)
             except Error:  # the storing node is unavailable; the unit or its trigger reports that
-                return ASK_S
-            self._done = place.node, desired
+                return PROBE_INTERVAL_S
+            self._done = location.node, desired
         return None
 
     def _declare(self, location: TopicLocation, desired: dict[str, TopicSpec]) -> None:
@@ -498,8 +499,11 @@ def _kafka_ports(location: TopicLocation) -> tuple[int, ...]:
     return location.kafka.ports if location.kafka and location.kafka_url else ()
 
 
-def _outage_text(place: TopicLocation, reason: str) -> str:
-    return f"the {'shared ' * (place.role == 'own')}topics on {place.node or 'another node'} are unavailable: {reason}"
+def _outage_text(location: TopicLocation, reason: str) -> str:
+    return (
+        f"the {'shared ' * (location.role == 'own')}topics on {location.node or 'another node'} "
+        f"are unavailable: {reason}"
+    )
 
 
 def running_stages(state: State) -> dict[str, Instance]:
@@ -542,10 +546,10 @@ def with_records(home: Path) -> Iterator[str]:
             yield directory.name.rpartition("-")[0]
 
 
-def described(place: TopicLocation) -> str:
+def described(location: TopicLocation) -> str:
     """Describe a topic location for the user."""
-    if place.role == "stores":
+    if location.role == "stores":
         return "this node stores the topics of all nodes"
-    if place.role == "uses":
-        return f"this node uses the topics of {place.node}"
-    return f"this node uses local topics; other nodes use the topics of {place.node or 'another node'}"
+    if location.role == "uses":
+        return f"this node uses the topics of {location.node}"
+    return f"this node uses local topics; other nodes use the topics of {location.node or 'another node'}"

@@ -52,11 +52,11 @@ def with_published(known: TopicLocation, kafka: HostedKafka) -> TopicLocation:
 
 def set_obsolete_topics_aside(home: Path, service: str) -> None:
     """Topics from before the migration must not return: positions in Kafka have passed their ends under their ids."""
-    aside = data_root(home) / f"{service}{OLD_DATA_INFIX}{time.strftime('%Y%m%dT%H%M%S')}-embedded"
+    backup_path = data_root(home) / f"{service}{OLD_DATA_INFIX}{time.strftime('%Y%m%dT%H%M%S')}-embedded"
     for name in (Layout.TOPIC_SETTINGS, Layout.TOPICS):
-        (aside / name).mkdir(mode=0o700, parents=True, exist_ok=True)
+        (backup_path / name).mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in set((home / name).glob("*")) - {home / Layout.TOPIC_SCHEMAS, home / name / "lost+found"}:
-            shutil.move(path, aside / name)
+            shutil.move(path, backup_path / name)
         if (home / name).exists():
             files.sync(home / name)
 

@@ -66,8 +66,8 @@ class ContainerHook(RunHook):
         store.podman.set_up()
         volumes = _image_volumes(run, image.unmounted_volumes(container.mounts))
         if _has_own_user(container):  # it may have run without `user:`
-            own = [DataDirectory(self._home, run.unit).path] if _has_own_data(run.unit) else []
-            for directory in (*own, *volumes.values()):
+            own_data = [DataDirectory(self._home, run.unit).path] if _has_own_data(run.unit) else []
+            for directory in (*own_data, *volumes.values()):
                 reclaim(Path(self._home), directory)
         options = [*_RUN_OPTIONS, f"--name={group_name(run.id)}", *image.user_options(container.user)]
         options += [*_process_options(run.unit, container), *_mount_options(run, container)]
