@@ -32,7 +32,7 @@ from hwboot.spawn import reserve_descriptors  # noqa: E402
 
 LOCK_WAIT_S = 60.0
 EXIT_LOCKED = 75
-HOME_EVERY_S = 15.0
+HOME_CHECK_INTERVAL_S = 15.0
 
 
 def main(home: str, down: bool) -> int:
@@ -41,8 +41,8 @@ def main(home: str, down: bool) -> int:
     os.makedirs(directory + "/notify", 0o711, exist_ok=True)
     with open(directory + "/lock", "a") as lock:
         os.fchmod(lock.fileno(), 0o600)  # any user who can read it could hold it
-        if not take_lock(lock.fileno(), directory):
-            return already(home, directory) if answers(directory) else EXIT_LOCKED
+        if not acquire_lock(lock.fileno(), directory):
+            return report_already_running(home, directory) if is_serving(directory) else EXIT_LOCKED
         replace(directory + "/pid", f"{os.getpid()} {proc.stat(os.getpid())[3]} {proc.boot_id()}\n")
         linux.become_subreaper()
         reserve_descriptors()
@@ -60,34 +60,34 @@ def main(home: str, down: bool) -> int:
 
 def watch_home(loop: Loop, handler: RequestHandler) -> None:
     """Check periodically that the home is still in place, even when no requests arrive."""
-    loop.after(HOME_EVERY_S, watch_home, loop, handler)
-    handler.see_home()
+    loop.after(HOME_CHECK_INTERVAL_S, watch_home, loop, handler)
+    handler.check_home()
 
 
-def take_lock(lock: int, folder: str) -> bool:
+def acquire_lock(lock: int, directory: str) -> bool:
     """Take the home's boot lock. A killed boot may hold it briefly, so wait unless the holder responds."""
     deadline = time.monotonic() + LOCK_WAIT_S
     while time.monotonic() < deadline:
         with suppress(BlockingIOError):
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             return True
-        if answers(folder):
+        if is_serving(directory):
             return False
         time.sleep(0.05)
     log("cannot start: an unresponsive boot process holds the lock")
     return False
 
 
-def already(home: str, folder: str) -> int:
+def report_already_running(home: str, directory: str) -> int:
     """Log that boot is already running. Returns exit status 0, so that systemd does not restart it."""
-    pid = proc.read(folder + "/pid").partition(b" ")[0].decode()
+    pid = proc.read(directory + "/pid").partition(b" ")[0].decode()
     log(f"boot process {pid} is already running for {home}; stop it first with `hw down`")
     return 0
 
 
-def answers(folder: str) -> bool:
+def is_serving(directory: str) -> bool:
     """Whether a boot process serves this home and is not shutting down."""
-    directory_fd = os.open(folder, os.O_PATH)
+    directory_fd = os.open(directory, os.O_PATH)
     try:
         with suppress(OSError), socket.socket(socket.AF_UNIX) as client:
             client.settimeout(1.0)
@@ -106,11 +106,11 @@ def raise_soft_limit() -> int:
     return soft
 
 
-def failpoint(folder: str) -> Callable[[str], None]:
+def failpoint(directory: str) -> Callable[[str], None]:
     """For tests: `"die_at": "after_spawn main/web#1"` in settings.json makes boot SIGKILL itself at that point."""
     point = ""
     with suppress(ValueError, AttributeError):
-        point = json.loads(proc.read(folder + "/settings.json")).get("die_at")
+        point = json.loads(proc.read(directory + "/settings.json")).get("die_at")
     return lambda reached: os.kill(os.getpid(), signal.SIGKILL) if reached == point else None
 
 

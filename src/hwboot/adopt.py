@@ -68,20 +68,20 @@ def take_over(runs: Runs, facts: dict[str, Any]) -> None:
         run.pid, run.start_ticks = (facts["pid"], facts["start"]) if "pid" in facts else search(runs, run)
         run.session, run.session_start = facts.get("session", (run.pid, run.start_ticks))
         if "stopping" in facts:
-            run.asked_at, run.until, run.asked_ticks, run.asked_group = facts["stopping"]
+            run.stop_began_at, run.until, run.asked_ticks, run.asked_group = facts["stopping"]
             if facts.get("by_command"):
                 run.by_command = True
                 run.command = facts["by_command"][0], facts["by_command"][1]
             run.asked.add(run.command if run.by_command else (run.pid, run.start_ticks))
     if proc.alive(run.pid, run.start_ticks):
-        runs.open_ears(run)
-        runs.take_in(run)
+        runs.open_handles(run)
+        runs.register_adopted(run)
         if "ready" in facts:
             runs.ready(run)
         runs.watch_exit(run)
-        take_listeners(runs, run)
+        recover_listeners(runs, run)
         if run.until:
-            runs.go_on_stopping(run)
+            runs.resume_stop(run)
     else:
         run.known = False
         runs.feed(run, "exited")
@@ -101,9 +101,9 @@ def search(runs: Runs, run: Run) -> tuple[int, int]:
         time.sleep(0.02)
 
 
-def leader_of(name: str, picture: proc.Processes) -> int:
+def leader_of(name: str, snapshot: proc.Processes) -> int:
     """The main process of an unrecorded run, which is a session leader; 0 if there is none."""
-    return min((pid for pid in picture.by_run.get(name, ()) if picture.all[pid][2] == pid), default=0)
+    return min((pid for pid in snapshot.by_run.get(name, ()) if snapshot.all[pid][2] == pid), default=0)
 
 
 def lock_is_free(path: str) -> bool:
@@ -115,11 +115,11 @@ def lock_is_free(path: str) -> bool:
     return True
 
 
-def take_listeners(runs: Runs, run: Run) -> None:
+def recover_listeners(runs: Runs, run: Run) -> None:
     """Recover the previous boot's listening sockets by duplicating them from a child, if the kernel allows it."""
     for index, (name, address) in enumerate(run.spec["listens"].items()):
-        if name not in runs.listeners and "pidfd" in run.ears:
+        if name not in runs.listeners and "pidfd" in run.handles:
             with suppress(OSError):  # otherwise the system process supplies its duplicates
-                listener = socket.socket(fileno=linux.take_descriptor(run.ears["pidfd"].fileno(), 3 + index))
+                listener = socket.socket(fileno=linux.take_descriptor(run.handles["pidfd"].fileno(), 3 + index))
                 if address_of(listener) == address:
                     runs.listeners[name] = listener

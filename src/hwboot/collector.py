@@ -37,9 +37,9 @@ from hwboot.write_signals import START, Marks  # noqa: E402
 BOOT = 0  # the descriptor of the socket to boot
 REST_SHARE = 3  # the pause after a pass, as a multiple of its duration
 REST_S_MAX = 0.03
-STEADY_LOOKS, STEADY_REST_S = 8, 0.01  # the minimum pause after this many back-to-back passes
-LOOKS_PER_S, WAIT_S_MAX = 1000, 1.0  # for steady writers
-SHORT_REST_S = 0.00005  # while the order is uncertain
+STEADY_PASSES, STEADY_PAUSE_S = 8, 0.01  # the minimum pause after this many back-to-back passes
+READS_PER_S, WAIT_S_MAX = 1000, 1.0  # for steady writers
+SHORT_PAUSE_S = 0.00005  # while the order is uncertain
 BEHIND_S_MAX = 0.3  # after a lost mark, each write takes the next one's mark until the program pauses
 READ_BYTES = 1 << 16  # a larger buffer would need a fresh allocation for each read
 RETRY_S, GIVE_UP_S = 0.1, 1.0  # on a full disk
@@ -60,10 +60,10 @@ class Collector:
         self._nothing = os.open(os.devnull, os.O_WRONLY)
         self._copies = os.pipe2(os.O_CLOEXEC), os.pipe2(os.O_CLOEXEC)  # for peeking into FIFOs with `tee`
         self._copy_bytes = self._enlarge_copies()
-        self._boot_lives = True
+        self._boot_alive = True
         self._control_input = b""
         self._stuck: set[Pair] = set()
-        self._queue = LookQueue(LOOKS_PER_S, WAIT_S_MAX)
+        self._queue = LookQueue(READS_PER_S, WAIT_S_MAX)
         self._written: set[int] = set()  # descriptors with new marks; epoll does not report a blocked write
 
     def _enlarge_copies(self) -> int:
@@ -88,34 +88,34 @@ class Collector:
         Returns True in the standby, after the collector was killed.
         """
         self._poll.register(BOOT, select.EPOLLIN)
-        self._begun_with = set(names)  # boot may also announce some of them
+        self._initial_names = set(names)  # boot may also announce some of them
         count = self._streams_max // len(SUFFIXES)
         if names[count:]:
             self._start_extra(names[count:])
         for name in names[:count]:
             self._add(name)
         if self._standby:
-            self._standby.close_rest()
-            self._take(self._standby.left())
+            self._standby.close_unclaimed()
+            self._assign_marks(self._standby.left())
             if self._maintain_standby(self._standby):
                 return True
             sign(self._lock)
             self.send(f"up {os.getpid()}", *self._spares())
         due: set[Pair] = set()
-        passes, rested_at = 0, 0.0
-        while self._boot_lives or self._pairs or self._further:
+        passes, resumed_at = 0, 0.0
+        while self._boot_alive or self._pairs or self._further:
             if self._standby and self._maintain_standby(self._standby):
                 return True
             ready = self._poll.poll(0 if due else self._idle_s())
             began_at = time.monotonic()
-            passes = passes + 1 if began_at - rested_at < STEADY_REST_S else 0
-            due = self._collect(due | self._stuck | self._due(ready, began_at))
+            passes = passes + 1 if began_at - resumed_at < STEADY_PAUSE_S else 0
+            due = self._collect(due | self._stuck | self._due_pairs(ready, began_at))
             if not due:
-                least_s = max(STEADY_REST_S, self._queue.wait_s) if passes >= STEADY_LOOKS else 0.0
-                self._rest(min(max(least_s, REST_SHARE * (time.monotonic() - began_at)), REST_S_MAX))
-                rested_at = time.monotonic()
-            elif since := min(pair.unsure_since for pair in due):
-                time.sleep(min(max(SHORT_REST_S, time.monotonic() - since), REST_S_MAX))
+                min_s = max(STEADY_PAUSE_S, self._queue.wait_s) if passes >= STEADY_PASSES else 0.0
+                self._rest(min(max(min_s, REST_SHARE * (time.monotonic() - began_at)), REST_S_MAX))
+                resumed_at = time.monotonic()
+            elif since := min(pair.ambiguous_since for pair in due):
+                time.sleep(min(max(SHORT_PAUSE_S, time.monotonic() - since), REST_S_MAX))
         return False
 
     def _idle_s(self) -> float | None:
@@ -123,7 +123,7 @@ class Collector:
         idle_s = min(self._queue.first() - time.monotonic(), RETRY_S if self._stuck else math.inf)
         return max(0.0, idle_s) if idle_s < math.inf else None
 
-    def _due(self, ready: list[tuple[int, int]], now: float) -> set[Pair]:
+    def _due_pairs(self, ready: list[tuple[int, int]], now: float) -> set[Pair]:
         """Handle epoll events, and return the pairs that are due to be read."""
         due: set[Pair] = set()
         self._read_marks()
@@ -141,11 +141,11 @@ class Collector:
                 due.update(self._read_boot())
             elif self._further and fd == self._further.fileno():
                 self._read_extra(self._further)
-        until = now if self._boot_lives else math.inf  # flush the queue if a successor may come: see `main`
+        until = now if self._boot_alive else math.inf  # flush the queue if a successor may come: see `main`
         due.update(self._pairs[name] for name in self._queue.take(until))
-        return due.union(self._urgent())
+        return due.union(self._urgent_pairs())
 
-    def _urgent(self) -> list[Pair]:
+    def _urgent_pairs(self) -> list[Pair]:
         """The queued pairs that have written more and can no longer wait for their turn."""
         written, self._written = self._written, set()
         streams = filter(None, map(self._streams.get, written))
@@ -154,11 +154,11 @@ class Collector:
     def _collect(self, pairs: set[Pair]) -> set[Pair]:
         """Move the output of these pairs, and return those that must be read again at once."""
         self._read_marks()
-        return {pair for pair in pairs if self._try(pair)}
+        return {pair for pair in pairs if self._try_move(pair)}
 
     def _rest(self, rest_s: float) -> None:
         """Let output accumulate, but wake up for boot, because a start may be waiting for its FIFOs."""
-        if self._boot_lives:
+        if self._boot_alive:
             select.select([BOOT], [], [], rest_s)  # noqa: TID251 (a low descriptor)
         else:
             time.sleep(rest_s)
@@ -168,7 +168,7 @@ class Collector:
         if not standby.lives() and standby.start(BOOT, self._pairs.values()):
             return True
         if not standby.agrees:
-            standby.count_anew(self._read_marks)
+            standby.resync_counts(self._read_marks)
         return False
 
     def _read_boot(self) -> list[Pair]:
@@ -177,7 +177,7 @@ class Collector:
         with suppress(ConnectionError):
             data = os.read(BOOT, 65536)
         if not data:
-            self._boot_lives = False
+            self._boot_alive = False
             self._poll.unregister(BOOT)
             # Linux reports a hang-up only if the FIFO has had a writer since we opened it.
             for fd, (pair, stream) in self._streams.items():
@@ -194,10 +194,10 @@ class Collector:
                 elif self._further:
                     self._further.announce(name)
                 continue
-            if name not in self._begun_with and len(self._streams) + len(SUFFIXES) > self._streams_max:
+            if name not in self._initial_names and len(self._streams) + len(SUFFIXES) > self._streams_max:
                 (self._further or self._start_extra([])).announce(name)
                 continue
-            if name not in self._begun_with:
+            if name not in self._initial_names:
                 self._add(name)
             opened.append(name)
         self.send(*opened)
@@ -214,7 +214,7 @@ class Collector:
 
     def _read_extra(self, extra: ExtraCollector) -> None:
         lines = extra.receive()
-        if lines is None and self._boot_lives:
+        if lines is None and self._boot_alive:
             sys.exit("an additional output collector exited")  # boot starts all of them again
         if lines is None:
             self._further = None
@@ -236,14 +236,14 @@ class Collector:
         if self._standby:
             self._standby.add(pair)
 
-    def _try(self, pair: Pair) -> bool:
+    def _try_move(self, pair: Pair) -> bool:
         """Contain errors, so that they stop neither this program's output nor that of the others."""
         try:
             return self._move(pair)
         except Exception as error:
             sys.excepthook(type(error), error, error.__traceback__)
-            again, pair.simple = not pair.simple, True
-            return again
+            should_retry, pair.simple = not pair.simple, True
+            return should_retry
 
     def _move(self, pair: Pair) -> bool:
         """Move a program's output. Returns whether the pair must be read again at once."""
@@ -271,9 +271,9 @@ class Collector:
         if turns:
             self._read_marks()
             pair.order.moved([0 if pair.silent[stream] else pair.waiting(stream) for stream in (OUT, ERR)])
-        if not pair.unsure_since and any(pair.hung_up):
+        if not pair.ambiguous_since and any(pair.hung_up):
             self._close(pair)
-        return waited or pair.unsure_since > 0
+        return waited or pair.ambiguous_since > 0
 
     def _make_room(self, pair: Pair) -> None:
         """Enlarge the FIFOs while their program is blocked."""
@@ -294,14 +294,14 @@ class Collector:
         fds, lost = self._marks.read()
         if not fds and not lost:
             return
-        self._take(fds)
+        self._assign_marks(fds)
         self._written.update(self._streams if lost else fds)
         for pair in self._pairs.values() if lost else ():
             pair.fresh = True
         if self._standby:
             self._standby.received(len(fds), lost)
 
-    def _take(self, marks: list[int]) -> None:
+    def _assign_marks(self, marks: list[int]) -> None:
         for fd in marks:
             if fd in self._streams:
                 pair, stream = self._streams[fd]
@@ -316,15 +316,15 @@ class Collector:
             self._resize(pair, (OUT, ERR))
         if pair.simple or not both or max(pair.pages) * PACKET_BYTES_MAX > self._copy_bytes:
             pair.order.drop_marks()
-            pair.unsure_since = 0.0
+            pair.ambiguous_since = 0.0
             return [(stream, size) for stream in (OUT, ERR) if (size := pair.waiting(stream))]
         packets = self._snapshot(pair)
         now = time.monotonic()
         seen = packets and (len(pair.order.marks), *map(len, packets))
-        if not (seen and pair.unsure_since and seen == pair.seen):
-            pair.earlier_quiet_s = pair.earlier_quiet_s + pair.quiet_s if pair.unsure_since else 0.0
-            pair.seen, pair.unsure_since = seen, now
-        pair.quiet_s = now - pair.unsure_since
+        if not (seen and pair.ambiguous_since and seen == pair.seen):
+            pair.earlier_quiet_s = pair.earlier_quiet_s + pair.quiet_s if pair.ambiguous_since else 0.0
+            pair.seen, pair.ambiguous_since = seen, now
+        pair.quiet_s = now - pair.ambiguous_since
         if not packets:
             return []
         if pair.fresh:
@@ -333,7 +333,7 @@ class Collector:
         turns = pair.order.turns(packets, MARK_S_MAX if lacks_marks else pair.quiet_s)
         pair.fresh = False
         if sum(size for _, size in turns) == sum(map(len, packets[OUT] + packets[ERR])):
-            pair.unsure_since = 0.0
+            pair.ambiguous_since = 0.0
         return turns
 
     def _snapshot(self, pair: Pair) -> tuple[list[bytes], list[bytes]] | None:
@@ -384,7 +384,7 @@ def streams_max() -> int:
     return descriptors_max() - OWN_DESCRIPTORS
 
 
-def take_place(path: str, prepare: Callable[[], None]) -> int:
+def acquire_lock(path: str, prepare: Callable[[], None]) -> int:
     """Take the home's collector lock, killing any collector that an earlier boot left behind.
 
     `prepare` is called before the kill. Extra collectors share the returned lock, so it is free only when all have
@@ -422,7 +422,7 @@ def main(path: str) -> None:
         standby.open(directory, streams_max() // len(SUFFIXES))
         time.sleep(2 * REST_S_MAX)
 
-    lock = take_place(path, prepare)
+    lock = acquire_lock(path, prepare)
     collector = Collector(directory, lock, marks, standby)
     try:
         while collector.run(names(directory)):

@@ -24,7 +24,7 @@ from contextlib import suppress
 from hwboot.fifos import ENDED
 from hwboot.loop import Loop, log
 from hwboot.run_states import wait_before_restart_s
-from hwboot.spawn import start_own
+from hwboot.spawn import start_auxiliary
 
 FAILURES_MAX = 3  # consecutive failed starts, after which new programs write directly to files
 RESTART_S_MAX, END_S_MAX = 1.0, 1.0
@@ -33,7 +33,7 @@ STEADY_S = 10.0  # after this much uptime, it is restarted without backoff
 
 class CollectorClient:
     def __init__(self, loop: Loop, folder: Callable[[], str]) -> None:
-        self._loop, self._folder = loop, folder
+        self._loop, self._directory = loop, folder
         self._socket: socket.socket | None = None
         self._group = 0  # the process group of the collector and its standby
         self.successor = 0  # the PID of a standby that took over; reparented to boot
@@ -42,46 +42,46 @@ class CollectorClient:
         self._started_at = 0.0
         self._failures = 0  # consecutive failed starts
         self._deaths = 0  # consecutive early exits
-        self._silent = False  # a wait for it timed out, and it has sent nothing since
+        self._unresponsive = False  # a wait for it timed out, and it has sent nothing since
         self._closing = False
-        self._waits = False  # waiting for the socket to become writable
+        self._write_blocked = False  # waiting for the socket to become writable
 
     @property
-    def works(self) -> bool:
+    def is_usable(self) -> bool:
         """Whether programs can rely on it. It may be restarting."""
         return self._started_at > 0 and self._failures < FAILURES_MAX and not self._closing
 
     def start(self) -> None:
         if self._closing:
             return
-        ours, theirs = socket.socketpair()
-        ours.setblocking(False)
+        parent_end, child_end = socket.socketpair()
+        parent_end.setblocking(False)
         self._unsent = self._received = b""  # it scans the directory at startup
         self._started_at = time.monotonic()
         script = os.path.dirname(os.path.abspath(__file__)) + "/collector.py"
         try:
-            with theirs:
-                argv = [sys.executable, "-I", "-S", "-X", "utf8", script, self._folder()]
-                pid = start_own(argv, {0: theirs.fileno()})
+            with child_end:
+                argv = [sys.executable, "-I", "-S", "-X", "utf8", script, self._directory()]
+                pid = start_auxiliary(argv, {0: child_end.fileno()})
         except OSError as error:
             log(f"cannot start the output collector: {error}")
-            ours.close()
-            self._again()
+            parent_end.close()
+            self._schedule_restart()
             return
-        self._socket, self._group = ours, pid
-        self._waits = False
-        self._loop.listen(ours, self._talk)
+        self._socket, self._group = parent_end, pid
+        self._write_blocked = False
+        self._loop.listen(parent_end, self._handle_io)
 
-    def _ended(self, ours: socket.socket) -> None:
+    def _on_exit(self, parent_end: socket.socket) -> None:
         """Handle the collector's exit. Boot holds the FIFOs open, so their content survives."""
-        self._loop.unlisten(ours)
-        ours.close()
+        self._loop.unlisten(parent_end)
+        parent_end.close()
         self._socket = None
         if not self._closing:
             log("the output collector exited; restarting it")
-            self._again()
+            self._schedule_restart()
 
-    def _again(self) -> None:
+    def _schedule_restart(self) -> None:
         self._failures += 1
         self._deaths = 0 if time.monotonic() - self._started_at > STEADY_S else self._deaths + 1
         self._loop.after(wait_before_restart_s(self._deaths, RESTART_S_MAX), self.start)
@@ -89,22 +89,22 @@ class CollectorClient:
     def announce(self, names: list[str]) -> None:
         """Announce new pairs to the collector."""
         self._unsent += b"".join(name.encode() + b"\n" for name in names)
-        self._talk()
+        self._handle_io()
 
-    def hurry(self, name: str) -> None:
+    def request_drain(self, name: str) -> None:
         """Ask the collector to drain this pair now, because the end of its run waits for that."""
         self.announce([ENDED + name])
 
-    def _talk(self) -> None:
+    def _handle_io(self) -> None:
         if not self._socket:
             return
         with suppress(OSError):  # it is busy or has ended
             if self._unsent:
                 self._unsent = self._unsent[self._socket.send(self._unsent) :]
         self._receive()
-        if self._socket and self._waits != bool(self._unsent):
-            self._waits = not self._waits
-            self._loop.listen(self._socket, self._talk, write=self._waits)
+        if self._socket and self._write_blocked != bool(self._unsent):
+            self._write_blocked = not self._write_blocked
+            self._loop.listen(self._socket, self._handle_io, write=self._write_blocked)
 
     def _receive(self) -> None:
         if not self._socket:
@@ -116,18 +116,18 @@ class CollectorClient:
         except ConnectionError:  # it exited with unread input
             data = b""
         if not data:
-            self._ended(self._socket)
+            self._on_exit(self._socket)
             return
-        self._silent = False
+        self._unresponsive = False
         *lines, self._received = (self._received + data).split(b"\n")
         for name in (line.decode() for line in lines):
             if name.startswith("up "):
                 self._failures = 0
-                self._note_successor(int(name.removeprefix("up ")))
+                self._record_successor(int(name.removeprefix("up ")))
             else:
                 self._opened.add(name)
 
-    def _note_successor(self, pid: int) -> None:
+    def _record_successor(self, pid: int) -> None:
         if pid != self._group:
             log("the output collector was killed; its standby took over")
             self.successor = pid
@@ -135,8 +135,8 @@ class CollectorClient:
     def wait_until_open(self, name: str, timeout_s: float) -> None:
         """Wait until the collector has opened a pair, or until the timeout."""
         deadline = time.monotonic() + timeout_s
-        while self._socket and not self._silent and name not in self._opened:
-            self._silent = not _wait_readable(self._socket, deadline)
+        while self._socket and not self._unresponsive and name not in self._opened:
+            self._unresponsive = not _wait_readable(self._socket, deadline)
             self._receive()
         self._opened.discard(name)
 

@@ -29,7 +29,7 @@ RETRY_S = 1.0  # the minimum interval between standby starts
 QUICK_S, QUICK_DEATHS_MAX = 0.05, 10  # after this many in a row, exit and leave the restart to boot, which backs off
 COUNTS = 1  # the index of the sync state in `_used`; low descriptors are never FIFOs
 DIFFERENT, AGREED, NOTHING_USED = 0, 1, 2
-FD, USED, SETTLED = 0, 1, 2  # indices into `_noting`
+FD, USED, SETTLED = 0, 1, 2  # indices into `_write_ahead`
 
 
 class Standby:
@@ -38,12 +38,12 @@ class Standby:
     def __init__(self, marks: Marks, descriptors_max: int) -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, {WAKE})
         self._marks = marks
-        self._used = _shared(descriptors_max)  # consumed marks, by descriptor
-        self._settled = _shared(descriptors_max)  # bytes with a settled order, by descriptor
-        self._noting = _shared(3)  # a write-ahead copy of both numbers for one descriptor
-        self._pid = self._waiting = self._quick_deaths = 0
+        self._used = _shared_array(descriptors_max)  # consumed marks, by descriptor
+        self._settled = _shared_array(descriptors_max)  # bytes with a settled order, by descriptor
+        self._write_ahead = _shared_array(3)  # a write-ahead copy of both numbers for one descriptor
+        self._pid = self._queued = self._quick_deaths = 0
         self._started_at = 0.0
-        self._left: list[int] = []
+        self._unused_marks: list[int] = []
         self._passed: Counter[int] = Counter()
         self._complete = False
         self.opened: dict[str, int] = {}  # FIFOs, by file name
@@ -68,7 +68,7 @@ class Standby:
             if self._pid:
                 break
             if not standby:
-                self._left = [pair.fds[stream] for pair in pairs for stream in pair.order.marks]
+                self._unused_marks = [pair.fds[stream] for pair in pairs for stream in pair.order.marks]
             self._wait(collector)
             standby = True  # it now needs a standby of its own
         if self._pid < 0:
@@ -89,7 +89,7 @@ class Standby:
         """Whether both processes count the same marks."""
         return self._used[COUNTS] == AGREED or not self._pid
 
-    def count_anew(self, hear_marks: Callable[[], None]) -> None:
+    def resync_counts(self, hear_marks: Callable[[], None]) -> None:
         """Resynchronise: both processes restart their counts when they read `START`."""
         self._marks.restart()
         hear_marks()
@@ -112,17 +112,17 @@ class Standby:
         """
         for stream, fd in pair.ends():
             if pair.order.used[stream] or self._settled[fd] != pair.settled[stream]:
-                self._noting[USED] = self._used[fd] + pair.order.used[stream]
-                self._noting[SETTLED] = pair.settled[stream]
-                self._noting[FD] = fd
+                self._write_ahead[USED] = self._used[fd] + pair.order.used[stream]
+                self._write_ahead[SETTLED] = pair.settled[stream]
+                self._write_ahead[FD] = fd
                 self._finish_note()
         pair.order.used = [0, 0]
 
     def _finish_note(self) -> None:
-        if fd := self._noting[FD]:
-            self._used[fd] = self._noting[USED]
-            self._settled[fd] = self._noting[SETTLED]
-            self._noting[FD] = 0
+        if fd := self._write_ahead[FD]:
+            self._used[fd] = self._write_ahead[USED]
+            self._settled[fd] = self._write_ahead[SETTLED]
+            self._write_ahead[FD] = 0
 
     def drop(self, pair: Pair, fd: int) -> None:
         """Reset a descriptor that the collector is closing, since its number may be reused."""
@@ -133,16 +133,16 @@ class Standby:
         """Count the marks that are also queued for the standby, and wake it when there are too many."""
         if lost:
             self._used[COUNTS] = DIFFERENT
-        self._waiting += count
-        if self._waiting > QUEUE_MAX and self._pid:
-            self._waiting = 0
+        self._queued += count
+        if self._queued > QUEUE_MAX and self._pid:
+            self._queued = 0
             os.kill(self._pid, WAKE)
 
     # Run by the standby
 
     def _wait(self, collector: int) -> None:
         """Track marks until the collector dies."""
-        linux.wake_at_end_of_parent(WAKE)
+        linux.set_parent_death_signal(WAKE)
         self._complete, dead = True, False
         self._passed.clear()
         kept = 0
@@ -151,9 +151,9 @@ class Standby:
             if dead:
                 self._finish_note()
             self._read()
-            if dead or len(self._left) >= 2 * kept:  # amortised: a paused collector leaves thousands of marks
+            if dead or len(self._unused_marks) >= 2 * kept:  # amortised: a paused collector leaves thousands of marks
                 self._drop_used()
-                kept = len(self._left)
+                kept = len(self._unused_marks)
             if not dead:
                 signal.sigwait({WAKE})
         self._complete = self._complete and self._used[COUNTS] != DIFFERENT
@@ -161,35 +161,35 @@ class Standby:
         self._quick_deaths = self._quick_deaths + 1 if quick else 0
         if self._quick_deaths > QUICK_DEATHS_MAX:
             os._exit(1)
-        self._started_at, self._waiting, self._inherited = 0.0, 0, True
+        self._started_at, self._queued, self._inherited = 0.0, 0, True
 
     def _read(self) -> None:
         """Append newly queued marks to the unconsumed ones."""
         new, lost = self._marks.read()
         if lost:
             self._complete, self._used[COUNTS] = False, DIFFERENT
-        marks = self._left + new
+        marks = self._unused_marks + new
         if START in new:
             before = len(marks) - 1 - marks[::-1].index(START)
             self._passed.clear()
             self._passed.subtract(marks[:before])
             marks = [fd for fd in marks if fd != START]
             self._complete = not lost
-        self._left = marks
+        self._unused_marks = marks
 
     def _drop_used(self) -> None:
         """Drop the marks that the collector has consumed."""
-        marks = self._left
+        marks = self._unused_marks
         counts = Counter(marks) if self._used[COUNTS] == AGREED else None
         if counts and all(self._passed[fd] + count <= self._used[fd] for fd, count in counts.items()):
             self._passed.update(counts)  # quicker than one by one
             marks = []
-        self._left = []
+        self._unused_marks = []
         for fd in marks:
             if counts and self._passed[fd] < self._used[fd]:
                 self._passed[fd] += 1
             else:
-                self._left.append(fd)
+                self._unused_marks.append(fd)
 
     # Used while taking over
 
@@ -205,7 +205,7 @@ class Standby:
                 self.opened[file] = os.open(file, os.O_RDONLY | os.O_NONBLOCK, dir_fd=folder)
                 self._marks.ask(self.opened[file])
 
-    def close_rest(self) -> None:
+    def close_unclaimed(self) -> None:
         """Close the FIFOs whose runs have ended in the meantime."""
         while self.opened:
             os.close(self.opened.popitem()[1])
@@ -224,11 +224,11 @@ class Standby:
 
     def left(self) -> list[int]:
         """Take the marks that the dead collector had not consumed, as descriptors."""
-        left, self._left = self._left, []
-        return left if self._complete else []
+        marks, self._unused_marks = self._unused_marks, []
+        return marks if self._complete else []
 
 
-def _shared(count: int) -> memoryview:
+def _shared_array(count: int) -> memoryview:
     """An array of integers that is shared with forked processes."""
     return memoryview(mmap.mmap(-1, 8 * count)).cast("q")
 

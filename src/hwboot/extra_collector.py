@@ -16,16 +16,16 @@ from hwboot import linux
 
 
 class ExtraCollector:
-    """A forked collector that executes `run` and keeps the descriptors `kept`. Its stdin is a socket to us."""
+    """A forked collector that executes `run` and keeps the descriptors `keep_fds`. Its stdin is a socket to us."""
 
-    def __init__(self, run: Callable[[], object], *kept: int) -> None:
-        self._socket, theirs = socket.socketpair()
-        self._heard = b""
+    def __init__(self, run: Callable[[], object], *keep_fds: int) -> None:
+        self._socket, child_end = socket.socketpair()
+        self._received = b""
         parent = os.getpid()
         self._pid = os.fork()
         if not self._pid:
-            _run_child(run, parent, theirs.fileno(), kept)
-        theirs.close()
+            _run_child(run, parent, child_end.fileno(), keep_fds)
+        child_end.close()
 
     def fileno(self) -> int:
         return self._socket.fileno()
@@ -44,7 +44,7 @@ class ExtraCollector:
             os.waitpid(self._pid, 0)
             self._socket.close()
             return None
-        *lines, self._heard = (self._heard + data).split(b"\n")
+        *lines, self._received = (self._received + data).split(b"\n")
         return [line.decode() for line in lines]
 
     def leave(self) -> None:
@@ -52,12 +52,12 @@ class ExtraCollector:
         self._socket.shutdown(socket.SHUT_WR)
 
 
-def _run_child(run: Callable[[], object], parent: int, stdin: int, kept: tuple[int, ...]) -> None:
+def _run_child(run: Callable[[], object], parent: int, stdin: int, keep_fds: tuple[int, ...]) -> None:
     code = 1
     try:
-        linux.end_with_parent(parent)
+        linux.die_with_parent(parent)
         os.dup2(stdin, 0)
-        linux.close_others({0, 1, 2, *kept})
+        linux.close_others({0, 1, 2, *keep_fds})
         run()
         code = 0
     except BaseException as error:

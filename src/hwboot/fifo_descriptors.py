@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 BATCH = 500  # runs
 BATCH_SHARE = 8  # a batch takes at most 1/8 of the main table
-ALONE_SHARE = 4  # descriptors per run without threads: two FIFOs, and two for sockets and what `adopt` opens
+SINGLE_TABLE_SHARE = 4  # descriptors per run without threads: two FIFOs, and two for sockets and what `adopt` opens
 
 
 class FifoDescriptors:
@@ -32,57 +32,57 @@ class FifoDescriptors:
 
     def __init__(self, descriptors_max: int) -> None:
         self._batch = max(1, min(BATCH, descriptors_max // BATCH_SHARE // 2))
-        self._alone_max = descriptors_max // ALONE_SHARE
-        self._here: dict[str, list[int]] = {}
-        self._there: dict[str, tuple[Thread, list[int]]] = {}
+        self._single_table_max = descriptors_max // SINGLE_TABLE_SHARE
+        self._local_fds: dict[str, list[int]] = {}
+        self._thread_fds: dict[str, tuple[Thread, list[int]]] = {}
         self._sizes: dict[Thread, int] = {}  # how many pairs each thread holds
-        self._left: dict[Thread, list[list[int]]] = {}  # waiting to be closed in that thread
-        self._alone = False  # threads cannot have tables of their own
+        self._pending_close: dict[Thread, list[list[int]]] = {}  # waiting to be closed in that thread
+        self._single_table = False  # threads cannot have tables of their own
 
     def __contains__(self, name: str) -> bool:
-        return name in self._here or name in self._there
+        return name in self._local_fds or name in self._thread_fds
 
     @property
     def full(self) -> bool:
-        return self._alone and len(self._here) >= self._alone_max
+        return self._single_table and len(self._local_fds) >= self._single_table_max
 
     def add(self, name: str, descriptor: int) -> None:
-        self._here.setdefault(name, []).append(descriptor)
+        self._local_fds.setdefault(name, []).append(descriptor)
 
     def here(self, name: str) -> list[int]:
         """The descriptors of a pair that are still in the main table."""
-        return self._here.get(name, [])
+        return self._local_fds.get(name, [])
 
-    def call(self, name: str, do: Callable[[list[int]], T]) -> T:
-        """Call `do` with the descriptors of a pair, in the thread whose table holds them."""
-        if name not in self._there:
-            return do(self.here(name))
-        thread, descriptors = self._there[name]
-        result: T = thread.call(do, descriptors)
+    def call(self, name: str, function: Callable[[list[int]], T]) -> T:
+        """Call `function` with the descriptors of a pair, in the thread whose table holds them."""
+        if name not in self._thread_fds:
+            return function(self.here(name))
+        thread, descriptors = self._thread_fds[name]
+        result: T = thread.call(function, descriptors)
         return result
 
     def close(self, name: str) -> None:
         """Close a pair. If a thread holds it, defer to `close_left`, since waking one is slow on a busy machine."""
-        _close(self._here.pop(name, []))
-        if name in self._there:
-            thread, descriptors = self._there.pop(name)
-            self._left.setdefault(thread, []).append(descriptors)
+        _close(self._local_fds.pop(name, []))
+        if name in self._thread_fds:
+            thread, descriptors = self._thread_fds.pop(name)
+            self._pending_close.setdefault(thread, []).append(descriptors)
 
     def close_left(self) -> None:
-        for thread, left in self._left.items():
-            self._sizes[thread] -= len(left)
+        for thread, pending in self._pending_close.items():
+            self._sizes[thread] -= len(pending)
             if self._sizes[thread]:
-                thread.call(_close, [fd for descriptors in left for fd in descriptors])
+                thread.call(_close, [fd for descriptors in pending for fd in descriptors])
             else:
                 del self._sizes[thread]
                 thread.end()
-        self._left.clear()
+        self._pending_close.clear()
 
     def hand_over(self, needed: Container[str]) -> None:
         """Move a full batch from the main table to a new thread, leaving the pairs in `needed`."""
-        if self._alone or len(self._here) < self._batch:
+        if self._single_table or len(self._local_fds) < self._batch:
             return
-        moved = {name: descriptors for name, descriptors in self._here.items() if name not in needed}
+        moved = {name: descriptors for name, descriptors in self._local_fds.items() if name not in needed}
         if len(moved) < self._batch:
             return
         try:
@@ -92,14 +92,14 @@ class FifoDescriptors:
         try:
             thread.keep_only({0, 1, 2, *(fd for descriptors in moved.values() for fd in descriptors)})
         except OSError as error:
-            log(f"cannot hold the output of more than {self._alone_max} runs: {error.strerror}")
-            self._alone = True
+            log(f"cannot hold the output of more than {self._single_table_max} runs: {error.strerror}")
+            self._single_table = True
             thread.end()
             return
         self._sizes[thread] = len(moved)
         for name, descriptors in moved.items():
-            self._there[name] = thread, descriptors
-            _close(self._here.pop(name))
+            self._thread_fds[name] = thread, descriptors
+            _close(self._local_fds.pop(name))
 
 
 def _close(descriptors: list[int]) -> None:

@@ -44,7 +44,7 @@ def blocks(size: int) -> int:
     return -(-size // BLOCK_BYTES) * BLOCK_BYTES
 
 
-def waiting_bytes(fifo: int) -> int:
+def pending_bytes(fifo: int) -> int:
     """How many bytes are in the FIFO with this descriptor."""
     count = array("i", [0])  # with `bytes`, Python would raise and catch an exception first
     fcntl.ioctl(fifo, FIONREAD, count)
@@ -76,7 +76,7 @@ class Pair:
     """
 
     def __init__(self, folder: int, name: str, opened: Mapping[str, int]) -> None:
-        self.name, self._folder = name, folder
+        self.name, self._directory = name, folder
         self.fds = [NONE, NONE]  # NONE for a merged stream, or one without writers
         for stream, suffix in enumerate(SUFFIXES):
             if (file := name + suffix) in opened:
@@ -86,7 +86,7 @@ class Pair:
                 self.fds[stream] = os.open(file, os.O_RDONLY | os.O_NONBLOCK, dir_fd=folder)
         self.pages = [fcntl.fcntl(fd, fcntl.F_GETPIPE_SZ) // PACKET_BYTES_MAX if fd >= 0 else 0 for fd in self.fds]
         self.order = WriteOrder(self.pages)
-        self.unsure_since = 0.0  # since when pending output has had an uncertain order
+        self.ambiguous_since = 0.0  # since when pending output has had an uncertain order
         self.seen: tuple[int, ...] | None = None  # the counts of marks and packets since then
         self.quiet_s = self.earlier_quiet_s = 0.0  # how long they were stable, and earlier waits since a full move
         self.fresh = self.simple = False
@@ -122,13 +122,13 @@ class Pair:
                 os.close(order)
         for stream in (OUT, ERR):
             with suppress(OSError):
-                self._sizes[stream] = os.stat(self._target(stream), dir_fd=self._folder).st_size
+                self._sizes[stream] = os.stat(self._target(stream), dir_fd=self._directory).st_size
             known = self._recorded[stream] if self.settled[stream] == NOT_BEGUN else self.settled[stream]
             self.settled[stream] = max(self._sizes[stream], known)
 
     def _open_order(self, flags: int) -> int:
-        path = os.readlink(self._target(OUT), dir_fd=self._folder) + ORDER
-        return os.open(path, flags, 0o640, dir_fd=self._folder)
+        path = os.readlink(self._target(OUT), dir_fd=self._directory) + ORDER
+        return os.open(path, flags, 0o640, dir_fd=self._directory)
 
     def record_order(self, turns: list[tuple[int, int]]) -> None:
         """Record the order of the bytes that are moved next, given as (stream, size) pairs."""
@@ -149,7 +149,7 @@ class Pair:
 
     def note_room(self, marks: int) -> None:
         """Estimate how many writes fill a FIFO, from the number of marks in the last read."""
-        if share := self.order.share_taken:
+        if share := self.order.fill_ratio:
             self._marks_max = marks * FULL_SHARE / share
 
     def is_urgent(self, stream: int) -> bool:
@@ -169,7 +169,7 @@ class Pair:
         """How many bytes are in a FIFO."""
         if self.fds[stream] < 0:
             return 0
-        return waiting_bytes(self.fds[stream])
+        return pending_bytes(self.fds[stream])
 
     def has_writer(self, stream: int) -> bool:
         """Whether the FIFO has a writer now. In contrast, `hung_up` reflects an earlier epoll event."""
@@ -205,7 +205,7 @@ class Pair:
         return True
 
     def _move(self, stream: int) -> None:
-        file = os.open(self._target(stream), os.O_WRONLY | os.O_CREAT, 0o640, dir_fd=self._folder)
+        file = os.open(self._target(stream), os.O_WRONLY | os.O_CREAT, 0o640, dir_fd=self._directory)
         try:
             while (missing := self.settled[stream] - self._sizes[stream]) > 0:
                 if self._lost[stream]:  # continue after a hole, and terminate the truncated line
@@ -233,11 +233,11 @@ class Pair:
         # A few file systems do not support splice. There, a kill between the read and the write loses one chunk.
         return os.pwrite(file, os.read(self.fds[stream], min(missing, BLOCK_BYTES)), end)
 
-    def give_up(self, nothing: int) -> None:
-        """Discard the content of the FIFOs into `nothing` (/dev/null), and account for its size."""
+    def give_up(self, devnull: int) -> None:
+        """Discard the content of the FIFOs into `devnull` (/dev/null), and account for its size."""
         for stream in (OUT, ERR):
             if size := self.waiting(stream):
-                size = os.splice(self.fds[stream], nothing, size, flags=os.SPLICE_F_NONBLOCK)
+                size = os.splice(self.fds[stream], devnull, size, flags=os.SPLICE_F_NONBLOCK)
                 self._sizes[stream] += size
                 self._lost[stream] = True
             self.settled[stream] = self._sizes[stream]
@@ -252,7 +252,7 @@ class Pair:
         """Close a stream that has no writers left and whose bytes are all moved or discarded."""
         if self._lost[stream]:
             with suppress(OSError):
-                path = f"/proc/self/fd/{self._folder}/{self._target(stream)}"
+                path = f"/proc/self/fd/{self._directory}/{self._target(stream)}"
                 os.truncate(path, blocks(self._sizes[stream]))
         os.close(self.fds[stream])
         self.fds[stream] = NONE

@@ -9,14 +9,14 @@ import os
 from contextlib import suppress
 
 LOCK = "/runtime/boot/lock"
-GONE = "/-"  # a path that does not exist
+MISSING_PATH = "/-"  # a path that does not exist
 
 
-def place_of(home: str, lock: int) -> str:
-    """Return `home` if it still contains our lock file, otherwise its new path or `GONE`."""
-    ours = os.fstat(lock)
+def locate_home(home: str, lock: int) -> str:
+    """Return `home` if it still contains our lock file, otherwise its new path or `MISSING_PATH`."""
+    lock_stat = os.fstat(lock)
     try:
-        if os.path.samestat(os.stat(home + LOCK), ours):
+        if os.path.samestat(os.stat(home + LOCK), lock_stat):
             return home
     except (FileNotFoundError, NotADirectoryError):
         pass
@@ -24,6 +24,6 @@ def place_of(home: str, lock: int) -> str:
         return home
     with suppress(OSError):
         moved = os.readlink(f"/proc/self/fd/{lock}").removesuffix(LOCK)
-        if os.path.samestat(os.stat(moved + LOCK), ours):
+        if os.path.samestat(os.stat(moved + LOCK), lock_stat):
             return moved
-    return GONE
+    return MISSING_PATH

@@ -31,10 +31,10 @@ class Leases:
 
     def __init__(self, runs: Runs) -> None:
         self._runs = runs
-        self._until: dict[str, float] = {}
+        self._expires_at: dict[str, float] = {}
         try:
             self._alarm = linux.new_timer(time.CLOCK_BOOTTIME, signal.SIGALRM)
-            self._last_resort = linux.new_timer(time.CLOCK_MONOTONIC, signal.SIGKILL)
+            self._kill_timer = linux.new_timer(time.CLOCK_MONOTONIC, signal.SIGKILL)
             self.can_be_kept = True
         except (OSError, AttributeError):
             self.can_be_kept = False
@@ -42,7 +42,7 @@ class Leases:
         runs.loop.on_signal(signal.SIGALRM, self._expire)
         for run in runs.runs.values():  # adopted runs; the kernel has killed most of them with their boot
             if run.spec["lease_until"] and run.state != ENDED:
-                self._until[run.name] = 0.0
+                self._expires_at[run.name] = 0.0
         runs.loop.after(0, self._expire)
 
     def check(self, run: str, until: float) -> None:
@@ -55,19 +55,19 @@ class Leases:
     def set(self, until: Mapping[str, float]) -> None:
         """Register the leases of runs that are about to start."""
         if until:
-            self._until.update(until)
+            self._expires_at.update(until)
             self._arm()
 
     def renew(self, until: Mapping[str, float]) -> None:
         """Update the expiry times of known leases."""
-        self._until.update({name: expiry for name, expiry in until.items() if name in self._until})
+        self._expires_at.update({name: expiry for name, expiry in until.items() if name in self._expires_at})
         self._expire()
 
     def _expire(self) -> None:
         """Kill the runs whose lease has expired, and rearm the timers."""
         now = _now()
-        for name in [name for name, until in self._until.items() if until <= now]:
-            del self._until[name]
+        for name in [name for name, until in self._expires_at.items() if until <= now]:
+            del self._expires_at[name]
             run = self._runs.runs.get(name)  # None if it failed to start
             if run is not None and run.state != ENDED:
                 self._runs.end_lease(run)
@@ -75,10 +75,10 @@ class Leases:
         self._arm()
 
     def _arm(self) -> None:
-        first = min(self._until.values(), default=None)
+        first = min(self._expires_at.values(), default=None)
         linux.set_timer(self._alarm, first)
         late_at = None if first is None else time.monotonic() + max(0.0, first - _now()) + LATE_S
-        linux.set_timer(self._last_resort, late_at)
+        linux.set_timer(self._kill_timer, late_at)
 
 
 def _now() -> float:

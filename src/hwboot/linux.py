@@ -30,7 +30,7 @@ _SIGEVENT_BYTES, _TIMER_ABSTIME = 64, 1
 _SYS_CLONE = {"x86_64": 56, "aarch64": 220, "riscv64": 220}
 
 
-def _checked(result: int) -> int:
+def _check_errno(result: int) -> int:
     if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))
@@ -39,19 +39,19 @@ def _checked(result: int) -> int:
 
 def become_subreaper() -> None:
     """Have orphaned descendants reparented to us instead of to PID 1."""
-    _checked(_libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
+    _check_errno(_libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
 
 
-def end_with_parent(parent: int) -> None:
+def die_with_parent(parent: int) -> None:
     """Have the kernel kill us when our parent exits, or exit now if it already has."""
-    _checked(_libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0))
+    _check_errno(_libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0))
     if os.getppid() != parent:
         os._exit(0)
 
 
-def wake_at_end_of_parent(number: int) -> None:
+def set_parent_death_signal(number: int) -> None:
     """Request this signal when our parent exits. The caller must then check whether it already has."""
-    _checked(_libc.prctl(_PR_SET_PDEATHSIG, number, 0, 0, 0))
+    _check_errno(_libc.prctl(_PR_SET_PDEATHSIG, number, 0, 0, 0))
 
 
 def fork_with_descriptors() -> int:
@@ -67,13 +67,13 @@ def fork_with_descriptors() -> int:
 def own_descriptors() -> None:
     """Give the calling thread a private copy of the descriptor table."""
     if _libc.syscall(_SYS_CLOSE_RANGE, _ALL, _ALL, _UNSHARE) < 0:  # Linux before 5.9
-        _checked(_libc.unshare(_CLONE_FILES))
+        _check_errno(_libc.unshare(_CLONE_FILES))
 
 
-def close_others(kept: Container[int]) -> None:
+def close_others(keep_fds: Container[int]) -> None:
     """Close all descriptors of the calling thread but these."""
     for descriptor in map(int, os.listdir("/proc/thread-self/fd")):
-        if descriptor not in kept:
+        if descriptor not in keep_fds:
             with suppress(OSError):  # the listing's own descriptor is already closed
                 os.close(descriptor)
 
@@ -82,15 +82,15 @@ def new_timer(clock: int, number: int) -> ctypes.c_void_p:
     """Create a POSIX timer that sends this signal, even while we are stopped. Raises OSError if unsupported."""
     event = ctypes.create_string_buffer(struct.pack("Pii", 0, number, 0), _SIGEVENT_BYTES)
     timer = ctypes.c_void_p()
-    _checked(_timers().timer_create(clock, event, ctypes.byref(timer)))
+    _check_errno(_timers().timer_create(clock, event, ctypes.byref(timer)))
     return timer
 
 
 def set_timer(timer: ctypes.c_void_p, at: float | None) -> None:
     """Arm a timer for an absolute time on its clock, or disarm it with None."""
     seconds, rest = (0, 0.0) if at is None else divmod(max(at, 1e-6), 1)
-    when = struct.pack("4l", 0, 0, int(seconds), int(rest * 1e9))
-    _checked(_timers().timer_settime(timer, _TIMER_ABSTIME, when, None))
+    timer_spec = struct.pack("4l", 0, 0, int(seconds), int(rest * 1e9))
+    _check_errno(_timers().timer_settime(timer, _TIMER_ABSTIME, timer_spec, None))
 
 
 def _timers() -> ctypes.CDLL:
@@ -100,7 +100,7 @@ def _timers() -> ctypes.CDLL:
 
 def take_descriptor(pidfd: int, number: int) -> int:
     """Duplicate a descriptor of another process. Requires ptrace permission."""
-    return _checked(_libc.syscall(_SYS_PIDFD_GETFD, pidfd, number, 0))
+    return _check_errno(_libc.syscall(_SYS_PIDFD_GETFD, pidfd, number, 0))
 
 
 def open_process(pid: int) -> int | None:
@@ -112,7 +112,7 @@ def open_process(pid: int) -> int | None:
     if pid <= 0:  # to `kill`, that would mean a process group, such as our own
         raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
     try:
-        return _checked(_libc.syscall(_SYS_PIDFD_OPEN, pid, 0))
+        return _check_errno(_libc.syscall(_SYS_PIDFD_OPEN, pid, 0))
     except ProcessLookupError:
         raise
     except OSError:
@@ -121,17 +121,17 @@ def open_process(pid: int) -> int | None:
 
 def signal_process(pidfd: int, number: int) -> None:
     """Send a signal through a pidfd."""
-    _checked(_libc.syscall(_SYS_PIDFD_SEND_SIGNAL, pidfd, number, None, 0))
+    _check_errno(_libc.syscall(_SYS_PIDFD_SEND_SIGNAL, pidfd, number, None, 0))
 
 
 def memory_file(name: str) -> int:
     """Create an anonymous in-memory file, and return its descriptor."""
-    return _checked(_libc.memfd_create(name.encode(), _MFD_CLOEXEC))
+    return _check_errno(_libc.memfd_create(name.encode(), _MFD_CLOEXEC))
 
 
 def punch_hole(descriptor: int, length: int, start: int = 0) -> None:
     """Deallocate `length` bytes of a file without changing its size, so that a program can keep appending."""
-    _checked(_libc.fallocate64(descriptor, _KEEP_SIZE | _PUNCH_HOLE, ctypes.c_int64(start), ctypes.c_int64(length)))
+    _check_errno(_libc.fallocate64(descriptor, _KEEP_SIZE | _PUNCH_HOLE, ctypes.c_int64(start), ctypes.c_int64(length)))
 
 
 def tee(source: int, target: int, length: int, flags: int) -> int:
@@ -152,7 +152,7 @@ def start_session(
     It starts with no blocked signals, and with the default disposition for those in `defaults`. `files` maps its
     descriptors to ours.
     """
-    actions = [(os.POSIX_SPAWN_DUP2, ours, theirs) for theirs, ours in files.items()]
+    actions = [(os.POSIX_SPAWN_DUP2, parent_fd, child_fd) for child_fd, parent_fd in files.items()]
     try:
         return os.posix_spawn(path, argv, env, file_actions=actions, setsid=True, setsigmask=[], setsigdef=defaults)
     except NotImplementedError:
@@ -168,22 +168,22 @@ def start_session_directly(
     if b"\0" in b"".join([os.fsencode(path), *arguments, *variables]):
         raise ValueError("embedded null byte")
     pid, actions, attributes = ctypes.c_int(), *[ctypes.create_string_buffer(_SPAWN_BYTES) for _ in range(2)]
-    _done(_libc.posix_spawn_file_actions_init(actions))
+    _check_spawn(_libc.posix_spawn_file_actions_init(actions))
     try:
-        for theirs, ours in files.items():
-            _done(_libc.posix_spawn_file_actions_adddup2(actions, ours, theirs))
-        _done(_libc.posix_spawnattr_init(attributes))
-        _done(_libc.posix_spawnattr_setflags(attributes, ctypes.c_short(_SETSIGDEF | _SETSIGMASK | _SETSID)))
-        _done(_libc.posix_spawnattr_setsigmask(attributes, signal_set(())))
-        _done(_libc.posix_spawnattr_setsigdefault(attributes, signal_set(defaults)))
+        for child_fd, parent_fd in files.items():
+            _check_spawn(_libc.posix_spawn_file_actions_adddup2(actions, parent_fd, child_fd))
+        _check_spawn(_libc.posix_spawnattr_init(attributes))
+        _check_spawn(_libc.posix_spawnattr_setflags(attributes, ctypes.c_short(_SETSIGDEF | _SETSIGMASK | _SETSID)))
+        _check_spawn(_libc.posix_spawnattr_setsigmask(attributes, signal_set(())))
+        _check_spawn(_libc.posix_spawnattr_setsigdefault(attributes, signal_set(defaults)))
         lists = [(ctypes.c_char_p * (len(strings) + 1))(*strings, None) for strings in (arguments, variables)]
-        _done(_libc.posix_spawn(ctypes.byref(pid), os.fsencode(path), actions, attributes, *lists), path)
+        _check_spawn(_libc.posix_spawn(ctypes.byref(pid), os.fsencode(path), actions, attributes, *lists), path)
     finally:
         _libc.posix_spawn_file_actions_destroy(actions)
     return pid.value
 
 
-def _done(number: int, path: str | None = None) -> None:
+def _check_spawn(number: int, path: str | None = None) -> None:
     """Check the result of a posix_spawn function, which returns an error number."""
     if number:
         raise OSError(number, os.strerror(number), path)

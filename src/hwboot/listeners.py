@@ -11,13 +11,13 @@ from hwboot.wire import RequestError, refused
 BACKLOG = 4096
 
 
-def address_of(held: socket.socket) -> str:
+def address_of(listener: socket.socket) -> str:
     """`tcp://127.0.0.1:80`, `tcp://[::1]:80` or `unix:///path`; empty for anything else."""
-    name = held.getsockname()
-    if held.family == socket.AF_UNIX:
+    name = listener.getsockname()
+    if listener.family == socket.AF_UNIX:
         return f"unix://{name}"
-    host = f"[{name[0]}]" if held.family == socket.AF_INET6 else name[0]
-    return f"tcp://{host}:{name[1]}" if held.family in (socket.AF_INET, socket.AF_INET6) else ""
+    host = f"[{name[0]}]" if listener.family == socket.AF_INET6 else name[0]
+    return f"tcp://{host}:{name[1]}" if listener.family in (socket.AF_INET, socket.AF_INET6) else ""
 
 
 def open_listener(address: str) -> socket.socket:
@@ -48,9 +48,9 @@ def remove_stale(path: str) -> None:
             remove(path)
 
 
-def close_listener(held: socket.socket) -> None:
+def close_listener(listener: socket.socket) -> None:
     """Close a listener, and remove its socket file if it has one."""
-    scheme, _, path = address_of(held).partition("://")
-    held.close()
+    scheme, _, path = address_of(listener).partition("://")
+    listener.close()
     if scheme == "unix":
         remove(path)

@@ -16,20 +16,20 @@ STEADY_LOOKS = 4  # reads without a long pause that make a program a steady writ
 class LookQueue:
     """A queue of steady writers. All times come from `time.monotonic`.
 
-    A writer waits at most `wait_s_max`, even if that exceeds `looks_per_s`. After a pause of that length, it no longer
+    A writer waits at most `wait_s_max`, even if that exceeds `reads_per_s`. After a pause of that length, it no longer
     counts as steady.
     """
 
-    def __init__(self, looks_per_s: float, wait_s_max: float) -> None:
-        self._looks_per_s, self._wait_s_max = looks_per_s, wait_s_max
+    def __init__(self, reads_per_s: float, wait_s_max: float) -> None:
+        self._reads_per_s, self._wait_s_max = reads_per_s, wait_s_max
         self._due_at: dict[str, float] = {}  # in the order of arrival
-        self._looked_at: dict[str, float] = {}
-        self._looks: dict[str, int] = {}  # since the last pause
+        self._read_at: dict[str, float] = {}
+        self._read_counts: dict[str, int] = {}  # since the last pause
 
     @property
     def wait_s(self) -> float:
         """How long the next steady writer will wait."""
-        return min(len(self._due_at) / self._looks_per_s, self._wait_s_max)
+        return min(len(self._due_at) / self._reads_per_s, self._wait_s_max)
 
     def __contains__(self, name: str) -> bool:
         """Whether this program is queued."""
@@ -40,8 +40,8 @@ class LookQueue:
         if name in self._due_at:
             return True
         if now - self.looked_at(name) > self._wait_s_max:
-            self._looks[name] = 0
-        if self._looks.get(name, 0) < STEADY_LOOKS:
+            self._read_counts[name] = 0
+        if self._read_counts.get(name, 0) < STEADY_LOOKS:
             return False
         self._due_at[name] = now + self.wait_s
         return True
@@ -60,14 +60,14 @@ class LookQueue:
     def looked(self, name: str, now: float) -> None:
         """Note a read of a program's output, which also removes it from the queue."""
         self._due_at.pop(name, None)
-        self._looked_at[name] = now
-        self._looks[name] = self._looks.get(name, 0) + 1
+        self._read_at[name] = now
+        self._read_counts[name] = self._read_counts.get(name, 0) + 1
 
     def looked_at(self, name: str) -> float:
         """When a program's output was last read."""
-        return self._looked_at.get(name, -inf)
+        return self._read_at.get(name, -inf)
 
     def forget(self, name: str) -> None:
         """Drop all state of a program that has ended."""
-        for table in (self._due_at, self._looked_at, self._looks):
+        for table in (self._due_at, self._read_at, self._read_counts):
             table.pop(name, None)

@@ -34,9 +34,9 @@ if TYPE_CHECKING:
 
         def ready(self, run: Run) -> None: ...
         def emit(self, run: Run, event: str, **fields: Any) -> None: ...
-        def later(self, run: Run, wait_s: float, do: Callable[..., None], *args: Any) -> None: ...
-        def note_pid(self, run: Run) -> None: ...
-        def note_stop(self, run: Run) -> None: ...
+        def later(self, run: Run, wait_s: float, callback: Callable[..., None], *args: Any) -> None: ...
+        def record_pid(self, run: Run) -> None: ...
+        def record_stop(self, run: Run) -> None: ...
         def watch_exit(self, run: Run) -> None: ...
 
 
@@ -54,7 +54,7 @@ def address_for(runs: _Runs) -> str:
 def listen(runs: _Runs, run: Run) -> None:
     """Open the socket of a run. After an adoption, this reuses the same address."""
     address = run.spec["notify"]
-    sock = run.ears["notify"] = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+    sock = run.handles["notify"] = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
     try:
         sock.bind(name := "\0" + address[1:] if address.startswith("@") else address)
     except OSError:  # left behind by a killed boot
@@ -69,7 +69,7 @@ def receive(runs: _Runs, run: Run, sock: socket.socket) -> None:
     """Read and handle one message from a run."""
     fields = parse(sock.recv(MESSAGE_BYTES_MAX))
     settled = "WATCHDOG" in fields or "READY" in fields  # otherwise an extension from its startup stays valid
-    run.heard_at, run.misses = max(0.0 if settled else run.heard_at, time.monotonic()), 0
+    run.heartbeat_at, run.misses = max(0.0 if settled else run.heartbeat_at, time.monotonic()), 0
     if run.state == RUNNING and run.timer and 0 < run.timer[0] - time.monotonic() < 0.75 * run.spec["watchdog_s"]:
         check_watchdog(runs, run)  # rearm while boot is awake anyway, which saves a wakeup
     if fields.get("READY") == "1":
@@ -96,10 +96,10 @@ def parse(datagram: bytes) -> dict[str, str]:
 def extend(runs: _Runs, run: Run, seconds: float) -> None:
     """Extend the deadline for the next heartbeat and, during a stop, the grace period."""
     seconds = min(seconds, EXTEND_S_MAX)
-    run.heard_at = max(run.heard_at, time.monotonic() + seconds - run.spec["watchdog_s"])
+    run.heartbeat_at = max(run.heartbeat_at, time.monotonic() + seconds - run.spec["watchdog_s"])
     if run.state in (STOPPING, LEFTOVERS):
-        run.until = min(max(run.until, time.monotonic() + seconds), run.asked_at + EXTEND_S_MAX)
-        runs.note_stop(run)
+        run.until = min(max(run.until, time.monotonic() + seconds), run.stop_began_at + EXTEND_S_MAX)
+        runs.record_stop(run)
     until = {"until_at": time.time() + seconds, "until_mono": time.monotonic() + seconds}
     runs.emit(run, "extended", seconds=seconds, **until)
 
@@ -111,14 +111,14 @@ def _new_main(runs: _Runs, run: Run, pid: int) -> None:
         runs.mains.pop(run.pid, None)
         run.pid, run.start_ticks = pid, start_times[pid]
         runs.mains[pid] = run
-        runs.note_pid(run)
+        runs.record_pid(run)
         runs.watch_exit(run)
         runs.emit(run, "mainpid", pid=pid)
 
 
 def check_watchdog(runs: _Runs, run: Run) -> None:
     """Check the watchdog and rearm it. Each check counts at most one miss, so a suspend does not look like a hang."""
-    wait_s = run.heard_at + run.spec["watchdog_s"] - time.monotonic()
+    wait_s = run.heartbeat_at + run.spec["watchdog_s"] - time.monotonic()
     if wait_s <= 0:
         run.misses += 1
         runs.emit(run, "watchdog", misses=run.misses)

@@ -26,8 +26,8 @@ from contextlib import suppress
 
 from hwboot.collector_client import CollectorClient
 from hwboot.fifo_descriptors import FifoDescriptors
-from hwboot.fifos import SUFFIXES, TARGET, waiting_bytes
-from hwboot.home_path import GONE
+from hwboot.fifos import SUFFIXES, TARGET, pending_bytes
+from hwboot.home_path import MISSING_PATH
 from hwboot.loop import Loop
 from hwboot.run_records import remove
 from hwboot.run_states import SYSTEM, Run
@@ -37,8 +37,8 @@ STREAMS = ("stdout", "stderr")
 UP_TO_HOME = "../../../"
 SPARES, SPARES_MAX = 8, 32  # the larger batch is created when the spares run out
 OPEN_S_MAX = 0.25  # how long a start waits for a busy collector; after that, the first lines may be misordered
-TAKE_S_MAX = 10.0  # how long the end of a run waits for its last output if the collector is stuck or restarting
-LOOK_S, LOOK_S_MAX = 0.0005, 0.05
+DRAIN_S_MAX = 10.0  # how long the end of a run waits for its last output if the collector is stuck or restarting
+POLL_S, POLL_S_MAX = 0.0005, 0.05
 
 
 class Pipes:
@@ -47,9 +47,9 @@ class Pipes:
     def __init__(self, home: str, loop: Loop, first_name: int, descriptors_max: int) -> None:
         self.folder = home + "/runtime/boot/output"
         self._home, self._loop, self._last_name = home, loop, first_name
-        self._held = FifoDescriptors(descriptors_max)
+        self._descriptors = FifoDescriptors(descriptors_max)
         self._spares: deque[str] = deque()
-        self._late: dict[str, float] = {}  # ended runs with uncollected output, and since when
+        self._draining_since: dict[str, float] = {}  # ended runs with uncollected output, and since when
         self._collecting = CollectorClient(loop, lambda: self.folder)
         self._is_collecting = False
         os.makedirs(self.folder, 0o700, exist_ok=True)
@@ -57,16 +57,16 @@ class Pipes:
     def move(self, home: str) -> None:
         """Follow a moved home. The collector is unaffected, because it uses a directory descriptor."""
         self._home, self.folder = home, home + "/runtime/boot/output"
-        if home == GONE:  # nothing will read further output
+        if home == MISSING_PATH:  # nothing will read further output
             self._collecting.end()
 
     def start(self) -> None:
         """Initialise after `adopt`, and remove the FIFOs that belong to no run."""
         for file in os.listdir(self.folder):
             name, dot, _ = file.partition(".")
-            if dot and name not in self._held:
+            if dot and name not in self._descriptors:
                 remove(f"{self.folder}/{file}")
-        self._loop.after_pass += [self._held.close_left, self.make_room, self._make_spares]
+        self._loop.after_pass += [self._descriptors.close_left, self.make_room, self._make_spares]
         if os.listdir(self.folder):
             self.collect()
 
@@ -91,15 +91,15 @@ class Pipes:
 
     def make_room(self) -> None:
         """Free up the main descriptor table. Must not be called between `take` and the spawn of its run."""
-        self._held.hand_over(self._spares)
+        self._descriptors.hand_over(self._spares)
 
     def _make_spares(self, count: int = SPARES) -> None:
-        if len(self._spares) >= count or not self._collecting.works:
+        if len(self._spares) >= count or not self._collecting.is_usable:
             return
         new = []
         umask = os.umask(0)
         try:
-            while len(self._spares) < count and not self._held.full:
+            while len(self._spares) < count and not self._descriptors.full:
                 self._last_name += 1
                 new.append(f"{self._last_name:x}")
                 self._make(new[-1])
@@ -115,7 +115,7 @@ class Pipes:
             path = f"{self.folder}/{name}{suffix}"
             os.mkfifo(path, 0o666)  # the directory is private, but a program must be able to reopen its own FIFO
             fd = os.open(path, os.O_RDWR)
-            self._held.add(name, fd)
+            self._descriptors.add(name, fd)
             fcntl.fcntl(fd, fcntl.F_SETFL, os.O_DIRECT)
 
     def take(self, spec: dict[str, Any]) -> dict[str, str]:
@@ -124,7 +124,7 @@ class Pipes:
             return {}
         if not self._spares:
             self._make_spares(SPARES_MAX)
-        if not self._spares or not self._collecting.works:
+        if not self._spares or not self._collecting.is_usable:
             return {}
         name = self._spares.popleft()
         self._collecting.wait_until_open(name, OPEN_S_MAX)
@@ -132,8 +132,8 @@ class Pipes:
         paths = {stream: f"{self.folder}/{name}{suffix}" for stream, suffix in zip(STREAMS, SUFFIXES, strict=True)}
         try:
             for stream in STREAMS[:1] if merged else STREAMS:
-                inside = spec[stream].startswith(self._home + "/")
-                target = UP_TO_HOME + spec[stream].removeprefix(self._home + "/") if inside else spec[stream]
+                in_home = spec[stream].startswith(self._home + "/")
+                target = UP_TO_HOME + spec[stream].removeprefix(self._home + "/") if in_home else spec[stream]
                 os.symlink(target, paths[stream] + TARGET)
         except OSError:
             self._drop(name)
@@ -141,14 +141,14 @@ class Pipes:
         if merged:
             remove(paths["stderr"])
             paths["stderr"] = paths["stdout"]
-            os.close(self._held.here(name).pop())
-            self._held.call(name, _join)
+            os.close(self._descriptors.here(name).pop())
+            self._descriptors.call(name, _join)
         return paths
 
     def ends(self, run: Run) -> dict[int, int]:
         """The descriptors to pass to the run's program: {its number: our descriptor}."""
-        held = self._held.here(_name(run))
-        return {1: held[0], 2: held[-1]} if held else {}
+        fds = self._descriptors.here(_name(run))
+        return {1: fds[0], 2: fds[-1]} if fds else {}
 
     def reopened(self, run: Run) -> dict[int, int]:
         """Like `ends`, but with new descriptors for another program of the run. The caller closes them."""
@@ -166,25 +166,25 @@ class Pipes:
         """Reopen the FIFOs of an adopted run."""
         with suppress(OSError):
             for path in sorted(set(run.spec["pipes"].values())):
-                self._held.add(_name(run), os.open(path, os.O_RDWR))
-        self._held.hand_over(())
+                self._descriptors.add(_name(run), os.open(path, os.O_RDWR))
+        self._descriptors.hand_over(())
 
     def taken(self, run: Run) -> bool:
         """Whether all output of an ended run has reached its files, or the wait has timed out."""
-        if not self._collecting.works or not any(map(_waiting, set(run.spec["pipes"].values()))):
+        if not self._collecting.is_usable or not any(map(_has_pending_bytes, set(run.spec["pipes"].values()))):
             return True
-        if run.name not in self._late:
-            self._late[run.name] = time.monotonic()
-            self._collecting.hurry(_name(run))
-        return time.monotonic() - self._late[run.name] > TAKE_S_MAX
+        if run.name not in self._draining_since:
+            self._draining_since[run.name] = time.monotonic()
+            self._collecting.request_drain(_name(run))
+        return time.monotonic() - self._draining_since[run.name] > DRAIN_S_MAX
 
     def wait_s(self, run: Run) -> float:
         """The delay before polling `taken` again, with exponential backoff."""
-        return min(max(LOOK_S, time.monotonic() - self._late.get(run.name, 0.0)), LOOK_S_MAX)
+        return min(max(POLL_S, time.monotonic() - self._draining_since.get(run.name, 0.0)), POLL_S_MAX)
 
     def close(self, run: Run) -> None:
         """Remove the FIFOs of an ended run whose output has been collected."""
-        self._late.pop(run.name, None)
+        self._draining_since.pop(run.name, None)
         self._drop(_name(run))
 
     def _drop(self, name: str) -> None:
@@ -192,20 +192,20 @@ class Pipes:
             for suffix in SUFFIXES:  # unlink first, so that the collector never opens a FIFO without a holder
                 remove(f"{self.folder}/{name}{suffix}")
                 remove(f"{self.folder}/{name}{suffix}{TARGET}")
-            self._held.close(name)
+            self._descriptors.close(name)
 
 
-def _join(held: list[int]) -> None:
-    for descriptor in held:  # the program shares these open file descriptions
+def _join(fds: list[int]) -> None:
+    for descriptor in fds:  # the program shares these open file descriptions
         fcntl.fcntl(descriptor, fcntl.F_SETFL, 0)
 
 
-def _waiting(path: str) -> bool:
+def _has_pending_bytes(path: str) -> bool:
     """Whether there are bytes in this FIFO."""
     with suppress(OSError):
         fifo = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
         try:
-            return waiting_bytes(fifo) > 0
+            return pending_bytes(fifo) > 0
         finally:
             os.close(fifo)
     return False

@@ -52,7 +52,7 @@ def in_group(pid: int, group: int) -> bool:
     return False
 
 
-def names_living(path: str) -> bool:
+def pid_file_is_live(path: str) -> bool:
     """Whether the process in a PID file is running."""
     pid, start, boot = ([*read(path).decode("ascii", "replace").split(), "", "", ""])[:3]
     return pid.isdecimal() and start.isdecimal() and boot == boot_id() and alive(int(pid), int(start))
@@ -148,13 +148,13 @@ class Processes:
 
     @cached_property
     def by_parent(self) -> dict[int, set[int]]:
-        return self._by(1)
+        return self._group_by(1)
 
     @cached_property
     def by_session(self) -> dict[int, set[int]]:
-        return self._by(2)
+        return self._group_by(2)
 
-    def _by(self, field: int) -> dict[int, set[int]]:
+    def _group_by(self, field: int) -> dict[int, set[int]]:
         groups: dict[int, set[int]] = {}
         for pid, info in self.all.items():
             groups.setdefault(int(info[field]), set()).add(pid)

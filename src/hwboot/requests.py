@@ -8,7 +8,7 @@ import time
 
 import hwboot
 from hwboot import notify_socket, proc, wire
-from hwboot.home_path import GONE, place_of
+from hwboot.home_path import MISSING_PATH, locate_home
 from hwboot.leases import Leases
 from hwboot.listeners import address_of, close_listener, open_listener
 from hwboot.loop import Loop, log
@@ -29,21 +29,21 @@ class RequestHandler:
     """Handles requests, and wires the parts of boot together."""
 
     def __init__(self, home: str, loop: Loop, runs: Runs, lock: int) -> None:
-        self._folder, self._lock = home + "/runtime/boot", lock
+        self._directory, self._lock = home + "/runtime/boot", lock
         self._loop, self._runs = loop, runs
         self._started_at = time.time()
-        self._platform_start = platform_start(self._folder + "/platform_start")
+        self._platform_start = platform_start(self._directory + "/platform_start")
         self._shutdown = Shutdown(loop, runs, self._finish)
         self._system = System(runs)
         self._leases = Leases(runs)
-        self._server = Server(self._folder + "/sock", loop, self._answer)
+        self._server = Server(self._directory + "/sock", loop, self._handle_request)
         loop.after_pass[:0] = [self._server.flush, runs.clean]  # send events before cleaning up
         runs.on_event, runs.on_end, runs.on_hang = self._server.publish, self._on_end, self._on_hang
         loop.on_signal(signal.SIGCHLD, runs.reap)
         loop.on_signal(signal.SIGTERM, self.shutdown)
         loop.on_signal(signal.SIGINT, self.shutdown)
         loop.on_signal(signal.SIGHUP, lambda: None)
-        self._shutdown.tell_systemd(f"READY=1\nMAINPID={os.getpid()}")
+        self._shutdown.notify_systemd(f"READY=1\nMAINPID={os.getpid()}")
 
     def begin(self) -> None:
         self._runs.reap()  # children that ended before the handler for SIGCHLD was set
@@ -51,8 +51,8 @@ class RequestHandler:
 
     # Requests
 
-    def _answer(self, client: Client, message: Fields) -> Fields:
-        self.see_home()
+    def _handle_request(self, client: Client, message: Fields) -> Fields:
+        self.check_home()
         self._runs.pipes.collect()
         operation = getattr(self, "_op_" + message["op"], None)
         if operation is None:
@@ -100,7 +100,7 @@ class RequestHandler:
             try:
                 spec = wire.spawn_spec(raw_spec)
                 if spec["run"] not in self._runs.runs and spec["run"] not in new:
-                    new[spec["run"]] = self._checked(spec)
+                    new[spec["run"]] = self._prepare_spec(spec)
                 requested.append(spec["run"])
             except RequestError as error:
                 requested.append(error)
@@ -109,11 +109,11 @@ class RequestHandler:
         results: list[Fields | RequestError] = []
         for name in requested:
             run = name if isinstance(name, RequestError) else started.get(name) or self._runs.runs[name]
-            results.append(run if isinstance(run, RequestError) else self._started(run, already=name not in new))
+            results.append(run if isinstance(run, RequestError) else self._spawn_reply(run, already=name not in new))
             new.pop(str(name), None)  # a run that is listed twice starts once
         return results
 
-    def _checked(self, spec: Fields) -> Fields:
+    def _prepare_spec(self, spec: Fields) -> Fields:
         """Check that a run can start now, and add the addresses of its listeners to the spec."""
         signal_number(spec["stop"]["signal"])
         if self._shutdown.has_begun:
@@ -129,7 +129,7 @@ class RequestHandler:
         return spec
 
     @staticmethod
-    def _started(run: Run, *, already: bool) -> Fields:
+    def _spawn_reply(run: Run, *, already: bool) -> Fields:
         started = {"started_at": run.started_at, "started_mono": run.started_mono}
         reply = {"pid": run.pid, "start_ticks": run.start_ticks, **started, "already": already}
         return {**reply, "ended": run.ended} if run.ended else reply
@@ -215,7 +215,7 @@ class RequestHandler:
         if run.spec["kind"] == SYSTEM:
             self._system.hangs(run)
 
-    def see_home(self) -> None:
+    def check_home(self) -> None:
         """Shut down if the home was moved or removed: `hw` could not reach our runs, and would duplicate them."""
         if self._follow_home():
             self.shutdown()
@@ -224,12 +224,12 @@ class RequestHandler:
 
     def _follow_home(self) -> bool:
         """Switch to the home's new path if it has moved. The old one may belong to another boot by now."""
-        path = place_of(self._runs.home, self._lock)
+        path = locate_home(self._runs.home, self._lock)
         if path == self._runs.home:
             return False
-        log("home directory removed; shutting down" if path == GONE else f"home moved to {path}; shutting down")
+        log("home directory removed; shutting down" if path == MISSING_PATH else f"home moved to {path}; shutting down")
         self._runs.move(path)
-        self._folder = path + "/runtime/boot"
+        self._directory = path + "/runtime/boot"
         for run in self._system.living:  # it would keep writing to the old path
             proc.signal_all([(run.pid, run.start_ticks)], signal.SIGKILL)
         return True
@@ -246,10 +246,10 @@ class RequestHandler:
 
     def _finish(self) -> None:
         self._loop.running = False  # first, so that an error below cannot prevent the exit
-        platform_down(self._folder + "/platform_start")
+        platform_down(self._directory + "/platform_start")
         for listener in self._runs.listeners.values():
             close_listener(listener)
         self._server.flush()
-        remove(self._folder + "/sock")
-        remove(self._folder + "/pid")
+        remove(self._directory + "/sock")
+        remove(self._directory + "/pid")
         log("shutdown complete")

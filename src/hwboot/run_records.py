@@ -79,9 +79,9 @@ def first_seq(path: str) -> int:
 
 
 class Records:
-    def __init__(self, folder: str) -> None:
-        self.folder = folder
-        os.makedirs(folder, 0o700, exist_ok=True)
+    def __init__(self, directory: str) -> None:
+        self.folder = directory
+        os.makedirs(directory, 0o700, exist_ok=True)
 
     def _path(self, run: str) -> str:
         return f"{self.folder}/{run.replace('%', '%25').replace('/', '%2F')}.run"

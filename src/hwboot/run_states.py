@@ -1,6 +1,6 @@
 """The state machine of a run. Pure: no clock, no processes.
 
-A run has ended when *all* its processes have exited, not just the main one. Only the transition table `WAY` changes a
+A run has ended when *all* its processes have exited, not just the main one. Only the table `TRANSITIONS` changes a
 run's state. `runs` implements its actions:
 
     ask       send the stop signal and SIGCONT to the main process and its group; "late" follows the grace period
@@ -23,7 +23,7 @@ SYSTEM = "system"  # the kind of the only run that boot starts by itself
 
 _ = ""
 INPUTS = ("stop", "late", "exited", "gone", "hopeless")
-WAY = {
+TRANSITIONS = {
     # state      stop                    late                exited                   gone             hopeless
     RUNNING:   ((STOPPING, "ask"),      (RUNNING, _),       (LEFTOVERS, "ask_rest"), (RUNNING, _),    (RUNNING, _)),
     STOPPING:  ((STOPPING, "shorten"),  (KILLING, "kill"),  (LEFTOVERS, "ask_rest"), (STOPPING, _),   (STOPPING, _)),
@@ -32,7 +32,7 @@ WAY = {
     CLEARING:  ((CLEARING, _),          (CLEARING, "kill"), (CLEARING, _),           (ENDED, "done"), (ENDED, "done")),
     ENDED:     ((ENDED, _),             (ENDED, _),         (ENDED, _),              (ENDED, _),      (ENDED, _)),
 }  # fmt: skip
-assert set(WAY) == set(STATES) and all(len(row) == len(INPUTS) for row in WAY.values())
+assert set(TRANSITIONS) == set(STATES) and all(len(row) == len(INPUTS) for row in TRANSITIONS.values())
 
 
 class Run:
@@ -52,9 +52,9 @@ class Run:
         self.error = ""  # why the program never started, if so
         self.events: dict[str, dict[str, Any]] = {}  # the last event of each kind, for later subscribers
         self.left: set[tuple[int, int]] = set()  # (pid, start) of processes that outlived the main process
-        self.heard_at = 0.0  # the last heartbeat, for the watchdog
+        self.heartbeat_at = 0.0  # the last heartbeat, for the watchdog
         self.misses = 0
-        self.asked_at = self.until = 0.0  # start and end of the grace period (monotonic)
+        self.stop_began_at = self.until = 0.0  # start and end of the grace period (monotonic)
         self.asked: set[tuple[int, int]] = set()  # (pid, start) of processes that got the stop signal
         self.asked_ticks, self.asked_group = 0, False  # when it was sent, and whether to the whole process group
         self.env: dict[str, str] = {}  # for its stop command, if it has one
@@ -63,11 +63,11 @@ class Run:
         self.lease_is_over = False  # it was killed because its lease expired
         self.cut = False  # only its main process was signalled, and was killed after the grace period
         self.timer: list[Any] | None = None
-        self.ears: dict[str, Any] = {}  # files held open for this run: sockets, pipes, its pidfd
+        self.handles: dict[str, Any] = {}  # files held open for this run: sockets, pipes, its pidfd
 
     def step(self, event: str) -> str:
         """Apply one input, and return the name of the action to perform."""
-        self.state, action = WAY[self.state][INPUTS.index(event)]
+        self.state, action = TRANSITIONS[self.state][INPUTS.index(event)]
         return action
 
     @property

@@ -22,17 +22,17 @@ from hwboot.loop import Loop
 from hwboot.pipes import Pipes
 from hwboot.run_records import Records, first_seq, remove, replace
 from hwboot.run_states import CLEARING, ENDED, RUNNING, STOPPING, SYSTEM, Run
-from hwboot.stop_command import OVER, StopCommands, end
+from hwboot.stop_command import GRACE_EXPIRED, StopCommands, end
 from hwboot.stop_targets import signal_number
 from hwboot.type_hints import Any
 
 POLL_S, POLL_S_MAX = 0.02, 0.5  # the polling interval for a run's leftover processes, doubled each time
-HOPELESS_S = 30.0  # how long SIGKILL is repeated before a run with a process stuck in the kernel counts as ended
+KILL_TIMEOUT_S = 30.0  # how long SIGKILL is repeated before a run with a process stuck in the kernel counts as ended
 KILL_ROUNDS = 50
-CUT_S = 2.0  # how long a killed main process may take to exit before all others are killed too
-UNSEEN_S = 0.25  # the polling interval for processes without a pidfd
-UNSEEN_EACH_S = 0.001  # … but at least this long per process, which limits polling to 5% of a CPU
-TOGETHER_MAX = 50  # starts per batch; the next batch begins once these are reported
+MAIN_KILL_WAIT_S = 2.0  # how long a killed main process may take to exit before all others are killed too
+EXIT_POLL_S = 0.25  # the polling interval for processes without a pidfd
+EXIT_POLL_PER_RUN_S = 0.001  # … but at least this long per process, which limits polling to 5% of a CPU
+START_BATCH_MAX = 50  # starts per batch; the next batch begins once these are reported
 PIDFD_SHARE = 2  # pidfds leave half of the descriptors for the sockets of runs
 
 
@@ -54,9 +54,9 @@ class Runs:
         self.on_end: Callable[[Run], None] = lambda run: None
         self.on_hang: Callable[[Run], None] = lambda run: None
         self._soft_limit = soft_limit  # the original descriptor limit, which children inherit
-        self._picture: proc.Processes | None = None
-        self._doomed: set[Run] = set()  # about to be killed
-        self._unseen: dict[Run, int] = {}  # main processes without a pidfd, which must be polled
+        self._snapshot: proc.Processes | None = None
+        self._kill_queue: set[Run] = set()  # about to be killed
+        self._polled: dict[Run, int] = {}  # main processes without a pidfd, which must be polled
         self._ended: list[Run] = []  # whose files have yet to be removed
         loop.after_pass.append(self._forget_snapshot)
 
@@ -89,8 +89,8 @@ class Runs:
         The intents of a batch are written first, so that the slow handover to the spawn thread happens once.
         """
         outcomes: list[Run | wire.RequestError] = []
-        for offset in range(0, len(specs), TOGETHER_MAX):
-            intents = list(map(self._intend, specs[offset : offset + TOGETHER_MAX]))
+        for offset in range(0, len(specs), START_BATCH_MAX):
+            intents = list(map(self._record_intent, specs[offset : offset + START_BATCH_MAX]))
             ready = [(run, program) for run, program in intents if isinstance(program, spawn.Program)]
 
             def record(index: int, pid: int, ready: list[tuple[Run, spawn.Program]] = ready) -> None:
@@ -100,14 +100,14 @@ class Runs:
             for run, program in intents:
                 result = next(results) if isinstance(program, spawn.Program) else program
                 if isinstance(result, Exception):
-                    outcomes.append(self._failed(run, result))
+                    outcomes.append(self._fail_start(run, result))
                 else:
                     self._register(run)
                     outcomes.append(run)
             self.pipes.make_room()
         return outcomes
 
-    def _intend(self, spec: dict[str, Any]) -> tuple[Run, spawn.Program | Exception]:
+    def _record_intent(self, spec: dict[str, Any]) -> tuple[Run, spawn.Program | Exception]:
         """Record the intent to start a run, and open its output and notification channels."""
         self.seq += 1
         env = {**spec["env"], "HEADWORKS_RUN": spec["run"], "HEADWORKS_HOME": self.home}
@@ -126,14 +126,14 @@ class Runs:
                 os.makedirs(spec["dir"] + "/stdio", 0o700, exist_ok=True)
             if spec["ready_fd"]:
                 remove(spec["dir"] + "/stdio/ready")  # may hold a message from an earlier run
-            self.open_ears(run)
-            held = {3 + number: self.listeners[name].fileno() for number, name in enumerate(spec["listeners"])}
-            return run, spawn.Program(spec, env, held | self.pipes.ends(run))
+            self.open_handles(run)
+            fds = {3 + number: self.listeners[name].fileno() for number, name in enumerate(spec["listeners"])}
+            return run, spawn.Program(spec, env, fds | self.pipes.ends(run))
         except Exception as error:
             return run, error
 
-    def _failed(self, run: Run, error: Exception) -> wire.RequestError:
-        self._close_ears(run)
+    def _fail_start(self, run: Run, error: Exception) -> wire.RequestError:
+        self._close_handles(run)
         self.pipes.close(run)
         self.records.forget(run.name)
         return spawn.cannot_start(run.spec, error)
@@ -143,34 +143,34 @@ class Runs:
         self.die(f"after_spawn {run.name}")
         run.pid = pid
         if program.report:
-            run.ears["report"] = program.report
+            run.handles["report"] = program.report
         run.started_at, run.started_mono = time.time(), time.monotonic()
         run.start_ticks = proc.stat(pid)[3]
-        self.note_pid(run)
+        self.record_pid(run)
 
-    def take_in(self, run: Run) -> None:
+    def register_adopted(self, run: Run) -> None:
         """Register a running run that an earlier boot has started."""
-        self.note_pid(run)
+        self.record_pid(run)
         self._register(run)
 
     def _register(self, run: Run) -> None:
-        run.heard_at = time.monotonic()
+        run.heartbeat_at = time.monotonic()
         self.runs[run.name] = self.mains[run.pid] = run
         self.emit(run, "started", pid=run.pid, started_at=run.started_at, started_mono=run.started_mono)
         if run.spec["watchdog_s"]:
             self.later(run, run.spec["watchdog_s"], partial(notify_socket.check_watchdog, self))
 
-    def note_pid(self, run: Run) -> None:
+    def record_pid(self, run: Run) -> None:
         """Record the run's main process. The first one is the session leader."""
         if not run.session:
             run.session, run.session_start = run.pid, run.start_ticks
-        began = {"started_at": run.started_at, "started_mono": run.started_mono}
+        start_times = {"started_at": run.started_at, "started_mono": run.started_mono}
         first = (run.session, run.session_start)
-        self.records.add(run.name, pid=run.pid, start=run.start_ticks, session=first, **began)
+        self.records.add(run.name, pid=run.pid, start=run.start_ticks, session=first, **start_times)
         replace(run.spec["dir"] + "/pid", f"{run.pid} {run.start_ticks} {proc.boot_id()}\n")
         self.die(f"after_record {run.name}")
 
-    def open_ears(self, run: Run) -> None:
+    def open_handles(self, run: Run) -> None:
         """Open the run's notify socket and its stdin and readiness FIFOs. An adopting boot reopens the same paths."""
         if run.spec["notify"]:
             notify_socket.listen(self, run)
@@ -178,7 +178,7 @@ class Runs:
             self._hold_input(spawn.make_fifo(run.spec["dir"] + "/stdio/stdin"))
         if run.spec["ready_fd"]:
             path = spawn.make_fifo(run.spec["dir"] + "/stdio/ready")
-            fifo = run.ears["ready"] = open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0)  # noqa: SIM115
+            fifo = run.handles["ready"] = open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0)  # noqa: SIM115
             self.loop.listen(fifo, self._ready_line, run, fifo)
 
     def _hold_input(self, path: str) -> None:
@@ -188,9 +188,9 @@ class Runs:
             os.close(self.inputs[path])
         self.inputs[path] = fd
 
-    def _close_ears(self, run: Run, *names: str) -> None:
-        for name in names or tuple(run.ears):
-            file = run.ears.pop(name)
+    def _close_handles(self, run: Run, *names: str) -> None:
+        for name in names or tuple(run.handles):
+            file = run.handles.pop(name)
             self.loop.unlisten(file)
             file.close()
             if name == "notify":
@@ -217,7 +217,7 @@ class Runs:
         if b"\n" in (data := fifo.read(4096) or b""):
             self.ready(run)
         if b"\n" in data or not data:
-            self._close_ears(run, "ready")
+            self._close_handles(run, "ready")
 
     # Ending
 
@@ -262,25 +262,25 @@ class Runs:
         if action := run.step(event):
             getattr(self, "_" + action)(run)
 
-    def later(self, run: Run, wait_s: float, do: Callable[..., None], *args: Any) -> None:
+    def later(self, run: Run, wait_s: float, callback: Callable[..., None], *args: Any) -> None:
         self.loop.cancel(run.timer)
-        run.timer = self.loop.after(wait_s, do, run, *args)
+        run.timer = self.loop.after(wait_s, callback, run, *args)
 
-    def _give_grace(self, run: Run) -> None:
-        run.asked_at = time.monotonic()
-        run.until = run.asked_at + run.spec["stop"]["grace_s"]
+    def _start_grace_period(self, run: Run) -> None:
+        run.stop_began_at = time.monotonic()
+        run.until = run.stop_began_at + run.spec["stop"]["grace_s"]
 
     def _ask(self, run: Run) -> None:
         self.die(f"in_stop {run.name}")
-        self._give_grace(run)
+        self._start_grace_period(run)
         if run.spec["stop"]["command"]:
             run.by_command, run.asked_ticks = True, proc.ticks_now()
-            self.note_stop(run)  # first, so that a later boot does not run it again
+            self.record_stop(run)  # first, so that a later boot does not run it again
             if problem := self._commands.start(run):
                 self._command_failed(run, problem)
             else:
-                self.note_stop(run)
-                self._late(run)
+                self.record_stop(run)
+                self._check_deadline(run)
         else:
             self._signal(run)
 
@@ -302,33 +302,33 @@ class Runs:
                 os.killpg(run.session, signal.SIGCONT)  # a stopped process would not handle the signal
         if not (group and proc.in_group(run.pid, run.session)):
             proc.signal_all([(run.pid, run.start_ticks)], number, signal.SIGCONT)
-        self.note_stop(run)
-        self._late(run)
+        self.record_stop(run)
+        self._check_deadline(run)
 
-    def note_stop(self, run: Run) -> None:
+    def record_stop(self, run: Run) -> None:
         """Record the stop, so that the next boot neither repeats it nor shortens the grace period."""
-        stopping = [run.asked_at, run.until, run.asked_ticks, run.asked_group]
+        stopping = [run.stop_began_at, run.until, run.asked_ticks, run.asked_group]
         self.records.add(run.name, stopping=stopping, by_command=run.by_command and run.command)
 
-    def go_on_stopping(self, run: Run) -> None:
+    def resume_stop(self, run: Run) -> None:
         """Resume a stop that an earlier boot began."""
         run.step("stop")
-        self._late(run)
+        self._check_deadline(run)
 
-    def set_stop(self, run: Run, given: Any) -> None:
+    def set_stop(self, run: Run, raw: Any) -> None:
         """Change a run's stop settings. A stop that is already in progress is unaffected."""
-        stop = wire.stop_settings(given)
+        stop = wire.stop_settings(raw)
         signal_number(stop["signal"])
         if run.state == RUNNING and stop != run.spec["stop"]:
             run.spec["stop"] = stop
             self.records.add(run.name, stop=stop)
 
-    def _late(self, run: Run) -> None:
+    def _check_deadline(self, run: Run) -> None:
         if (wait_s := run.until - time.monotonic()) > 0:
-            self.later(run, wait_s, self._late)
+            self.later(run, wait_s, self._check_deadline)
         elif run.by_command:
-            self._give_grace(run)
-            self._command_failed(run, OVER)
+            self._start_grace_period(run)
+            self._command_failed(run, GRACE_EXPIRED)
         elif run.spec["stop"]["to"] == wire.MAIN and not run.cut:
             self._cut(run)
         else:
@@ -339,58 +339,58 @@ class Runs:
         run.cut = True
         self.emit(run, "stop_escalated")
         proc.signal_all([(run.pid, run.start_ticks)], signal.SIGKILL)
-        run.until = time.monotonic() + CUT_S
-        self._late(run)
+        run.until = time.monotonic() + MAIN_KILL_WAIT_S
+        self._check_deadline(run)
 
     def _shorten(self, run: Run) -> None:
         run.until = min(run.until, time.monotonic() + run.spec["stop"]["grace_s"])
-        self.later(run, 0, self._late if run.state == STOPPING else self._look_again)
+        self.later(run, 0, self._check_deadline if run.state == STOPPING else self._poll_leftovers)
 
-    def _rest(self, run: Run) -> list[tuple[int, int]]:
+    def _leftovers(self, run: Run) -> list[tuple[int, int]]:
         """The remaining processes of a run whose main process has ended."""
         if not (run.adopted or run.command[0]) and not proc.orphans(self.mains, self.pipes.own):
             return []
-        self._picture = self._picture or proc.Processes(self.home)
-        leftovers = self._picture.of(run)
+        self._snapshot = self._snapshot or proc.Processes(self.home)
+        leftovers = self._snapshot.of(run)
         run.left.update(leftovers)
         return leftovers
 
     def _forget_snapshot(self) -> None:
-        self._picture = None
+        self._snapshot = None
 
     def _ask_rest(self, run: Run) -> None:
-        if self._rest(run):
+        if self._leftovers(run):
             if not run.until or run.spec["stop"]["to"] == wire.MAIN:
-                self._give_grace(run)
-            self._look_again(run)
+                self._start_grace_period(run)
+            self._poll_leftovers(run)
         else:
             self.feed(run, "gone")
 
-    def _look_again(self, run: Run, waited_s: float = POLL_S / 2) -> None:
+    def _poll_leftovers(self, run: Run, waited_s: float = POLL_S / 2) -> None:
         left_s = run.until - time.monotonic()
-        if not (leftovers := self._rest(run)):
+        if not (leftovers := self._leftovers(run)):
             self.feed(run, "gone")
         elif run.state == CLEARING or left_s <= 0:
-            self.feed(run, "hopeless" if left_s < -HOPELESS_S else "late")
+            self.feed(run, "hopeless" if left_s < -KILL_TIMEOUT_S else "late")
         else:
-            assert self._picture is not None  # `_rest` has just taken the snapshot
-            new = stop_targets.next_to_ask(run, leftovers, self._picture)
+            assert self._snapshot is not None  # `_leftovers` has just taken the snapshot
+            new = stop_targets.next_to_ask(run, leftovers, self._snapshot)
             proc.signal_all(new, signal_number(run.spec["stop"]["signal"]), signal.SIGCONT)
             wait_s = min(2 * waited_s, POLL_S_MAX)
-            self.later(run, min(wait_s, left_s), self._look_again, wait_s)
+            self.later(run, min(wait_s, left_s), self._poll_leftovers, wait_s)
 
     def _kill(self, run: Run) -> None:
         if "stop_escalated" not in run.events and not run.lease_is_over:
             run.until = time.monotonic()
             self.emit(run, "stop_escalated")
-        if not self._doomed:
-            self.loop.after(0, self._kill_doomed)
-        self._doomed.add(run)
+        if not self._kill_queue:
+            self.loop.after(0, self._kill_queued)
+        self._kill_queue.add(run)
 
-    def _kill_doomed(self) -> None:
+    def _kill_queued(self) -> None:
         """Kill all doomed runs together, since each scan of /proc covers the whole machine."""
-        killed: dict[Run, set[tuple[int, int]]] = {run: set() for run in self._doomed if run.state != ENDED}
-        self._doomed.clear()
+        killed: dict[Run, set[tuple[int, int]]] = {run: set() for run in self._kill_queue if run.state != ENDED}
+        self._kill_queue.clear()
         for _ in range(KILL_ROUNDS):  # they may fork during the scan
             snapshot = proc.Processes(self.home)
             new = {run: set(snapshot.of(run)) - killed[run] for run in killed}
@@ -401,18 +401,18 @@ class Runs:
                 break
         for run, processes in killed.items():
             run.left |= processes - {(run.pid, run.start_ticks)}
-            self.later(run, min(max(POLL_S, time.monotonic() - run.until), POLL_S_MAX), self._killed)
+            self.later(run, min(max(POLL_S, time.monotonic() - run.until), POLL_S_MAX), self._after_kill)
 
-    def _killed(self, run: Run) -> None:
+    def _after_kill(self, run: Run) -> None:
         if run.state == CLEARING:
-            self._look_again(run)
+            self._poll_leftovers(run)
         else:
-            self.feed(run, "hopeless" if time.monotonic() > run.until + HOPELESS_S else "late")
+            self.feed(run, "hopeless" if time.monotonic() > run.until + KILL_TIMEOUT_S else "late")
 
     def _done(self, run: Run) -> None:
         self.loop.cancel(run.timer)
         run.error = self._start_error(run)
-        self._close_ears(run)
+        self._close_handles(run)
         kills = proc.read((run.spec["cgroup"] or "/-") + "/memory.events").partition(b"oom_kill ")[2]
         oom = run.signal == signal.SIGKILL and kills[:1] not in (b"", b"0")
         end = run.end(time.time(), time.monotonic() - run.started_mono, oom)
@@ -424,9 +424,9 @@ class Runs:
 
     def _start_error(self, run: Run) -> str:
         """Why the program never started, according to the trampoline's report; empty if it did."""
-        if run.code is None or "report" not in run.ears:
+        if run.code is None or "report" not in run.handles:
             return ""
-        report = run.ears["report"].recv(16)
+        report = run.handles["report"].recv(16)
         reason = "exec failed; see the run's output" if report else "switching to the configured user failed"
         return "" if report == b"r" else reason
 
@@ -438,7 +438,7 @@ class Runs:
         while self._ended:
             run = self._ended.pop()
             self.pipes.close(run)
-            if not proc.names_living(path := run.spec["dir"] + "/pid"):
+            if not proc.pid_file_is_live(path := run.spec["dir"] + "/pid"):
                 remove(path)
 
     def forget(self, run: Run) -> None:
@@ -450,40 +450,40 @@ class Runs:
 
     def watch_exit(self, run: Run) -> None:
         """Watch for the end of a process that may not be a child of boot."""
-        if "pidfd" in run.ears:
-            self._close_ears(run, "pidfd")
+        if "pidfd" in run.handles:
+            self._close_handles(run, "pidfd")
         try:
             descriptor = linux.open_process(run.pid)
         except ProcessLookupError:
-            self.loop.after(0, self._gone_unseen, run)
+            self.loop.after(0, self._on_foreign_exit, run)
             return
         if descriptor is not None and descriptor > self._descriptors_max // PIDFD_SHARE:
             os.close(descriptor)
             descriptor = None
         if descriptor is None:
-            if not self._unseen:
-                self.loop.after(UNSEEN_S, self._poll_unseen)
-            self._unseen[run] = run.pid
+            if not self._polled:
+                self.loop.after(EXIT_POLL_S, self._poll_exits)
+            self._polled[run] = run.pid
         else:
-            pidfd = run.ears["pidfd"] = open(descriptor, "rb", buffering=0)  # noqa: SIM115
-            self.loop.listen(pidfd, self._gone_unseen, run)
+            pidfd = run.handles["pidfd"] = open(descriptor, "rb", buffering=0)  # noqa: SIM115
+            self.loop.listen(pidfd, self._on_foreign_exit, run)
 
-    def _poll_unseen(self) -> None:
+    def _poll_exits(self) -> None:
         """Poll the processes without a pidfd. Exits are handled in one pass, so that they share a scan of /proc."""
-        for run, pid in list(self._unseen.items()):
+        for run, pid in list(self._polled.items()):
             is_main = run.pid == pid and self.mains.get(pid) is run  # otherwise it was replaced or reaped
             if is_main and proc.alive(pid, run.start_ticks):
                 continue
-            del self._unseen[run]
+            del self._polled[run]
             if is_main:
-                self.loop.after(0, self._gone_unseen, run)
-        if self._unseen:
-            self.loop.after(max(UNSEEN_S, UNSEEN_EACH_S * len(self._unseen)), self._poll_unseen)
+                self.loop.after(0, self._on_foreign_exit, run)
+        if self._polled:
+            self.loop.after(max(EXIT_POLL_S, EXIT_POLL_PER_RUN_S * len(self._polled)), self._poll_exits)
 
-    def _gone_unseen(self, run: Run) -> None:
+    def _on_foreign_exit(self, run: Run) -> None:
         self.reap()  # if it is our child after all, this collects its exit status
-        if "pidfd" in run.ears:
-            self._close_ears(run, "pidfd")
+        if "pidfd" in run.handles:
+            self._close_handles(run, "pidfd")
         if self.mains.get(run.pid) is run:
             del self.mains[run.pid]
             run.known = False

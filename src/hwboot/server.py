@@ -34,9 +34,9 @@ class Client:
     def send(self, message: dict[str, Any]) -> None:
         self.outgoing += wire.encode(message)
 
-    def refuse(self, trouble: RequestError) -> None:
+    def refuse(self, error: RequestError) -> None:
         """Send an error and close the connection."""
-        self.send({"id": None, "ok": False, "error": trouble.body})
+        self.send({"id": None, "ok": False, "error": error.body})
         self.closing = True
 
 
@@ -59,7 +59,7 @@ class Server:
     """
 
     def __init__(self, path: str, loop: Loop, handler: Callable[[Client, dict[str, Any]], dict[str, Any]]) -> None:
-        self._loop, self._answer = loop, handler
+        self._loop, self._handler = loop, handler
         self._clients: set[Client] = set()
         remove(path)
         self._path, self._socket = path, _listen(path)
@@ -96,9 +96,9 @@ class Server:
         elif len(self._clients) > CLIENTS_MAX:
             client.refuse(RequestError("Unavailable", "too_many", f"cannot serve more than {CLIENTS_MAX} clients"))
         else:
-            self._loop.listen(connection, self._talk, client)
+            self._loop.listen(connection, self._read_requests, client)
 
-    def _talk(self, client: Client) -> None:
+    def _read_requests(self, client: Client) -> None:
         """Read and handle a client's requests. Writing is left to `flush` at the end of the pass."""
         if client.closing or len(client.outgoing) > OUT_BYTES_PAUSE:
             return
@@ -124,7 +124,7 @@ class Server:
         try:
             message = wire.decode(frame)
             reply["id"] = message.get("id")
-            reply |= self._answer(client, message)
+            reply |= self._handler(client, message)
         except RequestError as refusal:
             reply |= {"ok": False, "error": refusal.body}
         except Exception as error:  # report it to the client and keep running
@@ -162,4 +162,4 @@ class Server:
                 sock.close()
         else:
             read = not client.closing and len(client.outgoing) <= OUT_BYTES_PAUSE
-            self._loop.listen(client.connection, self._talk, client, read=read, write=bool(client.outgoing))
+            self._loop.listen(client.connection, self._read_requests, client, read=read, write=bool(client.outgoing))

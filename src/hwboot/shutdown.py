@@ -19,40 +19,40 @@ from hwboot.run_states import ENDED, RUNNING, SYSTEM, Run
 from hwboot.runs import Runs
 
 ORPHAN_GRACE_S = 2.0
-ASK_FOR_TIME_S = 5.0  # the interval at which systemd is asked to extend its timeout
+EXTEND_INTERVAL_S = 5.0  # the interval at which systemd is asked to extend its timeout
 
 
 def next_to_stop(runs: Iterable[Run]) -> list[Run]:
     """The live runs of the highest rank, or the system process once no others are left."""
-    living = [run for run in runs if run.state != ENDED]
-    units = [run for run in living if run.spec["kind"] != SYSTEM]
+    active = [run for run in runs if run.state != ENDED]
+    units = [run for run in active if run.spec["kind"] != SYSTEM]
     top = max((run.rank for run in units), default=0.0)
-    return [run for run in units if run.rank == top] or living
+    return [run for run in units if run.rank == top] or active
 
 
 class ShutdownOrder:
     """Tracks the rank that is stopping. It scans all runs only when a rank ends, which avoids quadratic cost."""
 
     def __init__(self) -> None:
-        self._turn: set[Run] = set()
+        self._batch: set[Run] = set()
 
     def next(self, runs: Iterable[Run]) -> list[Run]:
         """Advance to the next rank, and return its runs."""
-        turn = next_to_stop(runs)
-        self._turn = set(turn)
-        return turn
+        batch = next_to_stop(runs)
+        self._batch = set(batch)
+        return batch
 
     def is_over(self, run: Run) -> bool:
         """Note the exit of a run, and return whether its rank is complete."""
-        self._turn.discard(run)
-        return not self._turn
+        self._batch.discard(run)
+        return not self._batch
 
 
 class Shutdown:
-    """Calls `on_over` when no process is left. Notifies systemd of startup and shutdown, if it started boot."""
+    """Calls `on_complete` when no process is left. Notifies systemd of startup and shutdown, if it started boot."""
 
-    def __init__(self, loop: Loop, runs: Runs, on_over: Callable[[], None]) -> None:
-        self._loop, self._runs, self._on_over = loop, runs, on_over
+    def __init__(self, loop: Loop, runs: Runs, on_complete: Callable[[], None]) -> None:
+        self._loop, self._runs, self._on_complete = loop, runs, on_complete
         self._order = ShutdownOrder()
         self._systemd = os.environ.get("NOTIFY_SOCKET", "")
         self.has_begun = False
@@ -64,7 +64,7 @@ class Shutdown:
 
     def begin(self) -> None:
         self.has_begun = True
-        self._ask_for_time()
+        self._extend_timeout()
         self._stop_next()
 
     def ended(self, run: Run) -> None:
@@ -74,11 +74,11 @@ class Shutdown:
 
     def _stop_next(self) -> None:
         """Stop the next rank. Runs that are already stopping keep their grace period."""
-        turn = self._order.next(self._runs.runs.values())
-        for run in turn:
+        batch = self._order.next(self._runs.runs.values())
+        for run in batch:
             if run.state == RUNNING:
                 self._runs.stop(run)
-        if not turn:
+        if not batch:
             self._runs.pipes.end()
             self._end_orphans(time.monotonic() + ORPHAN_GRACE_S, signal.SIGTERM, signal.SIGCONT)
 
@@ -90,14 +90,14 @@ class Shutdown:
         if orphans and time.monotonic() < deadline + ORPHAN_GRACE_S:
             self._loop.after(0.05, self._end_orphans, deadline)
         else:
-            self._on_over()
+            self._on_complete()
 
-    def _ask_for_time(self) -> None:
+    def _extend_timeout(self) -> None:
         if self._systemd:
-            self.tell_systemd(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={int(3e6 * ASK_FOR_TIME_S)}")
-            self._loop.after(ASK_FOR_TIME_S, self._ask_for_time)
+            self.notify_systemd(f"STOPPING=1\nEXTEND_TIMEOUT_USEC={int(3e6 * EXTEND_INTERVAL_S)}")
+            self._loop.after(EXTEND_INTERVAL_S, self._extend_timeout)
 
-    def tell_systemd(self, text: str) -> None:
+    def notify_systemd(self, text: str) -> None:
         """Send an `sd_notify` message, if systemd started boot."""
         if self._systemd:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sock:

@@ -33,7 +33,7 @@ from hwboot.type_hints import Any
 from hwboot.wire import RequestError
 
 REPORT_FD = 9
-OUR_REPORT = -1  # our end of that socket, which the program does not get
+PARENT_REPORT_FD = -1  # our end of that socket, which the program does not get
 LOCK_FD = 63  # the child's descriptor for the flock on <dir>/lock, held while any process of the run lives
 PATH_DEFAULT = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin"
 SHELL_SETS = ("PWD", "OLDPWD", "SHLVL", "IFS", "OPTIND", "PS1", "PS2", "PS4", "LINENO", "PPID", "_")
@@ -132,18 +132,18 @@ def set_from_outside(pid: int, spec: dict[str, Any]) -> None:
             members.write(str(pid))
     for name, (soft, hard) in spec["limits"].items():
         number = getattr(resource, "RLIMIT_" + name.upper())
-        with naming(f"the {name} limit {hard} (maximum {resource.getrlimit(number)[1]})"):
+        with rejection_context(f"the {name} limit {hard} (maximum {resource.getrlimit(number)[1]})"):
             resource.prlimit(pid, number, (soft, hard))
     if spec["nice"]:
-        with naming(f"the priority (nice) {spec['nice']}"):
+        with rejection_context(f"the priority (nice) {spec['nice']}"):
             os.setpriority(os.PRIO_PROCESS, pid, spec["nice"])
     if spec["cpus"]:
-        with naming(f"the CPU affinity (cpus) {spec['cpus']}"):
+        with rejection_context(f"the CPU affinity (cpus) {spec['cpus']}"):
             os.sched_setaffinity(pid, spec["cpus"])
 
 
 @contextmanager
-def naming(setting: str) -> Iterator[None]:
+def rejection_context(setting: str) -> Iterator[None]:
     """Reword errors in this block to name the setting that the kernel rejected."""
     try:
         yield
@@ -159,18 +159,18 @@ class Program:
     def __init__(self, spec: dict[str, Any], env: dict[str, str], held: dict[int, int]) -> None:
         self.spec, self.argv, self.env, self.held = spec, spec["argv"], env, dict(held)
         self.report: socket.socket | None = None  # where its trampoline reports, if it has one
-        self._theirs: socket.socket | None = None
+        self._child_end: socket.socket | None = None
         if listeners := [number for number in held if number > 2]:
             names = ":".join(name.rpartition("/")[2] for name in spec["listeners"])
             self.env = {**env, "LISTEN_FDS": str(len(listeners)), "LISTEN_FDNAMES": names}
         if any(spec[name] for name in TRAMPOLINE_FOR):
             self.argv = trampoline(spec, self.env)
-            self.report, self._theirs = socket.socketpair()
-            self.held |= {REPORT_FD: self._theirs.fileno(), OUR_REPORT: self.report.fileno()}
+            self.report, self._child_end = socket.socketpair()
+            self.held |= {REPORT_FD: self._child_end.fileno(), PARENT_REPORT_FD: self.report.fileno()}
 
     def begin(self, held: dict[int, int], soft_limit: int) -> int:
         """Spawn the program, release its trampoline if it has one, and return the PID. Runs in the spawn thread."""
-        report = held.pop(OUR_REPORT, -1)
+        report = held.pop(PARENT_REPORT_FD, -1)
         with open_files(self.spec, held) as files:
             pid = spawn(self.spec, self.argv, self.env, files, soft_limit)
         if report >= 0:
@@ -184,8 +184,8 @@ class Program:
 
     def release(self, *, failed: bool) -> None:
         """Close the child's end of the report socket, and ours too if the spawn failed."""
-        if self.report and self._theirs:
-            self._theirs.close()
+        if self.report and self._child_end:
+            self._child_end.close()
             self.report.close() if failed else self.report.setblocking(False)
 
 
@@ -224,7 +224,7 @@ def spawn(spec: dict[str, Any], argv: list[str], env: dict[str, str], files: dic
         os.chdir("/")
 
 
-def start_own(argv: list[str], files: dict[int, int]) -> int:
+def start_auxiliary(argv: list[str], files: dict[int, int]) -> int:
     """Start a helper process, which inherits boot's limits and log."""
     (pid,) = spawn_thread().each(lambda _, held: start_session(argv[0], argv, {}, held, DEFAULT_SIGNALS), [files])
     if isinstance(pid, Exception):

@@ -23,17 +23,17 @@ Files = dict[int, int]  # {the program's number: a descriptor}
 
 
 class SpawnThread:
-    """The spawn thread. `kept` lists the descriptors that stay open in its table."""
+    """The spawn thread. `keep_fds` lists the descriptors that stay open in its table."""
 
-    def __init__(self, kept: set[int]) -> None:
+    def __init__(self, keep_fds: set[int]) -> None:
         self._thread = Thread()
-        self._ours, self._theirs = socket.socketpair()
-        self._ours.setblocking(False)  # a start that does not fit fails
-        self._apart = True
+        self._sender, self._receiver = socket.socketpair()
+        self._sender.setblocking(False)  # a start that does not fit fails
+        self._has_own_table = True
         try:
-            self._thread.keep_only({*kept, self._theirs.fileno()})
+            self._thread.keep_only({*keep_fds, self._receiver.fileno()})
         except OSError:  # it shares boot's table
-            self._apart = False
+            self._has_own_table = False
 
     def each(self, start: Callable[[int, Files], Any], files: list[Files]) -> list[Any]:
         """Call `start(index, files)` in the thread for each entry, and return the results or exceptions.
@@ -43,18 +43,18 @@ class SpawnThread:
         results: list[Any] = []
         for offset in range(0, len(files), SENT_MAX):
             batch = files[offset : offset + SENT_MAX]
-            results += self._thread.call(self._each, start, offset, batch, list(map(self._send, batch)))
+            results += self._thread.call(self._start_batch, start, offset, batch, list(map(self._send, batch)))
         return results
 
     def _send(self, files: Files) -> OSError | None:
         try:
-            if self._apart:
-                socket.send_fds(self._ours, [b"."], list(files.values()))
+            if self._has_own_table:
+                socket.send_fds(self._sender, [b"."], list(files.values()))
         except OSError as error:
             return error
         return None
 
-    def _each(
+    def _start_batch(
         self, start: Callable[[int, Files], Any], offset: int, files: list[Files], unsent: list[OSError | None]
     ) -> list[Any]:
         results: list[Any] = []
@@ -63,23 +63,23 @@ class SpawnThread:
                 results.append(send_error)
                 continue
             try:
-                with self._here(entry) as local_files:
+                with self._receive_files(entry) as local_files:
                     results.append(start(index, local_files))
             except Exception as error:
                 results.append(error)
         return results
 
     @contextmanager
-    def _here(self, files: Files) -> Iterator[Files]:
+    def _receive_files(self, files: Files) -> Iterator[Files]:
         """Receive the same files as descriptors in this thread's table."""
-        if not self._apart:
+        if not self._has_own_table:
             yield dict(files)
             return
-        _, held, _, _ = socket.recv_fds(self._theirs, 1, len(files))
+        _, fds, _, _ = socket.recv_fds(self._receiver, 1, len(files))
         try:
-            for descriptor in held:
+            for descriptor in fds:
                 os.set_inheritable(descriptor, False)
-            yield dict(zip(files, held, strict=True))
+            yield dict(zip(files, fds, strict=True))
         finally:
-            for descriptor in held:
+            for descriptor in fds:
                 os.close(descriptor)

@@ -18,8 +18,8 @@ from hwboot.pipes import Pipes
 from hwboot.run_states import Run
 from hwboot.type_hints import Any
 
-NOT_ITS_OWN = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID")
-OVER = "the program was still running after the grace period"
+MAIN_ONLY = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID")
+GRACE_EXPIRED = "the program was still running after the grace period"
 
 
 class StopCommands:
@@ -27,13 +27,13 @@ class StopCommands:
 
     def __init__(self, pipes: Pipes, soft_limit: int, on_failure: Callable[[Run, str], None]) -> None:
         self._pipes, self._soft_limit, self._on_failure = pipes, soft_limit, on_failure
-        self._living: dict[int, Run] = {}
+        self._running: dict[int, Run] = {}
 
     def start(self, run: Run) -> str:
         """Start a run's stop command. Returns an error message, or an empty string."""
         argv = run.spec["stop"]["command"]
         env = run.env or _environment(run)
-        env = {name: value for name, value in env.items() if name not in NOT_ITS_OWN} | {"MAINPID": str(run.pid)}
+        env = {name: value for name, value in env.items() if name not in MAIN_ONLY} | {"MAINPID": str(run.pid)}
         spec = {**run.spec, "argv": argv, "limits": {}, "listeners": [], "stdin": "null", "ready_fd": 0}
         ends = self._pipes.reopened(run)
         try:
@@ -47,15 +47,15 @@ class StopCommands:
             for descriptor in set(ends.values()):
                 os.close(descriptor)
         if program.report:
-            run.ears["stop_report"] = program.report  # closed with the others
+            run.handles["stop_report"] = program.report  # closed with the others
         run.command = pid, proc.stat(pid)[3]
         run.asked.add(run.command)  # exempt from the stop signal
-        self._living[pid] = run
+        self._running[pid] = run
         return ""
 
     def ended(self, info: Any) -> None:
         """Handle the exit of a child, if it is a stop command."""
-        run = self._living.pop(info.si_pid, None)
+        run = self._running.pop(info.si_pid, None)
         if run is not None and info.si_status:
             exited = info.si_code == os.CLD_EXITED
             reason = f"exit status {info.si_status}" if exited else f"killed by {signal.Signals(info.si_status).name}"

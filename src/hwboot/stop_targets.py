@@ -23,18 +23,18 @@ def begin(run: Run, *, group: bool) -> None:
     run.asked.add((run.pid, run.start_ticks))
 
 
-def next_to_ask(run: Run, left: list[tuple[int, int]], picture: Processes) -> list[tuple[int, int]]:
+def next_to_ask(run: Run, leftovers: list[tuple[int, int]], snapshot: Processes) -> list[tuple[int, int]]:
     """Return the live processes that need the signal now, and mark them as signalled."""
     run.asked_ticks = run.asked_ticks or ticks_now()
     run.asked.update(
         process
-        for process in left
+        for process in leftovers
         if process[1] < run.asked_ticks and run.asked_group and in_group(process[0], run.session)
     )
-    helpers = picture.below({pid for pid, start in left if (pid, start) in run.asked})
+    helpers = snapshot.below({pid for pid, start in leftovers if (pid, start) in run.asked})
     new = [
         process
-        for process in left
+        for process in leftovers
         if process not in run.asked and not (process[0] in helpers and process[1] >= run.asked_ticks)
     ]
     run.asked.update(new)

@@ -27,7 +27,7 @@ WAIT_S_MAX = 2.0
 STEADY_S = 10.0  # a run that became ready and lasted this long resets the failure count
 ABORT_S = 2.0  # time for a hung process to dump its stack
 LOG_BYTES_MAX = 1 << 20
-WHY_BYTES = 2000
+LOG_TAIL_BYTES = 2000
 LOGGED_MAX = 10  # consecutive failures that are logged
 BACKLOG_S = 1.0
 SYSTEM_SETTINGS: dict[str, Any] = {
@@ -42,28 +42,28 @@ class System:
     def __init__(self, runs: Runs) -> None:
         self._runs = runs
         self.run: Run | None = None
-        self._next: Run | None = None  # the successor, while it loads its modules
+        self._successor: Run | None = None  # the successor, while it loads its modules
         for run in list(runs.runs.values()):  # adopted from an earlier boot
             if run.spec["kind"] == SYSTEM and run.state == ENDED:
                 runs.forget(run)
             elif run.spec["kind"] == SYSTEM and self.run:
-                self._next = run
+                self._successor = run
             elif run.spec["kind"] == SYSTEM:
                 self.run = run
         self.held = False
         self._log = runs.home + "/runtime/system/log"
-        self._log_from = 0
+        self._log_offset = 0
         self._failures = self._restarts = 0
         self._next_try_at = 0.0
         self._timer: list[Any] | None = None
-        self._reader: list[Any] | None = None  # the timer of `_limit_backlog`
-        self._why = ""
+        self._backlog_timer: list[Any] | None = None  # the timer of `_limit_backlog`
+        self._failure_reason = ""
         self._backlog_bytes = int(SYSTEM_SETTINGS["backlog_bytes"])
 
     @property
     def living(self) -> list[Run]:
         """Its processes: two while one replaces the other."""
-        return [run for run in (self.run, self._next) if run and run.state != ENDED]
+        return [run for run in (self.run, self._successor) if run and run.state != ENDED]
 
     @property
     def lives(self) -> bool:
@@ -79,15 +79,15 @@ class System:
             self.run = self._begin()
         except Exception as error:
             self._restarts += 1
-            self._why = f"cannot start the system process: {error}"
-            self._later()
+            self._failure_reason = f"cannot start the system process: {error}"
+            self._schedule_restart()
 
     def _begin(self, **env: str) -> Run:
         stored = json.loads(proc.read(self._runs.home + "/runtime/boot/settings.json") or b"{}")
         settings = wire.checked(SYSTEM_SETTINGS, stored.get("system"), "settings.json")
         self._backlog_bytes = settings["backlog_bytes"]
         run = self._runs.start(self._spec({**settings, "env": {**settings["env"], **env}}))
-        run.heard_at += max(0.0, settings["load_s"] - settings["watchdog_s"])
+        run.heartbeat_at += max(0.0, settings["load_s"] - settings["watchdog_s"])
         return run
 
     def _spec(self, settings: dict[str, Any]) -> dict[str, Any]:
@@ -96,12 +96,12 @@ class System:
         with suppress(OSError):
             if os.path.getsize(self._log) > LOG_BYTES_MAX:
                 os.replace(self._log, self._log + ".1")
-        self._log_from = os.path.getsize(self._log) if os.path.exists(self._log) else 0
+        self._log_offset = os.path.getsize(self._log) if os.path.exists(self._log) else 0
         fixed = {"run": f"system#{self._runs.seq}", "dir": directory, "kind": SYSTEM, "notify": True}
         io_and_stop = {"stdout": self._log, "stderr": self._log, "stop": {"grace_s": settings["grace_s"]}}
         return wire.spawn_spec({**settings, **fixed, **io_and_stop})
 
-    def _later(self) -> None:
+    def _schedule_restart(self) -> None:
         self._failures += 1
         wait_s = wait_before_restart_s(self._failures, WAIT_S_MAX)
         self._next_try_at = time.time() + wait_s
@@ -111,24 +111,24 @@ class System:
     def ended(self, run: Run) -> None:
         self._runs.forget(run)
         self._limit_backlog()
-        if run is self._next and self.run:
+        if run is self._successor and self.run:
             log(f"the replacement system process exited early: code {run.code}, signal {run.signal}")
-            self._next = None
+            self._successor = None
             if not self.held:  # during a shutdown, it must record how the units exit
                 self._runs.stop(self.run)
-        elif run is self.run and self._next:
-            self.run, self._next = self._next, None
+        elif run is self.run and self._successor:
+            self.run, self._successor = self._successor, None
             self._restarts += 1
         elif run is self.run and not self.held:
             if self._failures < LOGGED_MAX:
                 log(f"system process exited: code {run.code}, signal {run.signal}")
             self._restarts += 1
-            self._why = self._last_words() or f"exited with code {run.code}, signal {run.signal}"
+            self._failure_reason = self._log_tail() or f"exited with code {run.code}, signal {run.signal}"
             if "ready" in run.events and time.monotonic() - run.started_mono >= STEADY_S:
                 self._failures = 0
                 self.start()
             else:
-                self._later()
+                self._schedule_restart()
 
     def hangs(self, run: Run) -> None:
         """Replace it after two missed heartbeats. SIGABRT makes it dump its stack."""
@@ -140,13 +140,13 @@ class System:
         if action not in ("hold", "release", "restart", "stop", "replace"):
             raise wire.refused(f"cannot {action} the system process", "use hold, release, restart or stop")
         if action == "replace":
-            if self._next and self.run and not self.held:
+            if self._successor and self.run and not self.held:
                 self._runs.stop(self.run)
             return
         self.held = action in ("hold", "stop")
-        abandoned = None if action == "release" else self._next  # a second restart may be for a newer installation
+        abandoned = None if action == "release" else self._successor  # a second restart may be for a newer installation
         if abandoned:
-            self._next = None
+            self._successor = None
             self._runs.stop(abandoned)
         if self.run and (action == "stop" or (action == "restart" and (abandoned or not self._begin_next(self.run)))):
             self._runs.stop(self.run)
@@ -157,12 +157,12 @@ class System:
         """Start a successor if this process is serving, and return whether one exists."""
         if run.state == RUNNING and "ready" in run.events:
             with suppress(Exception):  # the regular restart will fail too, and report the reason
-                self._next = self._begin(HEADWORKS_PREDECESSOR=f"{run.pid} {run.start_ticks}")
-        return self._next is not None
+                self._successor = self._begin(HEADWORKS_PREDECESSOR=f"{run.pid} {run.start_ticks}")
+        return self._successor is not None
 
     def _limit_backlog(self) -> None:
         """While the system process is down, drop the oldest output of oversized files. It detects the hole later."""
-        self._runs.loop.cancel(self._reader)
+        self._runs.loop.cancel(self._backlog_timer)
         if self.run and "ready" in self.run.events and self.lives:
             return
         for run in self._runs.runs.values():
@@ -172,12 +172,12 @@ class System:
                     size = os.fstat(file.fileno())
                     if size.st_blocks * 512 > self._backlog_bytes:
                         linux.punch_hole(file.fileno(), size.st_size - self._backlog_bytes)
-        self._reader = self._runs.loop.after(BACKLOG_S, self._limit_backlog)
+        self._backlog_timer = self._runs.loop.after(BACKLOG_S, self._limit_backlog)
 
-    def _last_words(self) -> str:
+    def _log_tail(self) -> str:
         with suppress(OSError), open(self._log, "rb") as log:
-            log.seek(max(self._log_from, os.path.getsize(self._log) - WHY_BYTES))
-            return log.read(WHY_BYTES).decode("utf-8", "replace").strip()
+            log.seek(max(self._log_offset, os.path.getsize(self._log) - LOG_TAIL_BYTES))
+            return log.read(LOG_TAIL_BYTES).decode("utf-8", "replace").strip()
         return ""
 
     def status(self) -> dict[str, Any]:
@@ -186,5 +186,5 @@ class System:
         state = "up" if up else "starting" if self.lives else "held" if self.held else "waiting"
         return {
             "pid": self.run.pid if self.run and self.lives else None, "state": state, "restarts": self._restarts,
-            "next_try_at": self._next_try_at or None, "why": "" if up else self._why,
+            "next_try_at": self._next_try_at or None, "why": "" if up else self._failure_reason,
         }  # fmt: skip

@@ -68,20 +68,20 @@ def encode(message: dict[str, Any]) -> bytes:
     return _to_json(message).encode() + b"\n"
 
 
-def checked(fields: dict[str, Any], given: Any, description: str) -> dict[str, Any]:
+def checked(fields: dict[str, Any], raw: Any, description: str) -> dict[str, Any]:
     """Return the known fields, with defaults for absent or null ones. Wrong types are rejected."""
-    if not isinstance(given, dict):
+    if not isinstance(raw, dict):
         raise refused(f"cannot use {description}: expected an object")
-    values = {name: default if given.get(name) is None else given[name] for name, default in fields.items()}
+    values = {name: default if raw.get(name) is None else raw[name] for name, default in fields.items()}
     for name, default in fields.items():
         if type(values[name]) is not type(default) and not (type(default) is float and type(values[name]) is int):
             raise refused(f"cannot use {description}: '{name}' must be of type {type(default).__name__}")
     return values
 
 
-def spawn_spec(given: Any) -> dict[str, Any]:
+def spawn_spec(raw: Any) -> dict[str, Any]:
     """Validate a spawn spec and fill in its defaults."""
-    spec = checked(SPAWN, given, "the spawn spec")
+    spec = checked(SPAWN, raw, "the spawn spec")
     spec["stop"] = stop_settings(spec["stop"])
     for name in ("stdout", "stderr"):
         spec[name] = spec[name] or f"{spec['dir']}/stdio/{name}"
@@ -99,9 +99,9 @@ def spawn_spec(given: Any) -> dict[str, Any]:
     return spec
 
 
-def stop_settings(given: Any) -> dict[str, Any]:
+def stop_settings(raw: Any) -> dict[str, Any]:
     """Validate stop settings and fill in their defaults."""
-    stop = checked(STOP, given, "'stop'")
+    stop = checked(STOP, raw, "'stop'")
     if stop["to"] not in (ALL, MAIN):
         raise refused(f"cannot use 'stop': 'to' must be {ALL} or {MAIN}")
     if not all(isinstance(word, str) for word in stop["command"]):

@@ -20,17 +20,17 @@ class Thread:
         self._requested, self._done = _thread.allocate_lock(), _thread.allocate_lock()
         self._requested.acquire()
         self._done.acquire()
-        self._goes_on = True
+        self._running = True
         self._result: Any = None
         _thread.start_new_thread(self._serve, ())
 
-    def call(self, do: Callable[..., Any], *args: Any) -> Any:
-        """Call `do(*args)` in this thread, and return the result.
+    def call(self, function: Callable[..., Any], *args: Any) -> Any:
+        """Call `function(*args)` in this thread, and return the result.
 
         Garbage collection is disabled meanwhile. It could close an unreferenced socket in this thread, where that
         descriptor number refers to something else after `keep_only`.
         """
-        self._do, self._args = do, args
+        self._function, self._args = function, args
         gc.disable()
         self._requested.release()
         self._done.acquire()
@@ -49,13 +49,13 @@ class Thread:
 
     def end(self) -> None:
         """End the thread, which closes the descriptors that only it held."""
-        self._goes_on = False
+        self._running = False
         self._requested.release()
 
     def _serve(self) -> None:
-        while self._requested.acquire() and self._goes_on:
+        while self._requested.acquire() and self._running:
             try:
-                self._result = self._do(*self._args)
+                self._result = self._function(*self._args)
             except Exception as error:
                 self._result = error
             self._done.release()

@@ -58,7 +58,7 @@ class WriteOrder:
         marks = self.marks
         if marks and self._is_plain(only := marks[0], packets):  # the common case
             self.drop_marks()
-            self._note_taken([len(pending) for pending in packets], NONE)
+            self._record_taken([len(pending) for pending in packets], NONE)
             return [(only, sum(map(len, packets[only])))]
         sure = [
             _pages(pending) < room and not late
@@ -71,16 +71,16 @@ class WriteOrder:
         if settle_s:
             self._late = [True, True]
         turns = in_order(kept, packets, sure, self._first)
-        left = [sum(map(len, pending)) for pending in packets]
+        rest = [sum(map(len, pending)) for pending in packets]
         for stream, size in turns:
-            left[stream] -= size
-        if any(left) and waited_s >= MARK_S_MAX:
-            turns += [(stream, size) for stream, size in enumerate(left) if size]
-            self._late = [size > 0 for size in left]
-            left = [0, 0]
+            rest[stream] -= size
+        if any(rest) and waited_s >= MARK_S_MAX:
+            turns += [(stream, size) for stream, size in enumerate(rest) if size]
+            self._late = [size > 0 for size in rest]
+            rest = [0, 0]
         self.drop_marks()
-        self._note_taken(
-            [len(pending) - _last(pending, size) for pending, size in zip(packets, left, strict=True)], waits_for
+        self._record_taken(
+            [len(pending) - _tail_len(pending, size) for pending, size in zip(packets, rest, strict=True)], waits_for
         )
         return turns
 
@@ -91,7 +91,7 @@ class WriteOrder:
         return is_alone and len(packets[stream]) == count and (count < room or count == room == 1)
 
     @property
-    def share_taken(self) -> float:
+    def fill_ratio(self) -> float:
         """The fill ratio of the fuller FIFO at the last read."""
         return max(self._taken[OUT] / (self._pages[OUT] or 1), self._taken[ERR] / (self._pages[ERR] or 1))
 
@@ -121,7 +121,7 @@ class WriteOrder:
     def resized(self, pages: Sequence[int]) -> None:
         """Note the new capacities. The last turns have not been moved yet."""
         self._pages = list(pages)
-        self._note_taken(self._taken, NONE)
+        self._record_taken(self._taken, NONE)
 
     def moved(self, waiting: Sequence[int]) -> None:
         """Note that the last turns were moved. `waiting` and `marks` reflect what the program wrote meanwhile."""
@@ -129,7 +129,7 @@ class WriteOrder:
             if count + self.marks.count(stream) + 1 + waiting[stream] // PACKET_BYTES_MAX < self._pages[stream]:
                 self._rooms[stream] = self._pages[stream]  # the FIFO was never full
 
-    def _note_taken(self, taken: list[int], waits_for: int) -> None:
+    def _record_taken(self, taken: list[int], waits_for: int) -> None:
         self._taken, self.waits_for = taken, waits_for
         for stream, count in enumerate(taken):
             self._first[stream] &= not count
@@ -198,14 +198,14 @@ def in_order(
     marks: Sequence[int], packets: Packets, sure: Sequence[bool] = (True, True), first: Sequence[bool] = (False, False)
 ) -> Turns:
     """Match writes to marks, and return them in write order. For `sure` and `first`, see `writes`."""
-    left = [len(marks) - sum(marks), sum(marks)]
-    queues = [writes(*arguments)[::-1] for arguments in zip(packets, left, sure, first, strict=True)]
+    rest = [len(marks) - sum(marks), sum(marks)]
+    queues = [writes(*arguments)[::-1] for arguments in zip(packets, rest, sure, first, strict=True)]
     turns: Turns = []
     before, was_large = NONE, False
     for stream in marks:
         queue = queues[stream]
-        joined = left[stream] > len(queue)
-        left[stream] -= 1
+        joined = rest[stream] > len(queue)
+        rest[stream] -= 1
         if not queue or (joined and was_large and stream == before):  # several marks for a large write
             continue
         size, text, start = queue.pop()
@@ -224,7 +224,7 @@ def _pages(packets: Sequence[bytes]) -> int:
     return max(len(packets), sum(map(len, packets)) // PACKET_BYTES_MAX)
 
 
-def _last(packets: Sequence[bytes], size: int) -> int:
+def _tail_len(packets: Sequence[bytes], size: int) -> int:
     """The number of trailing packets that hold `size` bytes."""
     count = 0
     while size > 0 and count < len(packets):

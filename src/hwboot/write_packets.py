@@ -40,11 +40,11 @@ def writes(packets: Sequence[bytes], marks: int, sure: bool, first: bool = False
 
 def may_miss_a_mark(packets: Sequence[bytes], marks: int) -> bool:
     """Whether the packets may contain another write whose mark has not arrived yet."""
-    full, missing = _full(packets, marks)
+    full, missing = _full_packets(packets, marks)
     return max(0, missing) < len(_line_ends(packets, full))
 
 
-def _full(packets: Sequence[bytes], marks: int) -> tuple[list[int], int]:
+def _full_packets(packets: Sequence[bytes], marks: int) -> tuple[list[int], int]:
     """The indices of the full packets before the last one, and how many of them must end a write."""
     full = [index for index, packet in enumerate(packets[:-1]) if len(packet) == PACKET_BYTES_MAX]
     return full, marks - (len(packets) - len(full))
@@ -52,7 +52,7 @@ def _full(packets: Sequence[bytes], marks: int) -> tuple[list[int], int]:
 
 def _full_ends(packets: Sequence[bytes], marks: int, sure: bool, first: bool) -> Collection[int]:
     """The indices of the full packets that end a write although more packets follow."""
-    full, missing = _full(packets, marks)
+    full, missing = _full_packets(packets, marks)
     if missing <= 0 or not full:
         return ()
     lines = _line_ends(packets, full)
@@ -102,12 +102,12 @@ def _buffer_ends(packets: Sequence[bytes], pages: int) -> Iterator[int]:
 def _equal_ends(packets: Sequence[bytes], marks: int, missing: int) -> set[int]:
     """The write ends, assuming that all writes have about the same size."""
     ends: set[int] = set()
-    usual, count = len(packets) / marks, 0
+    average, count = len(packets) / marks, 0
     for index, packet in enumerate(packets):
         count += 1
         if len(packet) < PACKET_BYTES_MAX:
             count = 0
-        elif count >= usual and len(ends) < missing:
+        elif count >= average and len(ends) < missing:
             ends.add(index)
             count = 0
     return ends

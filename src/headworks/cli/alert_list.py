@@ -27,7 +27,7 @@ def lines_of(alert: AlertShape, display: Display) -> list[str]:
     lines += [cut(f"  | {without_controls(line)}", display.width) for line in alert.get("output", ())[-OUTPUT_LINES:]]
     if alert["taken_by"]:
         note = f": {without_controls(alert['note'])}" if alert["note"] else ""
-        taken = f"acknowledged by {alert['taken_by']} at {clock(alert['taken_at'], now=display.now)}{note}"
-        return [*lines, *wrapped(f"  {taken}", display.width, hang=2)]
+        acknowledged = f"acknowledged by {alert['taken_by']} at {clock(alert['taken_at'], now=display.now)}{note}"
+        return [*lines, *wrapped(f"  {acknowledged}", display.width, hang=2)]
     command = f"hw alert ack {short(alert['about'])}"
     return [*lines, f"  {display.paint(command, 'cyan')}"]

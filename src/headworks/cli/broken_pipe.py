@@ -19,25 +19,25 @@ from contextlib import contextmanager
 from headworks.exit_codes import OutputClosed
 from headworks.foundation import polling
 
-AGAIN_S = 0.1  # the signal is repeated, because one that arrives just before a system call is missed
+RESIGNAL_INTERVAL_S = 0.1  # the signal is repeated, because one that arrives just before a system call is missed
 
 
 @contextmanager
 def until_output_closes() -> Iterator[None]:
     """Raise OutputClosed in this block as soon as stdout loses its reader."""
-    stdout, main, inside = _pipe(), threading.get_ident(), True
+    stdout, main, is_active = _pipe(), threading.get_ident(), True
 
     def leave(*_: object) -> None:
-        nonlocal inside
-        if inside:
-            inside = False
+        nonlocal is_active
+        if is_active:
+            is_active = False
             raise OutputClosed
 
     def watch(stdout: int) -> None:
         polling.is_hung_up(stdout, None)
-        while inside:
+        while is_active:
             signal.pthread_kill(main, signal.SIGURG)
-            time.sleep(AGAIN_S)
+            time.sleep(RESIGNAL_INTERVAL_S)
 
     if stdout is not None:
         signal.signal(signal.SIGURG, leave)
@@ -45,7 +45,7 @@ def until_output_closes() -> Iterator[None]:
     try:
         yield
     finally:
-        inside = False
+        is_active = False
 
 
 def check_output() -> None:

@@ -28,8 +28,8 @@ from headworks.host.accounts import become, closed_code, user_of
 from headworks.names import EVERY
 
 # Responses that `-o jsonl` prints as a single line, even if they contain lists.
-ALONE = ("hw.request/1", "hw.error/1", "hw.validate/1", "hw.status/1", "hw.version/1")
-REASONS_MAX, NAMED_MAX = 3, 10  # limits for reporting unreachable nodes
+SINGLE_OBJECT_SCHEMAS = ("hw.request/1", "hw.error/1", "hw.validate/1", "hw.status/1", "hw.version/1")
+REASONS_MAX, NAMES_SHOWN_MAX = 3, 10  # limits for reporting unreachable nodes
 View = Callable[[Shape, Display], Iterable[str]]
 
 
@@ -118,9 +118,9 @@ class CliContext:
         if missing := response.get("unreachable"):
             sys.stdout.flush()
             self.message(missing_nodes(missing), "yellow")
-        if trouble := trouble_of(response):
+        if problem := trouble_of(response):
             sys.stdout.flush()
-            self.message(f"{cannot_write(trouble)}; run `hw doctor` for details", "red")
+            self.message(f"{cannot_write(problem)}; run `hw doctor` for details", "red")
         if "stale" in response:
             sys.stdout.flush()
             self.message(
@@ -131,8 +131,8 @@ class CliContext:
 
     def message(self, text: str, colour: str = "") -> None:
         """Print progress or a warning, as a line on stderr."""
-        shown, display = terminal_line if is_terminal(sys.stderr) else str, self.display(sys.stderr)
-        lines = [part for line in text.split("\n") for part in wrapped(shown(line), display.width)]
+        sanitize, display = terminal_line if is_terminal(sys.stderr) else str, self.display(sys.stderr)
+        lines = [part for line in text.split("\n") for part in wrapped(sanitize(line), display.width)]
         print(display.paint("\n".join(lines), colour), file=sys.stderr, flush=True)
 
 
@@ -145,15 +145,15 @@ def missing_nodes(unreachable: Sequence[Unreachable]) -> str:
     """Describe the nodes that are missing from a response."""
     if len(unreachable) <= REASONS_MAX:
         return "\n".join(node["reason"] for node in unreachable)
-    named = ", ".join(node["node"] for node in unreachable[:NAMED_MAX])
-    more = f" and {len(unreachable) - NAMED_MAX} more" if len(unreachable) > NAMED_MAX else ""
-    return f"{len(unreachable)} nodes are not responding: {named}{more}; see `hw node ls`"
+    name_list = ", ".join(node["node"] for node in unreachable[:NAMES_SHOWN_MAX])
+    more = f" and {len(unreachable) - NAMES_SHOWN_MAX} more" if len(unreachable) > NAMES_SHOWN_MAX else ""
+    return f"{len(unreachable)} nodes are not responding: {name_list}{more}; see `hw node ls`"
 
 
-def cannot_write(trouble: str) -> str:
+def cannot_write(problem: str) -> str:
     """The warning for a platform that cannot persist its state."""
     return (
-        f"CANNOT PERSIST STATE: {trouble}. Until this is fixed, no units are started, stopped or restarted, and the "
+        f"CANNOT PERSIST STATE: {problem}. Until this is fixed, no units are started, stopped or restarted, and the "
         "states shown may be stale"
     )
 
@@ -166,7 +166,9 @@ def format_answer(response: Mapping[str, Any], form: str, *, pretty: bool = Fals
         return yaml_lines(response)
     if form == "jsonl":
         lists = (
-            [] if response.get("schema") in ALONE else [value for value in response.values() if isinstance(value, list)]
+            []
+            if response.get("schema") in SINGLE_OBJECT_SCHEMAS
+            else [value for value in response.values() if isinstance(value, list)]
         )
         entries = next(iter(lists), [response])
         return [json_text(entry) for entry in entries]
@@ -179,8 +181,8 @@ def print_lines(lines: Iterable[str]) -> None:
     Much of the text comes from other programs, so newlines within a value are escaped, and colours are the only control
     sequences that reach a terminal.
     """
-    shown = terminal_line if is_terminal(sys.stdout) else str
-    text = "".join(f"{shown(one_line(line))}\n" for line in lines)
+    sanitize = terminal_line if is_terminal(sys.stdout) else str
+    text = "".join(f"{sanitize(one_line(line))}\n" for line in lines)
     sys.stdout.flush()
     sys.stdout.buffer.write(text.encode("utf-8", "surrogateescape"))
     sys.stdout.buffer.flush()

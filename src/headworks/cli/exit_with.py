@@ -39,9 +39,9 @@ from headworks.model.triggers import After, Manual, OnStart
 from headworks.names import resolve_all, short, short_names, unit_of
 from headworks.operations.listener import state_phrase
 
-LOOK_S, UNITS_S = 0.2, 2.0  # polling intervals for the event history and for unit states
-BOOT_S = 2.0  # a signal may arrive after boot has started but before it has written its PID
-ENDS = ("RunEnded", "RunFailed")  # not RunStopped: `hw restart` must not stop the platform
+EVENT_POLL_S, UNIT_POLL_S = 0.2, 2.0  # polling intervals for the event history and for unit states
+BOOT_PID_WAIT_S = 2.0  # a signal may arrive after boot has started but before it has written its PID
+END_EVENTS = ("RunEnded", "RunFailed")  # not RunStopped: `hw restart` must not stop the platform
 EVENTS_MAX, LAST_LINES_MAX = 10_000, 10_000
 KILLED = 128  # plus the signal number, as in a shell
 CHAIN_MAX = 100  # the longest dependency chain that is followed
@@ -87,9 +87,9 @@ def stopped_on_failure(cli: CliContext) -> Iterator[None]:
     try:
         yield
     except BaseException as error:
-        until = time.monotonic() + (0 if isinstance(error, Exception) else BOOT_S)
+        until = time.monotonic() + (0 if isinstance(error, Exception) else BOOT_PID_WAIT_S)
         while pid_of(cli.home) is None and time.monotonic() < until:
-            time.sleep(LOOK_S)
+            time.sleep(EVENT_POLL_S)
         with suppress(Error, OSError):  # report the original error
             if pid_of(cli.home) is not None:
                 stop_platform(cli)
@@ -129,8 +129,8 @@ def _wait(cli: CliContext, client: Client, condition: ExitWith, follower: Follow
                 cli.message(note, "yellow")
             blocker = outlook.never_starts(named)
             seen.update(unit["run"] for unit in response["units"] if unit["pid"] and unit["run"])
-            units_at = time.monotonic() + UNITS_S
-        page = retry_unavailable(client, partial(client.events, kind=ENDS, limit=EVENTS_MAX, **position))
+            units_at = time.monotonic() + UNIT_POLL_S
+        page = retry_unavailable(client, partial(client.events, kind=END_EVENTS, limit=EVENTS_MAX, **position))
         position = {"after": page["next"]}
         printer.print(follower.lines())
         for event in page["events"]:
@@ -143,7 +143,7 @@ def _wait(cli: CliContext, client: Client, condition: ExitWith, follower: Follow
         if blocker:  # checked after the events, because the unit may have run before it reached this state
             cli.message(blocker, "red")
             return Exit.FAILED
-        time.sleep(LOOK_S)
+        time.sleep(EVENT_POLL_S)
     cli.message(f"timed out after {condition.timeout_s:g} s; stopping everything", "red")
     return Exit.TIMEOUT
 
@@ -196,20 +196,20 @@ class Outlook:
         if name not in self._reasons:
             self._reasons[name] = ""  # `after` triggers may form a cycle
             if depth < CHAIN_MAX and name in self._units and (spec := self._specs.get(unit_of(name))):
-                self._reasons[name] = self._obstacle(self._units[name], spec, depth + 1)
+                self._reasons[name] = self._blocking_reason(self._units[name], spec, depth + 1)
         return self._reasons[name]
 
-    def _obstacle(self, instance: UnitShape, spec: UnitSpec, depth: int) -> str:
+    def _blocking_reason(self, instance: UnitShape, spec: UnitSpec, depth: int) -> str:
         if instance["found"] == "skipped" and not self._is_early(name_of(instance), depth):
             return str(instance["reason"])
         if instance["found"] in ("waiting", "skipped"):
-            return next(filter(None, (self._missed(*need, depth) for need in spec.depends_on.items())), "")
+            return next(filter(None, (self._unmet_reason(*need, depth) for need in spec.depends_on.items())), "")
         if not (instance["found"] == "inactive" or self._is_old(instance)):
             return ""
         reason = ""
         for trigger in spec.triggers:
             if isinstance(trigger, After):
-                missed = [self._missed(*need, depth) for need in trigger.units.items()]
+                missed = [self._unmet_reason(*need, depth) for need in trigger.units.items()]
                 if not (all(missed) if trigger.any else any(missed)):
                     return ""
                 reason = next(filter(None, missed), "")
@@ -217,16 +217,16 @@ class Outlook:
                 return ""
         return reason
 
-    def _missed(self, unit: str, condition: str, depth: int) -> str:
+    def _unmet_reason(self, unit: str, condition: str, depth: int) -> str:
         """The reason why a unit cannot reach this condition; empty if it may."""
         spec = self._specs.get(unit)
         if spec is None or not all(isinstance(candidate, OnStart | After | Manual) for candidate in spec.triggers):
             return ""
-        bad = {"succeeded": "failed", "ready": "failed", "failed": "done"}.get(condition)
+        blocking_state = {"succeeded": "failed", "ready": "failed", "failed": "done"}.get(condition)
         for name in sorted(self._units.keys() & spec.instance_names()):
             candidate = self._units[name]
-            if bad and candidate["found"] == bad and not self._is_old(candidate):
-                return f"depends on {name} ({condition}), which {state_phrase(bad)} ({candidate['reason']})"
+            if blocking_state and candidate["found"] == blocking_state and not self._is_old(candidate):
+                return f"depends on {name} ({condition}), which {state_phrase(blocking_state)} ({candidate['reason']})"
             if reason := self._reason(name, depth):
                 return f"depends on {name} ({condition}), which {reason}"
         return ""

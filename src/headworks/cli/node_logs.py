@@ -23,10 +23,10 @@ class OtherNodes:
     """The other nodes that `client` queries, as a source of logs.
 
     `here` is the name of this node, and `instances` lists the remote instances. Unreachable nodes are reported to
-    `tell`.
+    `report`.
     """
 
-    def __init__(self, client: Client, tell: Callable[[str], object], *, follow: bool = False) -> None:
+    def __init__(self, client: Client, report: Callable[[str], object], *, follow: bool = False) -> None:
         identity = load(client.home)
         if identity is None:
             raise Unavailable("cannot read logs from other nodes: this platform has a single node")
@@ -34,11 +34,11 @@ class OtherNodes:
         addresses = {} if identity.edge else client.node_addresses()
         self._is_single = client.node not in (None, EVERY)
         self.here, self.instances = identity.name, [name for name in listed["names"] if "@" in name]
-        self._tell, self._identity = tell, identity
+        self._report, self._identity = report, identity
         self.missing: list[Unreachable] = listed["unreachable"]
         missing = [] if follow else self.missing
         if missing:
-            tell(missing_nodes(missing))
+            report(missing_nodes(missing))
         excluded = {identity.name, *(node["node"] for node in missing)}
         self._peers = {
             name: Peer(name, address)
@@ -72,28 +72,30 @@ class OtherNodes:
                 by_node.setdefault(node, []).append(local)
         return [Source(self._peers[node], tuple(instances), open_s) for node, instances in by_node.items()]
 
-    def past(self, own: Iterator[Line], names: Sequence[str], query: dict[str, Any]) -> Iterator[Line]:
+    def past(self, local_lines: Iterator[Line], names: Sequence[str], query: dict[str, Any]) -> Iterator[Line]:
         """The local lines and those of these remote instances, merged by time."""
         from headworks.client.node_output import open_all, past_of_all
 
         opened, failed = open_all(self._identity, self._sources(names), query)
         for source, error in failed.items():
-            self._lost(source.node.name, error)
-        return past_of_all(own, opened, query["tail"], lambda stream, error: self._lost(stream.source.node.name, error))
+            self._on_node_lost(source.node.name, error)
+        return past_of_all(
+            local_lines, opened, query["tail"], lambda stream, error: self._on_node_lost(stream.source.node.name, error)
+        )
 
-    def follower(self, own: Follower | None, names: Sequence[str], query: dict[str, Any]) -> AllFollower:
+    def follower(self, local_follower: Follower | None, names: Sequence[str], query: dict[str, Any]) -> AllFollower:
         """Follow the local and the remote output together."""
         from headworks.client.node_output import AllFollower
 
-        return AllFollower(own, self._identity, self._sources(names), query, self._tell)
+        return AllFollower(local_follower, self._identity, self._sources(names), query, self._report)
 
-    def _lost(self, node: str, error: Error) -> None:
+    def _on_node_lost(self, node: str, error: Error) -> None:
         self.missing.append({"node": node, "reason": error.message})
-        self._tell(error.message)
+        self._report(error.message)
 
 
 def follower_of(
-    client: Client, names: Sequence[str], query: LogQuery, tell: Callable[[str], object], grep: str | None = None
+    client: Client, names: Sequence[str], query: LogQuery, report: Callable[[str], object], grep: str | None = None
 ) -> Follower | AllFollower:
     """Follow the output of these instances on any node, or without names, of all nodes that `client` queries.
 
@@ -101,12 +103,12 @@ def follower_of(
     """
     from headworks.host.output.follower import Follower
 
-    own = [name for name in names if "@" not in name]
-    here = Follower(client.home, own, query) if own or not names else None
-    if here is not None and len(own) == len(names) and (names or client.node is None):
-        return here
-    elsewhere = [name for name in names if "@" in name]
-    return OtherNodes(client, tell, follow=True).follower(here, elsewhere, remote_query(query, grep))
+    local_names = [name for name in names if "@" not in name]
+    local_follower = Follower(client.home, local_names, query) if local_names or not names else None
+    if local_follower is not None and len(local_names) == len(names) and (names or client.node is None):
+        return local_follower
+    remote_names = [name for name in names if "@" in name]
+    return OtherNodes(client, report, follow=True).follower(local_follower, remote_names, remote_query(query, grep))
 
 
 def remote_query(query: LogQuery, grep: str | None = None, level: str | None = None) -> dict[str, Any]:

@@ -49,7 +49,7 @@ class ValueCommand(click.Command):
             raise click.UsageError(text, ctx) from None
 
 
-def _keep(name: str) -> Callable[[click.Context, click.Parameter, Any], None]:
+def _storing_callback(name: str) -> Callable[[click.Context, click.Parameter, Any], None]:
     def callback(context: click.Context, _: click.Parameter, value: Any) -> None:
         if value:
             setattr(context.ensure_object(CliContext), name, value)
@@ -91,7 +91,7 @@ def of_platform(function: Function) -> Function:
         "--home",
         metavar="NAME|DIR",
         expose_value=False,
-        callback=_keep("home_given"),
+        callback=_storing_callback("home_given"),
         shell_complete=_known_platforms,
         help="Platform name or home directory (default: HEADWORKS_HOME, or detected from the current directory).",
     )(function)
@@ -119,13 +119,15 @@ def other_node(function: Function) -> Function:
 
 
 def _node_option(text: str) -> Callable[[Function], Function]:
-    return click.option("--node", metavar="NAME", expose_value=False, callback=_keep("node"), help=text)
+    return click.option("--node", metavar="NAME", expose_value=False, callback=_storing_callback("node"), help=text)
 
 
 def move_option(function: Function) -> Function:
     """Adds `--move` to the commands that apply a configuration or show its effect."""
     text = "Move the platform with this name here from another directory, or rename this directory's platform."
-    return click.option("--move", is_flag=True, expose_value=False, callback=_keep("move"), help=text)(function)
+    return click.option("--move", is_flag=True, expose_value=False, callback=_storing_callback("move"), help=text)(
+        function
+    )
 
 
 def timeout(function: Function) -> Function:
@@ -159,14 +161,19 @@ def format_options(function: Function) -> Function:
     """Adds only `-o` and `--json`, for commands that need no platform."""
     for option in (
         click.option(
-            "--json", "_json", flag_value="json", expose_value=False, callback=_keep("form"), help="Same as -o json."
+            "--json",
+            "_json",
+            flag_value="json",
+            expose_value=False,
+            callback=_storing_callback("form"),
+            help="Same as -o json.",
         ),
         click.option(
             "-o",
             "--output",
             type=click.Choice(FORMS),
             expose_value=False,
-            callback=_keep("form"),
+            callback=_storing_callback("form"),
             help="Output format.",
         ),
     ):
@@ -203,7 +210,7 @@ def _known_labels(context: click.Context, _: click.Parameter, incomplete: str) -
     return sorted(label for label in known if label.startswith(incomplete))
 
 
-def _checked(_: click.Context, __: click.Parameter, labels: tuple[str, ...]) -> tuple[str, ...]:
+def _validate_labels(_: click.Context, __: click.Parameter, labels: tuple[str, ...]) -> tuple[str, ...]:
     for label in labels:
         read_label(label)
     return labels
@@ -218,7 +225,7 @@ def selection_options(function: Function) -> Function:
         "labels",
         metavar="NAME=VALUE",
         multiple=True,
-        callback=_checked,
+        callback=_validate_labels,
         shell_complete=_known_labels,
         help="Only units with this label, or without it for `NAME!=VALUE`. Repeatable.",
     )(function)

@@ -25,15 +25,15 @@ from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import one_line
 from headworks.foundation.durations import span
 from headworks.names import instance_of, short
-from headworks.operations.listener import WORD_MAX, Listener, print_output_of, state_phrase
+from headworks.operations.listener import LINE_CHARS_MAX, Listener, print_output_of, state_phrase
 
 REQUEST = "hw.request/1"  # one request, as `hw.requests/1` lists many
 SETTLED = ("ready", "done", "inactive")
 PENDING_MAX = 10  # instances whose reason is printed
 POLL_S, POLL_S_MAX = 0.5, 10.0
-REST_SHARE = 4  # the pause between polls, as a multiple of the response time
+PAUSE_FACTOR = 4  # the pause between polls, as a multiple of the response time
 SHOW_AFTER_S = 1.0  # faster requests show no progress
-TELL_WHY_S = 3.0  # an instance that waits longer has its reason printed
+EXPLAIN_AFTER_S = 3.0  # an instance that waits longer has its reason printed
 
 
 class Progress:
@@ -53,19 +53,21 @@ class Progress:
         chosen = {name_of(unit): unit for unit in units if not self._names or name_of(unit) in self._names}
         states = {name: unit["found"] for name, unit in chosen.items()}
         if self._display.width is not None:
-            self._in_place(states)
+            self._redraw_line(states)
         elif self._seen or time.monotonic() - self._began >= SHOW_AFTER_S:
             for name, state in states.items():
                 if self._seen.get(name) != state:
                     self._cli.message(f"{short(name)}: {state}")
                 elif (
-                    state == "waiting" and name not in self._explained and time.monotonic() - self._began >= TELL_WHY_S
+                    state == "waiting"
+                    and name not in self._explained
+                    and time.monotonic() - self._began >= EXPLAIN_AFTER_S
                 ):
                     self._cli.message(f"{short(name)} is waiting: {chosen[name]['reason']}")
                     self._explained.add(name)
         self._seen = states
 
-    def _in_place(self, states: dict[str, str]) -> None:
+    def _redraw_line(self, states: dict[str, str]) -> None:
         passed = time.monotonic() - self._began
         if passed < SHOW_AFTER_S:
             return
@@ -132,12 +134,12 @@ def print_output_of_cause(cli: CliContext, client: Client, name: str) -> None:
     if why.get("output") and instance_of(why["output_of"]) != why["instance"]:
         cli.message(f"recent output of {short(why['output_of'])}:")
         for text in why["output"]:
-            cli.message(f"  {one_line(text[:WORD_MAX])}")
+            cli.message(f"  {one_line(text[:LINE_CHARS_MAX])}")
 
 
 def rest_s(asked_at: float, least_s: float) -> float:
     """The delay before polling all units again. Listing thousands of them is expensive for the system process."""
-    return min(max(least_s, REST_SHARE * (time.monotonic() - asked_at)), POLL_S_MAX)
+    return min(max(least_s, PAUSE_FACTOR * (time.monotonic() - asked_at)), POLL_S_MAX)
 
 
 def until_closed(cli: CliContext, client: Client, request: Request, *, timeout_s: float | None) -> Request:
@@ -150,14 +152,14 @@ def until_closed(cli: CliContext, client: Client, request: Request, *, timeout_s
     client = client.with_nodes_of(request.get("targets") or ())
     try:
         while request["status"] == "open":
-            left = poll_s if deadline is None else min(poll_s, deadline - time.monotonic())
-            if left <= 0:
+            wait_s = poll_s if deadline is None else min(poll_s, deadline - time.monotonic())
+            if wait_s <= 0:
                 if cli.is_program:
                     cli.show({"schema": REQUEST, **request}, lambda *_: ())
                 cli.message(f"timed out after {timeout_s:g} s; the request continues, see `hw requests`")
                 print_pending(cli, client.at_once(), progress.moving())
                 raise click.exceptions.Exit(Exit.TIMEOUT)
-            request = retry_unavailable(client, partial(client.request, request["id"], wait_s=left))
+            request = retry_unavailable(client, partial(client.request, request["id"], wait_s=wait_s))
             if request["status"] == "open":
                 asked_at = time.monotonic()
                 units = client.units()

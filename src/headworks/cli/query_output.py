@@ -30,9 +30,11 @@ def print_csv(result: Result) -> None:
     numeric = [kind in _NUMBERS for kind in result.types]
     with tempfile.TemporaryFile("w+", encoding="utf-8", newline="") as spool:
         writer = csv.writer(spool)
-        writer.writerow(map(_inert, result.names))
+        writer.writerow(map(_escape_formula, result.names))
         for row in result.rows:
-            writer.writerow([text if is_number else _inert(text) for text, is_number in zip(row, numeric, strict=True)])
+            writer.writerow(
+                [text if is_number else _escape_formula(text) for text, is_number in zip(row, numeric, strict=True)]
+            )
         spool.seek(0)
         if is_terminal(sys.stdout):
             print_lines(spelled(line.rstrip("\r\n")) for line in spool)
@@ -40,7 +42,7 @@ def print_csv(result: Result) -> None:
             sys.stdout.buffer.writelines(line.encode() for line in spool)
 
 
-def _inert(text: str | None) -> str | None:
+def _escape_formula(text: str | None) -> str | None:
     return text and _FORMULA.sub(r"\1'", text)
 
 
@@ -73,11 +75,11 @@ def _json_value(text: str | None, kind: str) -> Any:
     if text is None:
         return None
     if kind in _INTEGERS or kind == "boolean" or kind in NESTED:
-        return json.loads(text, parse_constant=str, parse_float=_exact)
+        return json.loads(text, parse_constant=str, parse_float=_lossless_number)
     if kind in ("float", "double") and math.isfinite(number := float(text)):
         return number
     return text
 
 
-def _exact(text: str) -> float | str:
+def _lossless_number(text: str) -> float | str:
     return number if Decimal(repr(number := float(text))) == Decimal(text) else text

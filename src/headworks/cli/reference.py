@@ -17,7 +17,7 @@ from headworks.cli.main import COMMANDS, hw
 from headworks.exit_codes import Exit
 
 COMMANDS_FILE, EXITS_FILE = "docs/reference/command-line.md", "docs/reference/exit-codes.md"
-EVERYWHERE = {"--home", "--output", "--json"}  # documented once, at the top
+GLOBAL_OPTIONS = {"--home", "--output", "--json"}  # documented once, at the top
 _WRITTEN = "<!-- Written by `python -m headworks.cli.reference .`; edit the commands instead. -->"
 _HEAD = """\
 `hw --help` lists the common commands, `hw help --all` lists all of them, and `hw help COMMAND` describes one.
@@ -64,7 +64,7 @@ def _sections(command: click.Command, context: click.Context) -> Iterator[str]:
     options = [
         param
         for param in command.params
-        if isinstance(param, click.Option) and not param.hidden and not EVERYWHERE & set(param.opts)
+        if isinstance(param, click.Option) and not param.hidden and not GLOBAL_OPTIONS & set(param.opts)
     ]
     if options:
         yield "\n".join(["| option | description |", "|---|---|", *map(_row, options)])
@@ -86,12 +86,12 @@ def _argument(argument: click.Argument) -> str:
 
 def _row(option: click.Option) -> str:
     """The table row of an option. Formatted here because click's own format varies between releases."""
-    takes = "" if option.is_flag else f" {option.metavar or _takes(option)}"
+    metavar = "" if option.is_flag else f" {option.metavar or _metavar(option)}"
     default = f" Default: {option.default}." if option.show_default else ""
-    return f"| `{'`, `'.join(option.opts)}{takes}` | {option.help}{default} |"
+    return f"| `{'`, `'.join(option.opts)}{metavar}` | {option.help}{default} |"
 
 
-def _takes(option: click.Option) -> str:
+def _metavar(option: click.Option) -> str:
     kind = option.type
     return (
         "/".join(map(str, kind.choices))

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     from headworks.config import Loaded, Plan
     from headworks.model.replication import Definition
 
-GUARD_S = 150.0
-ALIVE_S = 5.0
+SHUTDOWN_CHECK_TIMEOUT_S = 150.0
+PING_TIMEOUT_S = 5.0
 
 
 def find_replicated(cli: CliContext, name: str) -> Definition | None:
@@ -149,8 +149,8 @@ def check_shutdown(cli: CliContext) -> None:
 
     try:
         if any(pin.member for pin in read_pins(cli.home).values()):
-            cli.client().call("GET", "/v1/nodes", timeout_s=ALIVE_S)
-            cli.client().call("GET", "/v1/replicated", check_shutdown=1, timeout_s=GUARD_S)
+            cli.client().call("GET", "/v1/nodes", timeout_s=PING_TIMEOUT_S)
+            cli.client().call("GET", "/v1/replicated", check_shutdown=1, timeout_s=SHUTDOWN_CHECK_TIMEOUT_S)
     except Conflict:
         raise
     except Error as error:

@@ -25,62 +25,67 @@ from headworks.config.reading.applied_from import current_folder
 from headworks.errors import Error, Unavailable
 from headworks.host.processes import stat
 
-START_S = 60.0
-AGAIN_S = 1.0
-BYE_S = 3.0
-NAMES_S = 5.0
+START_TIMEOUT_S = 60.0
+RETRY_INTERVAL_S = 1.0
+CLOSE_TIMEOUT_S = 3.0
+NAMES_TIMEOUT_S = 5.0
 MESSAGE_BYTES_MAX = 16 << 20
 
 Message = dict[str, Any]
 
 
 class SessionConnection:
-    """One session, for the lifetime of this process. `hear` is called with each output message."""
+    """One session, for the lifetime of this process. `on_message` is called with each output message."""
 
-    def __init__(self, client: Client, hear: Callable[[Message], None], tell: Callable[[str], None]) -> None:
+    def __init__(self, client: Client, on_message: Callable[[Message], None], report: Callable[[str], None]) -> None:
         self.id = ""
         self.ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self._client, self._hear, self._tell = client, hear, tell
-        self._token, self._folder = "", current_folder()
+        self._client, self._on_message, self._report = client, on_message, report
+        self._token, self._directory = "", current_folder()
         self._pending: dict[str, tuple[str, asyncio.Future[int]]] = {}  # by ID: input line and exit status
-        self._number = 0
+        self._request_id = 0
         self._names: asyncio.Future[Message] | None = None
         self._writer: asyncio.StreamWriter
-        self._reading: asyncio.Task[None]
+        self._read_task: asyncio.Task[None]
 
     async def open(self) -> None:
         """Start a session and connect to it."""
         reader = await self._connect()
-        self._reading = asyncio.create_task(self._read(reader))
+        self._read_task = asyncio.create_task(self._read(reader))
 
     async def _connect(self) -> asyncio.StreamReader:
         """Request the session until it accepts a connection. Just after a crash, we may be given the dying process."""
-        deadline = time.monotonic() + START_S
+        deadline = time.monotonic() + START_TIMEOUT_S
         while True:
-            opened = await asyncio.to_thread(self._ask) if self.id else self._ask()
+            opened = await asyncio.to_thread(self._request_session) if self.id else self._request_session()
             self.id, self._token = opened["id"], opened["token"]
-            retry_at = time.monotonic() + AGAIN_S
+            retry_at = time.monotonic() + RETRY_INTERVAL_S
             while time.monotonic() < retry_at:
                 with suppress(Error, OSError):
-                    return await self._greet(opened["socket"])
+                    return await self._handshake(opened["socket"])
                 await asyncio.sleep(0.02)
             if retry_at > deadline:
                 log = Path(opened["socket"]).with_name("log")
                 raise Unavailable(f"cannot reach the session {self.id}: it is not responding", hint=f"see {log}")
 
-    def _ask(self) -> Opened:
+    def _request_session(self) -> Opened:
         """Start a session, or restart ours. Harmless if it is already running."""
         body: Message = {"pid": os.getpid(), "start": stat(os.getpid()).start_ticks, "terminal": _terminal()}
         if self.id:
             body.update(id=self.id, token=self._token)
         return retry_unavailable(
-            self._client, lambda: self._client.fetch(Opened, "POST", "/v1/sessions", body, timeout_s=START_S)
+            self._client, lambda: self._client.fetch(Opened, "POST", "/v1/sessions", body, timeout_s=START_TIMEOUT_S)
         )
 
-    async def _greet(self, path: str) -> asyncio.StreamReader:
+    async def _handshake(self, path: str) -> asyncio.StreamReader:
         reader, writer = await asyncio.open_unix_connection(sock=connect(path, 5.0), limit=MESSAGE_BYTES_MAX)
         colour = wants_colour(sys.stdout)
-        hello = {"token": self._token, "folder": self._folder, "columns": terminal_width(sys.stdout), "colour": colour}
+        hello = {
+            "token": self._token,
+            "folder": self._directory,
+            "columns": terminal_width(sys.stdout),
+            "colour": colour,
+        }
         writer.write(json.dumps(hello).encode() + b"\n")
         if not await reader.readline():  # it was shutting down
             writer.close()
@@ -105,9 +110,9 @@ class SessionConnection:
                 if data:
                     self._receive(json.loads(data))
                     continue
-                self._tell(f"session {self.id} crashed and is restarting")
+                self._report(f"session {self.id} crashed and is restarting")
                 reader = await self._connect()
-                self._tell("session restored with its timers and triggers")
+                self._report("session restored with its timers and triggers")
         except Error as error:
             reason = str(error)
         finally:
@@ -128,12 +133,12 @@ class SessionConnection:
             if self._names is not None and not self._names.done():
                 self._names.set_result(message)
         elif "of" in message:
-            self._hear(message)
+            self._on_message(message)
 
     async def do(self, text: str) -> int:
         """Execute a line and return its exit status."""
-        self._number, text = self._number + 1, text.strip()
-        id, result = f"{self.id}-{self._number}", asyncio.get_running_loop().create_future()
+        self._request_id, text = self._request_id + 1, text.strip()
+        id, result = f"{self.id}-{self._request_id}", asyncio.get_running_loop().create_future()
         self._pending[id] = (text, result)
         self._send({"do": text, "id": id})
         return int(await result)
@@ -147,7 +152,7 @@ class SessionConnection:
         self._names = asyncio.get_running_loop().create_future()
         self._send({"names": True})
         try:
-            async with asyncio.timeout(NAMES_S):
+            async with asyncio.timeout(NAMES_TIMEOUT_S):
                 return await self._names
         except TimeoutError:
             return {"names": [], "words": []}
@@ -156,8 +161,8 @@ class SessionConnection:
         """End the session, with its timers and triggers."""
         if not self.ended.done():
             self._send({"end": True})
-            await asyncio.wait([self.ended], timeout=BYE_S)
-        self._reading.cancel()
+            await asyncio.wait([self.ended], timeout=CLOSE_TIMEOUT_S)
+        self._read_task.cancel()
 
 
 def _terminal() -> str:

@@ -55,7 +55,7 @@ async def _run(cli: CliContext, lines: Sequence[str], for_s: float | None) -> in
 async def _batch(connection: SessionConnection, lines: Sequence[str], for_s: float | None) -> int:
     """Execute all lines, and return the exit status of the first that failed."""
     codes = [0]
-    source = _given(lines) if lines or for_s is not None else _typed(connection.ended)
+    source = _iterate_lines(lines) if lines or for_s is not None else _stdin_lines(connection.ended)
     async for text in source:
         if text.strip() in ("exit", "quit"):
             break
@@ -74,12 +74,12 @@ def _any(future: asyncio.Future[Any]) -> asyncio.Future[Any]:
     return future
 
 
-async def _given(lines: Sequence[str]) -> AsyncIterator[str]:
+async def _iterate_lines(lines: Sequence[str]) -> AsyncIterator[str]:
     for text in lines:
         yield text
 
 
-async def _typed(ended: asyncio.Future[str]) -> AsyncIterator[str]:
+async def _stdin_lines(ended: asyncio.Future[str]) -> AsyncIterator[str]:
     """The lines of stdin. A daemon thread reads them, because a read may block forever."""
     loop, queue = asyncio.get_running_loop(), asyncio.Queue[str]()
     consumed = threading.Semaphore(0)

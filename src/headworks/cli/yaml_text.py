@@ -34,7 +34,7 @@ def _map(entries: Mapping[str, Any], indent: int) -> Iterator[str]:
     margin = " " * indent
     for key, value in entries.items():
         if not _is_text(key) or len(key) > _KEY_LENGTH_MAX:
-            yield from _by_pyyaml({key: value}, indent)
+            yield from _dump_with_pyyaml({key: value}, indent)
         elif isinstance(value, dict) and value:
             yield f"{margin}{key}:"
             yield from _map(value, indent + 2)
@@ -82,15 +82,15 @@ def _scalar(value: object, width: int) -> str | None:
 
 @lru_cache(maxsize=20_000)
 def _entry(key: str, value: str | float, indent: int) -> list[str]:
-    return _by_pyyaml({key: value}, indent)
+    return _dump_with_pyyaml({key: value}, indent)
 
 
 @lru_cache(maxsize=20_000)
 def _item(value: str | float, indent: int) -> list[str]:
-    return _by_pyyaml({"list": [value]}, indent)[1:]
+    return _dump_with_pyyaml({"list": [value]}, indent)[1:]
 
 
-def _by_pyyaml(part: Mapping[str, Any], indent: int) -> list[str]:
+def _dump_with_pyyaml(part: Mapping[str, Any], indent: int) -> list[str]:
     """Serialize a map with PyYAML at its real depth, which determines where strings are folded."""
     import yaml
 

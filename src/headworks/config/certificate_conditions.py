@@ -22,7 +22,7 @@ from headworks.model.proxy import certificate_secret
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.names import short
 
-READ_S = 2.0  # a file may be on a hung network mount
+READ_TIMEOUT_S = 2.0  # a file may be on a hung network mount
 WARNING_S = 14 * 86_400.0
 WARNING_SHARE = 0.25  # of the lifetime, if that is shorter: short-lived certificates are renewed late
 
@@ -39,7 +39,9 @@ class _Use(NamedTuple):
 def certificate_conditions(home: Path, spec: PlatformSpec | None, now: float) -> Iterator[Condition]:
     """Report certificates that clients reject, or soon will. Reads files."""
     uses = list({use.id: use for use in _uses(home, spec)}.values())
-    for use, certificate in zip(uses, each_in_time(read_certificate, [use.file for use in uses], READ_S), strict=True):
+    for use, certificate in zip(
+        uses, each_in_time(read_certificate, [use.file for use in uses], READ_TIMEOUT_S), strict=True
+    ):
         if not isinstance(certificate, Certificate):
             continue  # the component that loads it reports an unreadable file
         left_s, lifetime_s = certificate.not_after - now, certificate.not_after - certificate.not_before

@@ -99,17 +99,17 @@ class LoadedApp:
         return hashlib.sha256(f"{self.settings.build} {sorted(self.settings.build_env.items())}".encode()).hexdigest()
 
 
-def app_name(folder: Path, source: str) -> str:
+def app_name(directory: Path, source: str) -> str:
     """Read the app's name from its directory, before the build. Raises NotFound if there is no `app.yaml`."""
-    file = next((folder / name for name in APP_FILES if (folder / name).is_file()), None)
+    file = next((directory / name for name in APP_FILES if (directory / name).is_file()), None)
     if file is None:
         hint = "create the file, starting with `app: NAME`"
-        if (folder / _PLATFORM_FILE).exists():
+        if (directory / _PLATFORM_FILE).exists():
             hint = (
                 f"use `hw up` to run a {_PLATFORM_FILE}; to deploy, declare the units in an {APP_FILES[0]} with "
                 "`app: NAME`"
             )
-        if (folder / "Procfile").exists():
+        if (directory / "Procfile").exists():
             hint = "run `hw import Procfile --app NAME --write` to generate it from the Procfile"
         raise NotFound(f"cannot deploy {source}: it has no {APP_FILES[0]}", hint=hint)
     text = read_regular_file(str(file), TEXT_BYTES_MAX)
@@ -125,17 +125,17 @@ def app_name(folder: Path, source: str) -> str:
     return name
 
 
-def skips_ignored(folder: Path) -> bool | None:
+def skips_ignored(directory: Path) -> bool | None:
     """Read `skip_ignored`, which is needed before the source is copied."""
-    file = next((folder / name for name in APP_FILES if (folder / name).is_file()), None)
+    file = next((directory / name for name in APP_FILES if (directory / name).is_file()), None)
     value = core_value(top_scalar(read_regular_file(str(file), TEXT_BYTES_MAX), "skip_ignored")) if file else None
     return value if isinstance(value, bool) else None
 
 
-def load_app(folder: Path, around: PlatformContext, checks: Checks) -> LoadedApp:
+def load_app(directory: Path, around: PlatformContext, checks: Checks) -> LoadedApp:
     """Load the app from its release directory. Raises ConfigError with all errors."""
-    name, report = app_name(folder, str(folder)), Report()
-    file = next(str(folder / path) for path in APP_FILES if (folder / path).is_file())
+    name, report = app_name(directory, str(directory)), Report()
+    file = next(str(directory / path) for path in APP_FILES if (directory / path).is_file())
     sources = read_app(file, name, report)
     if name not in sources.apps:
         report.raise_errors()
@@ -148,10 +148,10 @@ def load_app(folder: Path, around: PlatformContext, checks: Checks) -> LoadedApp
     spec = loaded.run().spec
     existing_topics = loaded.topics_around
     assert loaded.settings is not None
-    movable = _Movable(folder, around.home, name, loaded.settings.shared)
+    movable = _Movable(directory, around.home, name, loaded.settings.shared)
     units = {full: movable.unit(unit) for full, unit in spec.units.items()}
     topics = {path: movable.topic(topic) for path, topic in spec.topics.items() if path not in existing_topics}
-    files = tuple(os.path.relpath(path, folder) for path in sources.files)
+    files = tuple(os.path.relpath(path, directory) for path in sources.files)
     app_spec = PlatformSpec(around.platform.name, units, topics=topics)
     return LoadedApp(
         app_spec,
@@ -205,14 +205,14 @@ class _AppLoading(Loading):
         self.app, self.around = app, around
         self.settings: Application | None = None
         self.tests: dict[str, list[list[str]]] = {}
-        platform, own = around.platform, f"{Layout.APPS}/{app}/"
+        platform, app_prefix = around.platform, f"{Layout.APPS}/{app}/"
         sources.apps = {MAIN: _platform_tree(platform, checks), app: sources.apps[app]}
         super().__init__(sources, report, checks)
         self.binder, self.generates_secrets = Binder(provisions_of(platform.units)), around.generates_secrets
         self.constants = {"data_dir": f"{apps_folder(around.home)}/{app}/data", "root_dir": platform.root}
         self.names = {name for name, unit in platform.units.items() if unit.app != app}
         self.topics_around = {
-            name: topic for name, topic in platform.topics.items() if not topic.origin.startswith(own)
+            name: topic for name, topic in platform.topics.items() if not topic.origin.startswith(app_prefix)
         }
 
     def head(self, app: LoadingApp) -> tuple[ConfigFile, str]:
@@ -224,7 +224,7 @@ class _AppLoading(Loading):
             in_use = {unit.pool for unit in platform.units.values() if unit.pool and unit.app == self.app}
             self.pool_names = {*platform.pools, *in_use}
         elif isinstance(settings, Application):
-            self.settings = self._resolved(app, settings)
+            self.settings = self._resolve_settings(app, settings)
         return settings, zone
 
     def may_run_here(self, unit: UnitSpec) -> bool:
@@ -235,7 +235,7 @@ class _AppLoading(Loading):
         self.tests[declared.name] = _commands(declared.settings.test, declared.node, "test", declared.context)
         return super().built(declared)
 
-    def _resolved(self, app: LoadingApp, settings: Application) -> Application:
+    def _resolve_settings(self, app: LoadingApp, settings: Application) -> Application:
         """Substitute variables in the deployment settings."""
         context = self.context(app, MappingNode(app.tree.location), "")
         commands = {key: _commands(getattr(settings, key), app.tree, key, context) for key in ("build", "test")}
@@ -321,45 +321,47 @@ def _text(text: str, location: Location) -> Node:
 class _Movable:
     """Replaces release paths with variables, so that specs remain valid when the home is moved."""
 
-    def __init__(self, folder: Path, home: str, app: str, shared: Sequence[str]) -> None:
-        variables = {str(folder): "${version_dir}", f"{apps_folder(home)}/{app}/data": "${data_dir}"}
+    def __init__(self, directory: Path, home: str, app: str, shared: Sequence[str]) -> None:
+        variables = {str(directory): "${version_dir}", f"{apps_folder(home)}/{app}/data": "${data_dir}"}
         self._names = variables
         self._pattern = re.compile(f"({'|'.join(map(re.escape, variables))})(?![\\w.+-])")
         self._apps = f"{apps_folder(home)}/"
         inner = [name.rstrip("/") for name in shared]
-        self._shared = {f"{folder}/{name}/": f"{self._apps}{app}/data/{name}/" for name in inner}
+        self._shared = {f"{directory}/{name}/": f"{self._apps}{app}/data/{name}/" for name in inner}
 
     def unit(self, unit: UnitSpec) -> UnitSpec:
         """Substitute `${version_dir}` in all strings that are expanded when a run starts."""
         fields: Mapping[str, Any] = msgspec.to_builtins(self._with_watched(unit))
-        portable = {name: value if name in NEEDED_EARLY else self._replaced(value) for name, value in fields.items()}
-        return msgspec.convert({**portable, "origin": self._in_home(unit.origin)}, UnitSpec)
+        portable = {name: value if name in NEEDED_EARLY else self._substitute(value) for name, value in fields.items()}
+        return msgspec.convert({**portable, "origin": self._relative_to_home(unit.origin)}, UnitSpec)
 
     def _with_watched(self, unit: UnitSpec) -> UnitSpec:
         replace, watch = msgspec.structs.replace, unit.watch
         triggers = (
-            replace(trigger, folder=self._watched(trigger.folder)) if isinstance(trigger, File) else trigger
+            replace(trigger, folder=self._watched_path(trigger.folder)) if isinstance(trigger, File) else trigger
             for trigger in unit.triggers
         )
         if watch is not None:
-            watch = replace(watch, files=tuple((self._watched(folder), pattern) for folder, pattern in watch.files))
+            watch = replace(
+                watch, files=tuple((self._watched_path(folder), pattern) for folder, pattern in watch.files)
+            )
         return replace(unit, triggers=tuple(triggers), watch=watch)
 
-    def _watched(self, folder: str) -> str:
+    def _watched_path(self, directory: str) -> str:
         """Use the real path of a shared directory, so that a new release does not process its files again."""
-        link = next((link for link in self._shared if folder.startswith(link)), None)
-        return self._in_home(folder if link is None else self._shared[link] + folder.removeprefix(link))
+        link = next((link for link in self._shared if directory.startswith(link)), None)
+        return self._relative_to_home(directory if link is None else self._shared[link] + directory.removeprefix(link))
 
     def topic(self, topic: TopicSpec) -> TopicSpec:
         """Make the topic's origin relative to the home."""
-        return msgspec.structs.replace(topic, origin=self._in_home(topic.origin))
+        return msgspec.structs.replace(topic, origin=self._relative_to_home(topic.origin))
 
-    def _in_home(self, path: str) -> str:
+    def _relative_to_home(self, path: str) -> str:
         return f"{Layout.APPS}/{path.removeprefix(self._apps)}" if path.startswith(self._apps) else path
 
-    def _replaced(self, value: Any) -> Any:
+    def _substitute(self, value: Any) -> Any:
         if isinstance(value, str):
             return self._pattern.sub(lambda match: self._names[match[1]], value)
         if isinstance(value, dict):
-            return {name: self._replaced(item) for name, item in value.items()}
-        return [self._replaced(item) for item in value] if isinstance(value, (list, tuple)) else value
+            return {name: self._substitute(item) for name, item in value.items()}
+        return [self._substitute(item) for item in value] if isinstance(value, (list, tuple)) else value

@@ -19,7 +19,7 @@ from headworks.model.specs import EnvFile, UnitSpec
 from headworks.names import number_of
 
 DEFAULT_NAMES = ("PATH", "HOME", "USER", "LANG", "TZ")  # variables that every run has
-BEFOREHAND_S_MAX = 2.0
+PRELOAD_S_MAX = 2.0
 
 
 def read_env_files(files: Iterable[EnvFile], known: Mapping[str, str]) -> dict[str, str]:
@@ -40,7 +40,7 @@ def read_env_files(files: Iterable[EnvFile], known: Mapping[str, str]) -> dict[s
 
 def read_beforehand(each: Sequence[tuple[EnvFile, ...]]) -> Iterator[dict[str, str] | Error]:
     """Yield each unit's variables, or the error that would prevent its start: Unavailable if a read times out."""
-    return each_in_time(_read_now, each, BEFOREHAND_S_MAX)
+    return each_in_time(_read_now, each, PRELOAD_S_MAX)
 
 
 def _read_now(files: tuple[EnvFile, ...]) -> dict[str, str]:
@@ -56,13 +56,13 @@ def env_files_of(spec: UnitSpec, home: str) -> set[tuple[EnvFile, ...]]:
     for name in spec.instance_names()[: None if per_instance else 1] if spec.env_file else ():
         known = {"home": home, "instance": str(number_of(name) or 0), "version": spec.version}
 
-        def answer(ref: Reference, known: Mapping[str, str] = known) -> str | None:
+        def lookup(ref: Reference, known: Mapping[str, str] = known) -> str | None:
             if ref.kind != "var":
                 return node_label(home, ref.name) if ref.kind == "label" else None
             return node_name(home) if ref.name == "node" else known.get(ref.name)
 
         try:
-            file_sets.add(tuple(EnvFile(expand(file.path, answer), file.required) for file in spec.env_file))
+            file_sets.add(tuple(EnvFile(expand(file.path, lookup), file.required) for file in spec.env_file))
         except VariableError:
             return set()
     # A path that starts with a variable, such as `${node}.env`, is resolved against the app's directory at start.

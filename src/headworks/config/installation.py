@@ -37,17 +37,17 @@ def installed(tree: MappingNode, installation: Installation, inherited: set[str]
         entries = {secrets[name]: node for name, node in declared.entries.items()}
         keys = {secrets[name]: at for name, at in declared.keys.items()}
         result.entries["secrets"] = MappingNode(declared.location, entries, keys)
-    renamed = _renamed(result, "", installation, secrets)
+    renamed = _rename_app(result, "", installation, secrets)
     assert isinstance(renamed, MappingNode)
     return renamed
 
 
-def _renamed(node: Node, key: str, installation: Installation, secrets: dict[str, str]) -> Node:
+def _rename_app(node: Node, key: str, installation: Installation, secrets: dict[str, str]) -> Node:
     """`app:` occurs at the top level and in bindings. Either would otherwise reach the source app's data."""
     if isinstance(node, SequenceNode):
-        return replace(node, items=[_renamed(item, key, installation, secrets) for item in node.items])
+        return replace(node, items=[_rename_app(item, key, installation, secrets) for item in node.items])
     if isinstance(node, MappingNode):
-        entries = {name: _renamed(child, name, installation, secrets) for name, child in node.entries.items()}
+        entries = {name: _rename_app(child, name, installation, secrets) for name, child in node.entries.items()}
         return replace(node, entries=entries)
     text = _SECRET.sub(lambda match: match[1] + secrets.get(match[2], match[2]), node.text)
     if key == "app" and text_of(node) == installation.source:

@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 
 from headworks.config import secret_rules
 from headworks.config.cluster_connection import connection_of
-from headworks.config.env_files import BEFOREHAND_S_MAX, env_files_of, read_beforehand
+from headworks.config.env_files import PRELOAD_S_MAX, env_files_of, read_beforehand
 from headworks.config.reading.private_values import possible_secrets, private_values
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import VariableError, late_references
@@ -28,7 +28,7 @@ from headworks.foundation.redact import Redactor
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec
 
-FRESH_S = 10.0  # how long a secret that no run has received yet may go unnoticed
+CACHE_TTL_S = 10.0  # how long a secret that no run has received yet may go unnoticed
 
 
 class KnownSecrets:
@@ -37,7 +37,7 @@ class KnownSecrets:
     def __init__(self, home: Path, units: Callable[[], Iterable[UnitSpec]]) -> None:
         self._home, self._units = home, units
         self._history = secret_history(str(home))
-        self._reading = Lock()
+        self._read_lock = Lock()
         self._read_at = float("-inf")
         self._revision: Revision = None
         self.latest = Redactor(())
@@ -45,11 +45,11 @@ class KnownSecrets:
     @property
     def is_fresh(self) -> bool:
         """Whether `latest` is valid. It expires as soon as a run receives a new secret."""
-        return time.monotonic() - self._read_at < FRESH_S and self._history.revision() == self._revision
+        return time.monotonic() - self._read_at < CACHE_TTL_S and self._history.revision() == self._revision
 
     def redactor(self) -> Redactor:
         """Return an up-to-date redactor. This may read files, so call it in a thread."""
-        with self._reading:
+        with self._read_lock:
             if not self.is_fresh:
                 revision = self._history.revision()
                 self.latest = load_redactor(self._home, self._units())
@@ -59,7 +59,7 @@ class KnownSecrets:
     def record_configured(self) -> None:
         """Add the configured secrets to the history, for runs that an older version started without recording them."""
         with suppress(OSError):  # on a full disk, current values are still redacted
-            self._history.record("", _configured(str(self._home), list(self._units())))
+            self._history.record("", _configured_secrets(str(self._home), list(self._units())))
 
     def record_urls(self, urls: Iterable[str]) -> None:
         """Redact literal webhook URLs from now on: the path of such a URL is usually its only credential."""
@@ -73,7 +73,7 @@ def load_redactor(home: Path, units: Iterable[UnitSpec] = (), *, all_variables: 
 
     `all_variables` also redacts the values in `env:` and `env_file:` that do not look like secrets.
     """
-    configured = _configured(str(home), list(units), all_variables=all_variables)
+    configured = _configured_secrets(str(home), list(units), all_variables=all_variables)
     return Redactor([*_secret_files(home), *configured, *secret_history(str(home)).values()])
 
 
@@ -87,7 +87,7 @@ def _secret_files(home: Path) -> Iterator[str]:
             yield from (data.decode("utf-8", "replace"), data.hex())
 
 
-def _configured(home: str, units: list[UnitSpec], *, all_variables: bool = False) -> Iterator[str]:
+def _configured_secrets(home: str, units: list[UnitSpec], *, all_variables: bool = False) -> Iterator[str]:
     """Find the secrets that these units would receive now, skipping files that are unreadable or do not respond."""
     for unit in units:
         yield from (value for value in _literal_secrets(unit) if "${" not in value)  # others are recorded at start
@@ -97,11 +97,11 @@ def _configured(home: str, units: list[UnitSpec], *, all_variables: bool = False
             yield from secret_rules.in_env_file(variables)
             yield from possible_secrets(variables.values()) if all_variables else ()
     paths = list({path for unit in units for path in _referenced_files(home, unit)})
-    for content in each_in_time(_read_regular_file, paths, BEFOREHAND_S_MAX):
+    for content in each_in_time(_read_regular_file, paths, PRELOAD_S_MAX):
         if isinstance(content, str):
             yield from possible_secrets([content, *secret_rules.in_text(content)])
     engines = list({unit.streams for unit in units})
-    for cluster in each_in_time(lambda engine: connection_of(home, engine), engines, BEFOREHAND_S_MAX):
+    for cluster in each_in_time(lambda engine: connection_of(home, engine), engines, PRELOAD_S_MAX):
         if cluster is not None and not isinstance(cluster, Error):
             yield from cluster.secrets
 

@@ -81,7 +81,7 @@ _UNITS: tuple[tuple[str, Kind, type[Service | Task]], ...] = (
     ("tasks", "task", Task),
     ("stages", "service", Stage),
 )
-_OF_ALL_UNITS = ("env", "env_file")
+_UNIT_WIDE_KEYS = ("env", "env_file")
 _NOWHERE = Location("", 0)
 _NOTHING = MappingNode(_NOWHERE)
 
@@ -227,7 +227,7 @@ class Loading:
                     self.apps_directory = os.path.normpath(directory)
             self._units_of(app, zone)
             self._add_rule_stages(app, zone)
-            self._check_rest(app)
+            self._check_unused(app)
         for name, (declared, spec) in self.units.items():
             streams = self.streams if spec.uses_topics else spec.streams
             updated = msgspec.structs.replace(spec, streams=streams, release=self.sources.release)
@@ -245,9 +245,9 @@ class Loading:
         check_data(self.units.values(), self.constants.get("data_dir", ""))
         check_host((pair for pair in self.units.values() if self.may_run_here(pair[1])), self.checks)
         self.report.raise_errors()
-        return self._loaded(engines)
+        return self._build_result(engines)
 
-    def _loaded(self, engines: dict[str, str]) -> Loaded:
+    def _build_result(self, engines: dict[str, str]) -> Loaded:
         root = str(self.sources.root)
         units = {name: spec for name, (_, spec) in self.units.items()}
         if self.commit_interval_s is not None:
@@ -285,7 +285,7 @@ class Loading:
         parent = MappingNode(_NOWHERE) if name == MAIN else self.main
         parts = [merge(_mapping(parent.get(key)), _mapping(tree.get(key))) for key in ("vars", "classes")]
         directory = self.report.folder_of(tree.location.file)
-        below_units = _mapping(merge(parent.only(_OF_ALL_UNITS), tree.only(_OF_ALL_UNITS)))
+        below_units = _mapping(merge(parent.only(_UNIT_WIDE_KEYS), tree.only(_UNIT_WIDE_KEYS)))
         volumes = {
             volume: volume_reference(f"{app}/{volume}")
             for app, file in ((MAIN, parent), (name, tree))
@@ -342,7 +342,7 @@ class Loading:
         self.calendars[app.name] = build_calendars(declared, settings.calendars, settings.blackouts, inherited)
         return settings, zone
 
-    def _check_rest(self, app: LoadingApp) -> None:
+    def _check_unused(self, app: LoadingApp) -> None:
         """Check the classes and variables that no unit uses."""
         used = {
             text_of(_mapping(unit).get("class"))

@@ -51,7 +51,7 @@ from headworks.streams.kafka.connection import ClusterConnection
 
 Step = Literal["none", "create", "reload", "restart", "recreate", "remove", "run"]
 _NOT_COMPARED = {"origin", "here", "leased", "awaited"}  # moving a line is no change; the rest is set by the cluster
-_WORDS = {  # spec field → configuration key
+_CONFIG_KEYS = {  # spec field → configuration key
     "triggers": "trigger",
     "follows": "depends_on.follow",
     "timeout_s": "timeout",
@@ -71,8 +71,8 @@ _PARTS = {  # nested spec field → configuration key
     **{f"streams.{key}": f"streams.sasl.{key}" for key in ("mechanism", "username", "password")},
 }
 _DAILY = re.compile(r"(?:(\d+) )?(\d+) (\d+) \* \* \*")  # the cron expression of a time of day
-_TOPIC_WORDS = {"retention_s": "retention", "retention_bytes": "retention.size", "backoff_s": "backoff"}
-_STAGE_WORDS = {"source": "from", "targets": "to", "program": "command"}
+_TOPIC_KEYS = {"retention_s": "retention", "retention_bytes": "retention.size", "backoff_s": "backoff"}
+_STAGE_KEYS = {"source": "from", "targets": "to", "program": "command"}
 _BYPASSED = ("sql", "program", "plugin", "window_s")  # the settings that `bypass: true` removes from a stage
 _FIRST_FIELDS = frozenset({  # the unit fields of the 0.1.0 preview
     "app", "name", "kind", "command", "directory", "env", "vars", "instances", "depends_on", "triggers", "ready",
@@ -257,8 +257,8 @@ def _with_followers(changes: list[Change], new: PlatformSpec) -> list[Change]:
         restarted = pending.pop()
         for name in followers.get(restarted, ()):
             if by_unit[name].step in ("none", "reload"):
-                why = (*by_unit[name].why, f"follows the restart of {restarted}")
-                by_unit[name] = msgspec.structs.replace(by_unit[name], step="restart", why=why)
+                reasons = (*by_unit[name].why, f"follows the restart of {restarted}")
+                by_unit[name] = msgspec.structs.replace(by_unit[name], step="restart", why=reasons)
                 pending.append(name)
     return list(by_unit.values())
 
@@ -268,11 +268,13 @@ def _topics(old: Mapping[str, TopicSpec], new: Mapping[str, TopicSpec]) -> Itera
         if name not in old:
             yield TopicChange(name, "create", ("newly declared",))
             continue
-        before, after = (_by_key(spec) for spec in (old[name], topic))
+        before, after = (_topic_settings(spec) for spec in (old[name], topic))
         pairs = {key: (before.get(key), after.get(key)) for key in {**before, **after}}
-        why = tuple(f"{key}: {_transition(_shown(a), _shown(b))}" for key, (a, b) in pairs.items() if a != b)
-        if why:
-            yield TopicChange(name, "change", (*why, *_deletions(old[name], topic)))
+        reasons = tuple(
+            f"{key}: {_transition(_format_value(a), _format_value(b))}" for key, (a, b) in pairs.items() if a != b
+        )
+        if reasons:
+            yield TopicChange(name, "change", (*reasons, *_deletions(old[name], topic)))
     for name in old:
         if name not in new:
             yield TopicChange(name, "release", ("no longer in the configuration; its records are kept",))
@@ -288,7 +290,7 @@ def _deletions(old: TopicSpec, new: TopicSpec) -> Iterator[str]:
         yield f"deletes the oldest records of partitions larger than {size_text(new.retention_bytes)}"
 
 
-def _by_key(topic: TopicSpec) -> dict[str, Any]:
+def _topic_settings(topic: TopicSpec) -> dict[str, Any]:
     """A topic's settings by configuration key. A schema is represented by its version."""
     fields = msgspec.structs.asdict(topic)
     schema = topic.schema
@@ -305,7 +307,7 @@ def _by_key(topic: TopicSpec) -> dict[str, Any]:
         fields["retention_s"] += " (explicit)"
     fields["retention_bytes"] = None if topic.retention_bytes is None else size_text(topic.retention_bytes)
     fields["backoff_s"] = duration_text(topic.backoff_s)
-    named = {_TOPIC_WORDS.get(name, name): value for name, value in fields.items()}
+    named = {_TOPIC_KEYS.get(name, name): value for name, value in fields.items()}
     return {**named, "schema": "", "compatibility": "", "violation": "", **schema_keys, **settings}
 
 
@@ -316,7 +318,7 @@ def _change(old: UnitSpec | None, new: UnitSpec) -> Change:
     fields = [
         name for name in new.__struct_fields__ if name not in ignored and getattr(old, name) != getattr(new, name)
     ]
-    why = tuple(dict.fromkeys(_explain_unit(old, new, fields)))
+    reasons = tuple(dict.fromkeys(_explain_unit(old, new, fields)))
     effective = {name for name in fields if name != "stage" or not _only_chain_differs(old.stage, new.stage)}
     step: Step = "none"
     if "kind" in fields or _is_numbered(old) != _is_numbered(new):
@@ -327,7 +329,7 @@ def _change(old: UnitSpec | None, new: UnitSpec) -> Change:
         step = "run"
     elif fields:
         step = "reload"
-    return Change(new.full_name, step, tuple(dict.fromkeys(_WORDS.get(name, name) for name in fields)), why)
+    return Change(new.full_name, step, tuple(dict.fromkeys(_CONFIG_KEYS.get(name, name) for name in fields)), reasons)
 
 
 def _only_chain_differs(old: StageSpec | None, new: StageSpec | None) -> bool:
@@ -371,7 +373,7 @@ def _explain_stage(old: StageSpec, new: StageSpec, omitted: tuple[str, ...]) -> 
     if _only_chain_differs(old, new):
         yield "other stages in its chain changed"
     for name in new.__struct_fields__:
-        key, before, after = _STAGE_WORDS.get(name, name), getattr(old, name), getattr(new, name)
+        key, before, after = _STAGE_KEYS.get(name, name), getattr(old, name), getattr(new, name)
         if before == after or name in ("wiring", "instances", *omitted):
             continue
         if key in ("from", "to"):
@@ -389,7 +391,7 @@ def _is_numbered(unit: UnitSpec) -> bool:
 
 def _explain_change(name: str, old: Any, new: Any) -> list[str]:
     """Describe a changed value as `nice: 0 → 5`, and each changed entry of a map as `env.LOG: info → debug`."""
-    label = _WORDS.get(name, name)
+    label = _CONFIG_KEYS.get(name, name)
     if name == "content":
         return ["files changed"]
     if name == "streams" and "?" in old + new:  # only the settings that differ
@@ -399,21 +401,23 @@ def _explain_change(name: str, old: Any, new: Any) -> list[str]:
         removed, added = (
             [str(item) for item in items if item not in others] for items, others in ((old, new), (new, old))
         )
-        return [f"{label}: {_transition(_shown(', '.join(removed)), _shown(', '.join(added)))}"]
+        return [f"{label}: {_transition(_format_value(', '.join(removed)), _format_value(', '.join(added)))}"]
     if _are_alike(old, new) and not isinstance(new, NodeChoice):  # recurse into the fields
         parts = ((field, getattr(old, field), getattr(new, field)) for field in old.__struct_fields__)
         return [reason for field, a, b in parts if a != b for reason in _explain_change(f"{label}.{field}", a, b)]
     if isinstance(old, tuple) and isinstance(new, tuple) and len(old) == len(new) and all(map(_are_alike, old, new)):
         return [reason for a, b in zip(old, new, strict=True) if a != b for reason in _explain_change(name, a, b)]
     if isinstance(old, frozenset) and isinstance(new, frozenset):  # dates: a calendar may have very many
-        return [f"{label}: removed {_truncate(_shown(old - new))}, added {_truncate(_shown(new - old))}"]
+        return [f"{label}: removed {_truncate(_format_value(old - new))}, added {_truncate(_format_value(new - old))}"]
     if label.endswith((".window.start", ".window.stop", ".window.restart")):
         old, new = _times(old), _times(new)
     elif label.endswith(".weekdays"):
         old, new = _weekdays(old), _weekdays(new)
     if isinstance(old, dict) and isinstance(new, dict):
         keys = [key for key in {**old, **new} if old.get(key) != new.get(key)]
-        return [f"{label}.{key}: {_transition(_shown(old.get(key)), _shown(new.get(key)))}" for key in keys]
+        return [
+            f"{label}.{key}: {_transition(_format_value(old.get(key)), _format_value(new.get(key)))}" for key in keys
+        ]
     return [f"{_key(label)}: {_transition(_value(name, old), _value(name, new))}"]
 
 
@@ -432,19 +436,19 @@ def _value(field: str, value: Any) -> str:
         if field.endswith("_bytes"):
             return size_text(int(value))
     if field.rpartition(".")[2] == "files" and value and isinstance(value[0], tuple):  # of `watch`
-        return _shown([folder + pattern for folder, pattern in value])
+        return _format_value([folder + pattern for folder, pattern in value])
     if field.startswith("finish_by") and isinstance(value, str) and (daily := _DAILY.fullmatch(value)):
         second, minute, hour = (int(group or 0) for group in daily.groups())
         return f"{hour:02}:{minute:02}" + (f":{second:02}" if second else "")
     if isinstance(value, FinishBy):
         return _finish_by(value)
-    return _weekdays(value) if field == "weekdays" else _shown(value)
+    return _weekdays(value) if field == "weekdays" else _format_value(value)
 
 
 def _finish_by(due: FinishBy) -> str:
     """Format a deadline as `06:00`, followed by its options."""
     days = due.at.days.run if due.at.days is not None else None
-    options = [f"days {_shown(days)}"] if days is not None else []
+    options = [f"days {_format_value(days)}"] if days is not None else []
     return ", ".join([_value("finish_by.time", due.at.expression), *options, *(["stop true"] if due.stop else [])])
 
 
@@ -482,7 +486,7 @@ def _trigger(trigger: Trigger) -> str:
             return str(trigger.__struct_config__.tag)
 
 
-def _shown(value: Any) -> str:
+def _format_value(value: Any) -> str:
     """Format a value for display. Specs refer to secrets only by name, so nothing needs redaction."""
     if value is None or value in ((), {}, "", frozenset()):
         return "(none)"
@@ -503,7 +507,7 @@ def _shown(value: Any) -> str:
     elif isinstance(value, frozenset):
         text = " ".join(sorted(map(str, value)))
     elif isinstance(value, (list, tuple)):
-        text = (", " if isinstance(value[0], Trigger) else " ").join(map(_shown, value))
+        text = (", " if isinstance(value[0], Trigger) else " ").join(map(_format_value, value))
     elif isinstance(value, float):
         text = f"{value:.12g}"
     elif isinstance(value, bool):

@@ -261,13 +261,15 @@ def search_path(interpreter_dir: str, path: str = SYSTEM_PATH) -> str:
     return f"{interpreter_dir}:{path}" if interpreter_dir else path
 
 
-def user_path(path: str, *but: str) -> str:
+def user_path(path: str, *excluded: str) -> str:
     """Convert a shell's PATH for units: keep absolute directories, add the system's and drop duplicates.
 
-    `but` lists directories to exclude because they belong to Headworks.
+    `excluded` lists directories to exclude because they belong to Headworks.
     """
     directories = [
-        directory for directory in path.split(":") if directory.startswith("/") and directory.rstrip("/") not in but
+        directory
+        for directory in path.split(":")
+        if directory.startswith("/") and directory.rstrip("/") not in excluded
     ]
     return ":".join(dict.fromkeys([*directories, *SYSTEM_PATH.split(":")]))
 
@@ -338,7 +340,7 @@ class _Expander:
         if self._port:
             text = re.sub(r"\$PORT\b", str(self._port), text)
         try:
-            return expand(text, self._quoted if is_address else self._answer)
+            return expand(text, self._lookup_quoted if is_address else self._lookup)
         except VariableError as error:
             raise Refused(f"cannot start {self.facts.run}: {error.message}", hint=error.hint) from None
 
@@ -377,8 +379,8 @@ class _Expander:
         self.secrets += secret_rules.in_stage(expanded)
         return msgspec.json.encode(expanded).decode()
 
-    def _quoted(self, ref: Reference) -> str | None:
-        value = self._answer(ref, read_password)
+    def _lookup_quoted(self, ref: Reference) -> str | None:
+        value = self._lookup(ref, read_password)
         return quoted(value.rstrip("\r\n")) if value is not None and ref.kind in ("secret", "file") else value
 
     def probe(self, probe: Probe | None) -> Probe | None:
@@ -406,7 +408,7 @@ class _Expander:
             return {}
         return {"Host": publish.name, "X-Forwarded-For": "127.0.0.1", "X-Forwarded-Proto": "https"}
 
-    def _answer(self, ref: Reference, read: Callable[[Path, str], str | None] = read_text) -> str | None:
+    def _lookup(self, ref: Reference, read: Callable[[Path, str], str | None] = read_text) -> str | None:
         if ref.kind == "secret":
             value = read_secret(self.facts.home, ref.name)
             if value:
@@ -415,7 +417,7 @@ class _Expander:
             return value
         if ref.kind == "file":
             is_in_release = ref.name.startswith("${")  # with `${version_dir}`
-            name = expand(ref.name, self._answer) if is_in_release else ref.name
+            name = expand(ref.name, self._lookup) if is_in_release else ref.name
             content = read(Path(name), f"file `{name}`")
             self._file_contents.append(content or "")
             return content
@@ -425,7 +427,7 @@ class _Expander:
             return self.facts.node or node_name(self.facts.home)
         value = self.names.get(ref.name) if ref.kind == "var" else None
         return (
-            expand(value, self._answer) if value is not None and ref.name not in _BUILT_IN and "$" in value else value
+            expand(value, self._lookup) if value is not None and ref.name not in _BUILT_IN and "$" in value else value
         )
 
 

@@ -71,7 +71,7 @@ def read_password(path: Path, description: str) -> str | None:
 def with_secrets(home: str, text: str) -> str:
     """Expand `${secret:NAME}` and `${file:PATH}` in an address, percent-encoded. Raises Refused if one is missing."""
 
-    def answer(ref: Reference) -> str | None:
+    def lookup(ref: Reference) -> str | None:
         if ref.kind == "secret":
             value = read_secret(home, ref.name)
         else:
@@ -79,7 +79,7 @@ def with_secrets(home: str, text: str) -> str:
         return None if value is None else quote(value, safe="")
 
     try:
-        return expand(text, answer)
+        return expand(text, lookup)
     except VariableError as error:
         raise Refused(f"cannot expand an address: {error.message}", hint=error.hint) from None
 

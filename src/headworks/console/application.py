@@ -53,7 +53,7 @@ from headworks.model.unit_list import UnitQuery, select
 from headworks.names import EVERY
 
 TABS_MAX = 200
-KNOWN_S = 0.5  # after this, the page is served without its user, and requests `session` itself
+AUTH_TIMEOUT_S = 0.5  # after this, the page is served without its user, and requests `session` itself
 Handler = Callable[[Request], Awaitable[Response]]
 
 
@@ -65,7 +65,7 @@ class Application:
         self._visitors = Visitors(client, settings)
         self._secrets = SecretFilter(client)
         self._changes = Changes(client, self._secrets)
-        self._answers = platform_calls.SharedAnswers(client)
+        self._responses = platform_calls.SharedAnswers(client)
         self._pages = Pages()
         self._is_public = bool(settings.frames)
         self._zone = settings.zone or zone_of_machine()
@@ -77,18 +77,18 @@ class Application:
     def asgi(self) -> Starlette:
         """Build the application, without the guard."""
         routes: list[Any] = [
-            Route("/session", _answering(self.session), methods=["GET"]),
-            Route("/session", _answering(self.log_in), methods=["POST"]),
-            Route("/session", _answering(self.log_out), methods=["DELETE"]),
-            Route("/api/{path:path}", _answering(self.read), methods=["GET"]),
-            Route("/api/{path:path}", _answering(self.change), methods=["POST"]),
-            Route("/download/{name:path}", _answering(self.download), methods=["GET"]),
-            Route("/names", _answering(self.names), methods=["GET"]),
-            Route("/chart", _answering(self.chart), methods=["GET"]),
-            Route("/zones", _answering(self.zones), methods=["GET"]),
-            Route("/status", _answering(self.status), methods=["GET"]),
+            Route("/session", _with_error_responses(self.session), methods=["GET"]),
+            Route("/session", _with_error_responses(self.log_in), methods=["POST"]),
+            Route("/session", _with_error_responses(self.log_out), methods=["DELETE"]),
+            Route("/api/{path:path}", _with_error_responses(self.read), methods=["GET"]),
+            Route("/api/{path:path}", _with_error_responses(self.change), methods=["POST"]),
+            Route("/download/{name:path}", _with_error_responses(self.download), methods=["GET"]),
+            Route("/names", _with_error_responses(self.names), methods=["GET"]),
+            Route("/chart", _with_error_responses(self.chart), methods=["GET"]),
+            Route("/zones", _with_error_responses(self.zones), methods=["GET"]),
+            Route("/status", _with_error_responses(self.status), methods=["GET"]),
             WebSocketRoute("/live", self.live),
-            Route("/{path:path}", _answering(self.page), methods=["GET"]),
+            Route("/{path:path}", _with_error_responses(self.page), methods=["GET"]),
         ]
         return Starlette(routes=routes, exception_handlers={404: _no_such_page, 405: _no_such_method})
 
@@ -97,7 +97,7 @@ class Application:
         if http.path_params["path"] not in ("", INDEX):
             return self._pages.answer(http)
         try:
-            async with asyncio.timeout(KNOWN_S):
+            async with asyncio.timeout(AUTH_TIMEOUT_S):
                 visitor = await self._visitors.who(http)
         except (Error, TimeoutError):
             return self._pages.index(http, b"")
@@ -136,7 +136,7 @@ class Application:
 
     async def read(self, http: Request) -> Response:
         """Proxy a read request to the platform."""
-        return await platform_calls.read(self._answers, self._secrets, http, await self._visitors.who(http))
+        return await platform_calls.read(self._responses, self._secrets, http, await self._visitors.who(http))
 
     async def names(self, http: Request) -> Response:
         """Return the names of the matching units, including those on unreachable nodes."""
@@ -225,7 +225,7 @@ class Application:
         }
 
 
-def _answering(handler: Handler) -> Handler:
+def _with_error_responses(handler: Handler) -> Handler:
     """Wrap a handler so that its errors become error responses."""
 
     async def wrapper(http: Request) -> Response:

@@ -23,7 +23,7 @@ from headworks.errors import Denied, NotFound, Unavailable
 from headworks.foundation.redact import digest_of
 
 FRESH_S = 5.0  # longest time for which a revoked session or token is still accepted
-KNOWN_MAX = 2000
+CACHE_ENTRIES_MAX = 2000
 
 
 class Visitor(NamedTuple):
@@ -43,8 +43,8 @@ class Visitors:
 
     def __init__(self, client: Client, settings: Settings) -> None:
         self._client, self._proxy = client, settings.proxy
-        self._place = crc32(bytes(client.home) + settings.public_host.encode())
-        self._known: dict[str, tuple[float, Visitor]] = {}  # by digest, with the time of the lookup
+        self._cookie_seed = crc32(bytes(client.home) + settings.public_host.encode())
+        self._cache: dict[str, tuple[float, Visitor]] = {}  # by digest, with the time of the lookup
 
     async def who(self, http: HTTPConnection) -> Visitor:
         """Return the visitor. Raises Denied for an unknown one, or Unavailable if the platform cannot be queried."""
@@ -73,7 +73,7 @@ class Visitors:
 
         Browsers share cookies between the ports of a host, and forwarded ports may lead to machines with the same home.
         """
-        return f"headworks-{crc32(http.headers.get('host', '').lower().encode(), self._place):08x}"
+        return f"headworks-{crc32(http.headers.get('host', '').lower().encode(), self._cookie_seed):08x}"
 
     def secret_in(self, http: HTTPConnection) -> str:
         """Return the session secret from the browser's cookie; empty if there is none."""
@@ -81,25 +81,25 @@ class Visitors:
 
     def forget(self, secret: str) -> None:
         """Evict a session from the cache."""
-        self._known.pop(digest_of(secret), None)
+        self._cache.pop(digest_of(secret), None)
 
     async def _find(self, digest: str) -> Visitor:
-        checked_at, visitor = self._known.get(digest, (0.0, None))
+        checked_at, visitor = self._cache.get(digest, (0.0, None))
         if visitor is not None and time.monotonic() - checked_at < FRESH_S:
             return visitor
         try:
             grant = await asyncio.to_thread(self._client.call, "GET", f"/v1/console/sessions/{digest}")
         except NotFound:
-            self._known.pop(digest, None)
+            self._cache.pop(digest, None)
             raise _not_logged_in() from None
         except Unavailable:
             if visitor is not None:
                 return visitor
             raise
-        if len(self._known) >= KNOWN_MAX:
-            self._known.pop(next(iter(self._known)))
+        if len(self._cache) >= CACHE_ENTRIES_MAX:
+            self._cache.pop(next(iter(self._cache)))
         visitor = Visitor(grant["name"], grant["role"])
-        self._known[digest] = time.monotonic(), visitor
+        self._cache[digest] = time.monotonic(), visitor
         return visitor
 
 

@@ -30,16 +30,16 @@ from headworks.errors import Error
 from headworks.model.unit_list import ListedUnit, UnitShape, count, full_name, with_texts
 from headworks.names import EVERY, on_node
 
-AGAIN_S = 0.5
+RETRY_DELAY_S = 0.5
 LINGER_S = 10.0  # keep following after the last tab closes, in case the page is reloading
 USAGE_FIRST_S = 1.0  # let the first page load first
-USAGE_S = 5.0
+USAGE_INTERVAL_S = 5.0
 USAGE_SHARE = 0.05  # largest fraction of time spent polling usage
-TOGETHER_S = 0.1  # shortest window for batching changes into one message
+BATCH_WINDOW_S = 0.1  # shortest window for batching changes into one message
 TABS_SHARE = 0.25  # the window grows so that all tabs together use at most this fraction of a CPU
 NAMES_MAX = 20  # changed units named in one message
-LEFT_OUT = frozenset({"version", "exit", "run", "ready", "node", "here"})  # no list shows them
-NOTHING = (None, "", False, 0, msgspec.UNSET)
+OMITTED_FIELDS = frozenset({"version", "exit", "run", "ready", "node", "here"})  # no list shows them
+EMPTY_VALUES = (None, "", False, 0, msgspec.UNSET)
 
 _units = msgspec.json.Decoder(list[UnitShape])
 
@@ -68,7 +68,7 @@ class KnownUnit(ListedUnit):
     def row(self) -> msgspec.Raw:
         """The JSON row for tabs, encoded once for all of them. Empty fields are omitted."""
         fields = asdict(self.unit).items()
-        row = {name: value for name, value in fields if name not in LEFT_OUT and value not in NOTHING}
+        row = {name: value for name, value in fields if name not in OMITTED_FIELDS and value not in EMPTY_VALUES}
         return msgspec.Raw(msgspec.json.encode({**row, "id": self.name}))
 
 
@@ -101,7 +101,7 @@ class Changes:
         self.rows_wanted = asyncio.Event()  # a tab has requested rows
         self._tabs: set[Follower] = set()
         self._tasks: list[asyncio.Task[None]] = []
-        self._end: asyncio.TimerHandle | None = None
+        self._linger_timer: asyncio.TimerHandle | None = None
 
     def add(self, tab: Follower) -> None:
         """Subscribe a tab."""
@@ -116,9 +116,9 @@ class Changes:
 
     def start(self) -> None:
         """Start following the platform, because a tab is open or about to connect."""
-        if self._end is not None:
-            self._end.cancel()
-        self._end = None if self._tabs else asyncio.get_running_loop().call_later(LINGER_S, self._stop)
+        if self._linger_timer is not None:
+            self._linger_timer.cancel()
+        self._linger_timer = None if self._tabs else asyncio.get_running_loop().call_later(LINGER_S, self._stop)
         if not self._tasks:
             loops = (self._follow, self._poll_nodes, self._poll_usage)
             self._tasks = [asyncio.create_task(loop()) for loop in loops]
@@ -159,11 +159,11 @@ class Changes:
         return [item for item in self.units.values() if (item.unit.node or "") == ("" if is_here else node)]
 
     @property
-    def together_s(self) -> float:
+    def batch_window_s(self) -> float:
         """The window for batching changes into one message."""
-        return max(TOGETHER_S, self._cost_s * len(self._tabs) / TABS_SHARE)
+        return max(BATCH_WINDOW_S, self._cost_s * len(self._tabs) / TABS_SHARE)
 
-    def note_cost(self, cost_s: float) -> None:
+    def record_cost(self, cost_s: float) -> None:
         """Record how long a tab took to compute its updates."""
         self._cost_s = cost_s
 
@@ -176,14 +176,16 @@ class Changes:
                         await self._secrets.refresh()
                         if message["type"] == "units":
                             units = _units.decode(msgspec.json.encode(message["units"]))
-                            self._put(units, self._missing(units, is_here=True) if is_first else message["gone"])
+                            self._publish_units(
+                                units, self._absent_units(units, is_here=True) if is_first else message["gone"]
+                            )
                             is_first, self.is_known = False, True
-                            self._set_away("")
+                            self._set_unavailable("")
                         elif message["type"] == "event":
-                            self._put_event(message["event"])
+                            self._publish_event(message["event"])
             except Error as error:
-                self._set_away(error.message)
-            await asyncio.sleep(AGAIN_S)
+                self._set_unavailable(error.message)
+            await asyncio.sleep(RETRY_DELAY_S)
 
     async def _poll_nodes(self) -> None:
         others = NodeChanges(self._client)
@@ -193,26 +195,26 @@ class Changes:
                 if nodes or self._nodes:
                     await self._secrets.refresh()
                     has_changed, self._nodes = nodes != self._nodes, nodes
-                    self._put(units, self._missing(units, is_here=False))
+                    self._publish_units(units, self._absent_units(units, is_here=False))
                     for tab in self._tabs if has_changed else ():
                         tab.put_nodes()
                     for event in events:
-                        self._put_event(event)
+                        self._publish_event(event)
             await asyncio.sleep(others.rest_s)
 
-    def _missing(self, units: list[UnitShape], *, is_here: bool) -> list[str]:
+    def _absent_units(self, units: list[UnitShape], *, is_here: bool) -> list[str]:
         """Return the cached units that are absent from a complete list of the local units, or of the remote ones."""
         present = {unit.full_name for unit in units}
         return [name for name in self.units if ("@" not in name) == is_here and name not in present]
 
-    def _put_event(self, event: dict[str, Any]) -> None:
+    def _publish_event(self, event: dict[str, Any]) -> None:
         encoded = msgspec.Raw(self._secrets.body(msgspec.json.encode(event)))
         for tab in self._tabs:
             tab.put_event(encoded)
 
-    def _put(self, reported: list[UnitShape], gone: list[str]) -> None:
+    def _publish_units(self, reported: list[UnitShape], removed: list[str]) -> None:
         units = [with_texts(unit, self._secrets.text) for unit in reported]
-        changed = {name for name in gone if self.units.pop(name, None) is not None}
+        changed = {name for name in removed if self.units.pop(name, None) is not None}
         roster_changed = bool(changed)
         for unit in units:
             name = unit.full_name
@@ -233,7 +235,7 @@ class Changes:
         for tab in self._tabs:
             tab.put_units(changed)
 
-    def _put_usage(self, usages: list[_Usage]) -> None:
+    def _publish_usage(self, usages: list[_Usage]) -> None:
         """Update usage, and wake the tabs only if it has changed."""
         has_changed = False
         for usage in usages:
@@ -249,7 +251,7 @@ class Changes:
         for tab in self._tabs if has_changed else ():
             tab.put_units(set())
 
-    def _set_away(self, reason: str) -> None:
+    def _set_unavailable(self, reason: str) -> None:
         if reason != self.away:
             self.away = reason
             for tab in self._tabs:
@@ -261,11 +263,11 @@ class Changes:
                 self.rows_wanted.clear()
                 await self.rows_wanted.wait()
                 await asyncio.sleep(USAGE_FIRST_S)
-            began = time.monotonic()
+            started_at = time.monotonic()
             try:
                 status, body = await asyncio.to_thread(self._client.exchange, "GET", f"/v1/units?node={EVERY}")
                 if status == 200 and self.is_known:
-                    self._put_usage(msgspec.json.decode(body, type=_UsageAnswer).units)
+                    self._publish_usage(msgspec.json.decode(body, type=_UsageAnswer).units)
             except Error:
                 pass  # `_follow` reports the error
-            await asyncio.sleep(max(USAGE_S, (time.monotonic() - began) / USAGE_SHARE))
+            await asyncio.sleep(max(USAGE_INTERVAL_S, (time.monotonic() - started_at) / USAGE_SHARE))

@@ -22,7 +22,7 @@ from headworks.console.settings import Settings, host_of
 from headworks.errors import Denied, Refused
 
 LOOPBACK = ("127.0.0.1", "localhost", "[::1]")
-EVERYWHERE = ("0.0.0.0", "[::]")
+WILDCARD_HOSTS = ("0.0.0.0", "[::]")
 HEADERS: Mapping[str, str] = {
     "content-security-policy": "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; "
     "img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
@@ -39,8 +39,8 @@ class OwnHosts:
     """The valid `Host` values for a console that listens on this address."""
 
     def __init__(self, settings: Settings, host: str, port: int) -> None:
-        names = LOOPBACK if host in (*LOOPBACK, *EVERYWHERE) else (host,)
-        self._port, self._is_everywhere = port, host in EVERYWHERE
+        names = LOOPBACK if host in (*LOOPBACK, *WILDCARD_HOSTS) else (host,)
+        self._port, self._is_wildcard = port, host in WILDCARD_HOSTS
         self._hosts = {f"{name}:{port}" for name in names} | ({*names} if port == 80 else set())
         self._forwarded = LOOPBACK if names is LOOPBACK else ()  # `ssh -L` may use any other port
         self._scheme, self.public = settings.url.partition(":")[0], settings.public_host
@@ -55,7 +55,7 @@ class OwnHosts:
         """Accept any IP literal if the console listens on all interfaces. DNS rebinding needs a name."""
         address, _, port = host.rpartition(":")
         try:
-            return self._is_everywhere and port == str(self._port) and bool(ip_address(address.strip("[]")))
+            return self._is_wildcard and port == str(self._port) and bool(ip_address(address.strip("[]")))
         except ValueError:
             return False
 

@@ -23,10 +23,10 @@ from headworks.foundation.http_client import with_query
 from headworks.home import Layout
 from headworks.model.unit_list import UnitShape
 
-EVERY_S = 2.0
-UNIT_S = 0.0004  # minimum polling interval per remote unit
+POLL_INTERVAL_S = 2.0
+INTERVAL_PER_UNIT_S = 0.0004  # minimum polling interval per remote unit
 EVENTS_MAX = 50  # per poll; pages fetch the events that they show
-AT_ONCE_MAX = 16  # nodes
+CONCURRENCY_MAX = 16  # nodes
 OK = 200
 
 
@@ -65,7 +65,7 @@ class NodeChanges:
     @property
     def rest_s(self) -> float:
         """The delay before the next poll."""
-        return max(EVERY_S, UNIT_S * sum(map(len, self._units.values())))
+        return max(POLL_INTERVAL_S, INTERVAL_PER_UNIT_S * sum(map(len, self._units.values())))
 
     async def poll(self) -> NodeNews:
         """Return the current state. Raises Unavailable if the local node does not respond."""
@@ -76,7 +76,7 @@ class NodeChanges:
     def _poll(self) -> NodeNews:
         listed = self._client.call("GET", "/v1/nodes")["nodes"]
         others = [entry["name"] for entry in listed if not entry["here"]]
-        with ThreadPoolExecutor(AT_ONCE_MAX, "nodes") as threads:
+        with ThreadPoolExecutor(CONCURRENCY_MAX, "nodes") as threads:
             results = dict(zip(others, threads.map(self._fetch_units, others), strict=True))
         lost = {node: result for node, result in results.items() if isinstance(result, str)}
         edges = {entry["name"] for entry in listed if entry.get("edge")}

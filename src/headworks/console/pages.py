@@ -59,21 +59,21 @@ class _Page(NamedTuple):
 class Pages:
     """A snapshot of all files. A tab with a different `digest` reloads."""
 
-    def __init__(self, folder: Path = STATIC) -> None:
-        paths = (path for path in folder.rglob("*") if path.suffix in TYPES)
-        self._files = {path.relative_to(folder).as_posix(): path.read_bytes() for path in paths}
+    def __init__(self, directory: Path = STATIC) -> None:
+        paths = (path for path in directory.rglob("*") if path.suffix in TYPES)
+        self._files = {path.relative_to(directory).as_posix(): path.read_bytes() for path in paths}
         scripts = {name: data.decode() for name, data in self._files.items() if name.endswith(".js")}
         self._files[BUNDLE] = bundle(scripts, "app.js").encode()
         self._pages: dict[str, _Page] = {}
         etags = "".join(self._page(name).etag for name in (INDEX, BUNDLE, STYLES))
         self.digest = hashlib.blake2b(etags.encode(), digest_size=6).hexdigest()
 
-    def index(self, http: Request, me: bytes) -> Response:
-        """Serve the index page. `me` is the JSON response of `GET session`, or empty if that is unknown."""
+    def index(self, http: Request, session_json: bytes) -> Response:
+        """Serve the index page. `session_json` is the JSON response of `GET session`, or empty if that is unknown."""
         text = self._page(INDEX).data.decode()
         for name in (BUNDLE, STYLES):
             text = text.replace(f'"{name}"', f'"{name}?v={self._page(name).etag[1:-1]}"')
-        safe = me.decode().replace("<", "\\u003c")  # a platform name must not close the element
+        safe = session_json.decode().replace("<", "\\u003c")  # a platform name must not close the element
         text = text.replace('id="me">', f'id="me">{safe}')
         if (theme := http.cookies.get("theme")) in THEMES:
             text = text.replace("<html ", f'<html data-theme="{theme}" ', 1)

@@ -32,11 +32,11 @@ READ = re.compile(
 )
 FILE = re.compile(r"v1/records/[^/]+/\d+/\d+")  # raw bytes, with secrets redacted
 SEARCHED = re.compile(r"v1/(units|logs|search|records/.+)")  # the platform redacts before it searches
-OF_ALL_NODES = re.compile(r"v1/(units|problems|events|requests|next|pauses|schedule|logs|volumes|services)")
+CLUSTER_WIDE_PATHS = re.compile(r"v1/(units|problems|events|requests|next|pauses|schedule|logs|volumes|services)")
 CHANGE = re.compile(r"v1/(requests|groups/.+/offsets|alerts/.+|apps/[^/]+/(upgrade|rollback))")
 BODY_BYTES_MAX = 1 << 20
 WAIT_S_MAX = 60.0
-ANSWER_S = 30.0
+RESPONSE_TIMEOUT_S = 30.0
 OK = 200
 
 
@@ -53,16 +53,16 @@ class SharedAnswers:
 
     async def ask(self, target: str) -> tuple[int, bytes]:
         """Send a request without coalescing, and return the status and body."""
-        return await asyncio.to_thread(self.client.exchange, "GET", target, timeout_s=ANSWER_S + WAIT_S_MAX)
+        return await asyncio.to_thread(self.client.exchange, "GET", target, timeout_s=RESPONSE_TIMEOUT_S + WAIT_S_MAX)
 
     async def get(self, target: str) -> tuple[int, bytes]:
         """Like `ask`, but share the response with concurrent callers."""
         if target not in self._next:
-            self._next[target] = asyncio.create_task(self._ask(target, self._current.get(target)))
+            self._next[target] = asyncio.create_task(self._fetch_after(target, self._current.get(target)))
             self._next[target].add_done_callback(lambda task: task.cancelled() or task.exception())
         return await asyncio.shield(self._next[target])
 
-    async def _ask(self, target: str, in_flight: asyncio.Task[tuple[int, bytes]] | None) -> tuple[int, bytes]:
+    async def _fetch_after(self, target: str, in_flight: asyncio.Task[tuple[int, bytes]] | None) -> tuple[int, bytes]:
         if in_flight is not None:
             await asyncio.wait([in_flight])
         task = self._current[target] = self._next.pop(target)
@@ -73,22 +73,22 @@ class SharedAnswers:
                 del self._current[target]
 
 
-async def read(answers: SharedAnswers, secrets: SecretFilter, http: Request, visitor: Visitor) -> Response:
+async def read(responses: SharedAnswers, secrets: SecretFilter, http: Request, visitor: Visitor) -> Response:
     """Proxy a read request, and redact the response."""
     path = http.path_params["path"]
     if not READ.fullmatch(path):
         raise NotFound(f"cannot read {path[:200]}: the console does not expose this endpoint", code="no_such_call")
     if path == "v1/search" and "node" not in http.query_params:
-        return await output.search(answers.client, secrets, http)
+        return await output.search(responses.client, secrets, http)
     if path.startswith("v1/logs/"):
-        return await output.part(answers.client, secrets, http, path.removeprefix("v1/logs/"))
+        return await output.part(responses.client, secrets, http, path.removeprefix("v1/logs/"))
     if (
         path == "v1/health" and not http.query_params
     ):  # machine health is available even while the system process is down
-        status, body = OK, msgspec.json.encode(await asyncio.to_thread(answers.client.health))
+        status, body = OK, msgspec.json.encode(await asyncio.to_thread(responses.client.health))
     else:
-        ask = answers.ask if "wait" in http.query_params else answers.get
-        status, body = await ask(_target(http, path))
+        fetch = responses.ask if "wait" in http.query_params else responses.get
+        status, body = await fetch(_target(http, path))
     if status == OK and FILE.fullmatch(path):
         name = "-".join(path.split("/")[2:])
         headers = {"content-disposition": f"attachment; filename*=UTF-8''{_quoted(name)}"}
@@ -110,12 +110,12 @@ async def change(client: Client, secrets: SecretFilter, http: Request, visitor: 
     payload = {**body, "by": f"{visitor.name} (console)"}
     node = http.query_params.get("node") if path == "v1/requests" else None
     result = await asyncio.to_thread(client.call, "POST", f"/{_quoted(path)}", payload, timeout_s=CHANGE_S, node=node)
-    _leave_out_values(result)
+    _omit_values(result)
     await secrets.refresh()
     return Response(secrets.body(msgspec.json.encode(result)), 202, media_type="application/json")
 
 
-def _leave_out_values(result: dict[str, Any]) -> None:
+def _omit_values(result: dict[str, Any]) -> None:
     """Strip the values from an upgrade plan, because the secrets of other releases cannot be redacted."""
     for wave in result.get("waves", ()):
         for entry in wave["changes"]:
@@ -147,7 +147,7 @@ def _target(http: Request, path: str) -> str:
             raise Refused("cannot use `wait`: it must be a number of seconds") from None
     if SEARCHED.fullmatch(path):
         query["redacted"] = ["1"]
-    if OF_ALL_NODES.fullmatch(path) and query.keys().isdisjoint(("node", "name", "about", "after")):
+    if CLUSTER_WIDE_PATHS.fullmatch(path) and query.keys().isdisjoint(("node", "name", "about", "after")):
         query["node"] = [EVERY]
     raw = http.scope["path"].partition("/api/")[2]
     return with_query("/" + _quoted(raw), query)

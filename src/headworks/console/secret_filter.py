@@ -16,15 +16,15 @@ class SecretFilter:
     """Redacts the secrets of one home."""
 
     def __init__(self, client: Client) -> None:
-        self._known = KnownSecrets(client.home, lambda: stored_units(client.home))
+        self._secrets = KnownSecrets(client.home, lambda: stored_units(client.home))
 
     async def refresh(self) -> Redactor:
         """Reload the secrets, unless they are fresh. Call this before the other methods."""
-        return self._known.latest if self._known.is_fresh else await asyncio.to_thread(self._known.redactor)
+        return self._secrets.latest if self._secrets.is_fresh else await asyncio.to_thread(self._secrets.redactor)
 
     @property
     def _redactor(self) -> Redactor:
-        return self._known.latest
+        return self._secrets.latest
 
     def text(self, text: str) -> str:
         """Redact known secrets in a string."""

@@ -21,7 +21,7 @@ from headworks.errors import Error
 from headworks.names import EVERY, short, short_names
 
 REFRESH_S = 10
-FRESH_S = 5.0  # cache lifetime, which bounds the load from any number of displays
+CACHE_TTL_S = 5.0  # cache lifetime, which bounds the load from any number of displays
 POLICY = "default-src 'none'; style-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors "
 PAGE = """<!doctype html>
 <html lang="en">
@@ -57,7 +57,7 @@ class StatusPage:
     async def answer(self) -> Response:
         """Serve the page, rebuilding it if the cached copy is stale."""
         async with self._building:
-            if time.monotonic() - self._built_at >= FRESH_S:
+            if time.monotonic() - self._built_at >= CACHE_TTL_S:
                 self._html = await asyncio.to_thread(self._build)
                 self._built_at = time.monotonic()
         return Response(self._html, headers=self._headers, media_type="text/html; charset=utf-8")

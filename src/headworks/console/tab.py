@@ -29,7 +29,7 @@ from headworks.console.changes import NAMES_MAX, Changes
 from headworks.console.shown_rows import RowsQuery, ShownRows
 from headworks.errors import Refused
 
-BEAT_S = 2.0
+HEARTBEAT_INTERVAL_S = 2.0
 EVENTS_MAX = 500
 SEND_S_MAX = 30.0
 
@@ -89,14 +89,14 @@ class Tab:
         sending = asyncio.create_task(self._send_all())
         try:
             while (message := await self._socket.receive())["type"] != "websocket.disconnect":
-                self._take(message.get("text") or "")
+                self._handle_subscription(message.get("text") or "")
         except (WebSocketDisconnect, RuntimeError):
             pass
         finally:
             self._changes.remove(self)
             sending.cancel()
 
-    def _take(self, text: str) -> None:
+    def _handle_subscription(self, text: str) -> None:
         try:
             subscription = msgspec.json.decode(text, type=Wanted)
             if subscription.rows is None:
@@ -119,17 +119,17 @@ class Tab:
             while True:
                 for message in self._updates():
                     await self._send(message)
-                if await _within(self.wake, BEAT_S):
-                    await _within(self._has_request, self._changes.together_s)
+                if await _wait_for_event(self.wake, HEARTBEAT_INTERVAL_S):
+                    await _wait_for_event(self._has_request, self._changes.batch_window_s)
         except (TimeoutError, WebSocketDisconnect, RuntimeError, OSError):
-            await self._hang_up()
+            await self._disconnect()
 
     def _updates(self) -> list[dict[str, Any]]:
         self.wake.clear()
         self._has_request.clear()
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         updates = self._unit_updates() if self._changes.is_known else []
-        self._changes.note_cost(time.perf_counter() - began)
+        self._changes.record_cost(time.perf_counter() - started_at)
         events, self._events = list(self._events), deque(maxlen=EVENTS_MAX)
         lost, self._lost = self._lost, 0
         if events:
@@ -154,7 +154,7 @@ class Tab:
         async with asyncio.timeout(SEND_S_MAX):
             await self._socket.send_text(msgspec.json.encode(message).decode())
 
-    async def _hang_up(self) -> None:
+    async def _disconnect(self) -> None:
         """Close the connection of a stalled or vanished tab. It reconnects when it can."""
         try:
             async with asyncio.timeout(1.0):
@@ -163,7 +163,7 @@ class Tab:
             pass
 
 
-async def _within(event: asyncio.Event, wait_s: float) -> bool:
+async def _wait_for_event(event: asyncio.Event, wait_s: float) -> bool:
     """Whether the event is set within `wait_s`."""
     try:
         async with asyncio.timeout(wait_s):

@@ -34,7 +34,7 @@ async def _open(home: str | Path) -> tuple[asyncio.StreamReader, asyncio.StreamW
     return await asyncio.open_unix_connection(sock=open_connection(home, ANSWER_S), limit=REPLY_BYTES_MAX)
 
 
-def _encoded(value: Any) -> bytes:
+def _encode(value: Any) -> bytes:
     """Encode as JSON. Only the slower `json` module supports the rare arguments and paths that are not UTF-8."""
     try:
         return msgspec.json.encode(value)
@@ -42,7 +42,7 @@ def _encoded(value: Any) -> bytes:
         return json.dumps(value).encode()
 
 
-def _decoded(text: bytes) -> Any:
+def _decode(text: bytes) -> Any:
     """Decode JSON, falling back to `json` for strings that are not valid UTF-8."""
     try:
         return msgspec.json.decode(text)
@@ -56,10 +56,10 @@ class BootClient:
     def __init__(self, home: str | Path, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._home = home
         self._reader, self._writer = reader, writer
-        self._waiting: dict[int, asyncio.Future[dict[str, Any]]] = {}
-        self._number = 0
+        self._pending: dict[int, asyncio.Future[dict[str, Any]]] = {}
+        self._request_id = 0
         self._listeners: set[asyncio.StreamWriter] = set()
-        self._lost: errors.Unavailable | None = None
+        self._disconnect_error: errors.Unavailable | None = None
         self._task = asyncio.create_task(self._read(), name="boot client")
 
     @classmethod
@@ -68,12 +68,12 @@ class BootClient:
 
     async def call(self, op: str, **fields: Any) -> dict[str, Any]:
         """Send a request and return the fields of the reply, or raise the error that boot returned."""
-        self._number += 1
-        number = self._number
-        frame = framed(_encoded({"id": number, "op": op, **fields}))
-        if self._lost:
-            raise self._lost
-        future = self._waiting[number] = asyncio.get_running_loop().create_future()
+        self._request_id += 1
+        number = self._request_id
+        frame = framed(_encode({"id": number, "op": op, **fields}))
+        if self._disconnect_error:
+            raise self._disconnect_error
+        future = self._pending[number] = asyncio.get_running_loop().create_future()
         try:
             self._writer.write(frame)
             async with asyncio.timeout(ANSWER_S):
@@ -82,7 +82,7 @@ class BootClient:
         except OSError as problem:  # a TimeoutError has no message
             raise unreachable(self._home, str(problem) or f"no response within {ANSWER_S:g} s") from None
         finally:
-            self._waiting.pop(number, None)
+            self._pending.pop(number, None)
         return result_of(reply)
 
     async def spawn_many(self, specs: Sequence[Mapping[str, Any]]) -> list[dict[str, Any] | errors.Error]:
@@ -90,7 +90,7 @@ class BootClient:
         results: list[dict[str, Any] | errors.Error] = []
         batch: list[msgspec.Raw] = []
         size_bytes = 0
-        for spec in [*map(_encoded, specs), None]:
+        for spec in [*map(_encode, specs), None]:
             spec_bytes = len(spec or b"") + 1
             full = len(batch) == SPECS_PER_FRAME_MAX or size_bytes + spec_bytes > FRAME_BYTES_MAX * 3 // 4
             if batch and (spec is None or full):
@@ -115,7 +115,7 @@ class BootClient:
         try:
             writer.write(encode(0, "subscribe", {"after": after}))
             while (line := await reader.readline()).endswith(b"\n"):  # a killed boot may leave a partial line
-                message = _decoded(line)
+                message = _decode(line)
                 if "event" in message:
                     yield message
                 else:
@@ -140,8 +140,8 @@ class BootClient:
         problem: object = "connection closed"
         try:
             while (line := await self._reader.readline()).endswith(b"\n"):
-                message = _decoded(line)
-                future = self._waiting.get(message.get("id") or 0)
+                message = _decode(line)
+                future = self._pending.get(message.get("id") or 0)
                 if future and not future.done():
                     future.set_result(message)
                 elif message.get("id") is None and not message.get("ok", True):
@@ -149,8 +149,8 @@ class BootClient:
         except (OSError, ValueError) as error:
             problem = error
         finally:  # fail pending requests, also after `close`
-            self._lost = unreachable(self._home, problem)
-            for future in self._waiting.values():
+            self._disconnect_error = unreachable(self._home, problem)
+            for future in self._pending.values():
                 if not future.done():
-                    future.set_exception(self._lost)
+                    future.set_exception(self._disconnect_error)
                     future.exception()  # mark as retrieved: a caller whose send failed never awaits it

@@ -22,9 +22,9 @@ class BootConnection:
 
     def __init__(self, home: str | Path, connection: socket.socket, timeout_s: float) -> None:
         self._home, self._connection, self._timeout_s = home, connection, timeout_s
-        self._number = 0
+        self._request_id = 0
         self._lines: deque[bytearray] = deque()
-        self._begun = bytearray()  # an incomplete line
+        self._partial_line = bytearray()  # an incomplete line
         self._descriptors: list[int] = []
         self._events: deque[dict[str, Any]] = deque()
         self.hung_up = False  # boot closed the connection: it has exited or is exiting
@@ -41,8 +41,8 @@ class BootConnection:
 
         `held` is a socket to pass with the request. A socket that boot passes back is in the reply's `socket` field.
         """
-        self._number += 1
-        frame = encode(self._number, op, fields)
+        self._request_id += 1
+        frame = encode(self._request_id, op, fields)
         try:
             self._connection.settimeout(self._timeout_s)
             sent = socket.send_fds(self._connection, [frame], [held.fileno()]) if held else 0
@@ -54,7 +54,7 @@ class BootConnection:
         for message in self._messages(self._timeout_s):
             if "event" in message:
                 self._events.append(message)
-            elif message.get("id") in (self._number, None):  # an error without an ID rejects the connection
+            elif message.get("id") in (self._request_id, None):  # an error without an ID rejects the connection
                 reply = result_of(message)
                 if self._descriptors:
                     reply["socket"] = socket.socket(fileno=self._descriptors.pop())
@@ -87,9 +87,9 @@ class BootConnection:
             if not chunk:
                 self.hung_up = True
                 return
-            self._begun += chunk
+            self._partial_line += chunk
             if b"\n" in chunk:
-                *lines, self._begun = self._begun.split(b"\n")
+                *lines, self._partial_line = self._partial_line.split(b"\n")
                 self._lines.extend(lines)
 
 
@@ -109,6 +109,6 @@ def take_listener(home: str | Path, name: str) -> socket.socket:
     return listener
 
 
-def return_listener(home: str | Path, name: str, held: socket.socket) -> str:
+def return_listener(home: str | Path, name: str, listener: socket.socket) -> str:
     """Pass a listening socket of the previous boot process to the new one. Returns its address."""
-    return str(ask(home, "listen", held, name=name, returned=True)["address"])
+    return str(ask(home, "listen", listener, name=name, returned=True)["address"])

@@ -32,9 +32,9 @@ from headworks.host.boot_client_blocking import ask
 from headworks.host.processes import all_pids, arguments, is_running, running_pid, stat
 
 PRESERVED_ENVIRONMENT = ("PATH", "HOME", "USER", "LANG", "LC_ALL", "TZ", "TMPDIR")
-START_S = 90.0  # allows for a busy disk; a failed start is detected much earlier
+START_TIMEOUT_S = 90.0  # allows for a busy disk; a failed start is detected much earlier
 HELLO_S = 5.0
-LOST_S = 60.0  # to shut down a boot whose home was moved or removed
+STRAY_STOP_TIMEOUT_S = 60.0  # to shut down a boot whose home was moved or removed
 OLD_COPY_S = 3600.0
 _ERROR = re.compile(r"^\w+(?:Error|Exception): (?:\[Errno \d+\] )?")  # prefix of a traceback's last line
 
@@ -227,17 +227,18 @@ class BootStart:
         self._home, self._pid = home, 0
         log = Path(home) / Layout.BOOT_LOG
         self._log_start = log.stat().st_size if log.exists() else 0
-        self._turn = os.open(Path(home) / Layout.BOOT_STARTING, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
-        fcntl.flock(self._turn, fcntl.LOCK_EX)  # a second boot that starts late would outlive a `down` of the first
+        self._start_lock = os.open(Path(home) / Layout.BOOT_STARTING, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        # A second boot that starts late would outlive a `down` of the first.
+        fcntl.flock(self._start_lock, fcntl.LOCK_EX)
         try:
             self._reply = hello(home)
             if self._reply is None:
-                stop_stray_boots(home, LOST_S)
+                stop_stray_boots(home, STRAY_STOP_TIMEOUT_S)
             if self._reply is None or self._reply["closing"]:  # a new boot waits for the old one to shut down
                 self._reply = _first_hello(home) if by_service() else None
                 self._pid = 0 if self._reply else _launch(home)
         except BaseException:
-            os.close(self._turn)
+            os.close(self._start_lock)
             raise
 
     def wait(self) -> dict[str, Any]:
@@ -247,7 +248,7 @@ class BootStart:
                 return self._reply
             return _wait_for_hello(self._home, self._pid, self._log_start)
         finally:
-            os.close(self._turn)
+            os.close(self._start_lock)
 
 
 def hello(home: str | Path) -> dict[str, Any] | None:
@@ -302,7 +303,7 @@ def _launch(home: str | Path, *extra_args: str) -> int:
 
 def _wait_for_hello(home: str | Path, pid: int, log_offset: int) -> dict[str, Any]:
     """`log_offset` is the size of boot's log before this start."""
-    deadline = time.monotonic() + START_S
+    deadline = time.monotonic() + START_TIMEOUT_S
     while time.monotonic() < deadline:
         running = is_running(pid)  # check first: a boot that finds another one exits, and the other then responds
         if (reply := hello(home)) and not reply["closing"]:

@@ -33,7 +33,7 @@ _CLOCK_REALTIME = 0
 _TFD_FLAGS = os.O_NONBLOCK | os.O_CLOEXEC
 _TFD_TIMER_ABSTIME = 1
 _TFD_TIMER_CANCEL_ON_SET = 2
-_FAR_S = 4 * 10**9  # the timer never expires
+_FAR_FUTURE_S = 4 * 10**9  # the timer never expires
 
 
 class SavedClock(msgspec.Struct, frozen=True):
@@ -131,13 +131,13 @@ class ClockWatch:
         if self._fd < 0:
             return  # no timerfd; the loop checks schedules hourly anyway
         self._arm()
-        asyncio.get_running_loop().add_reader(self._fd, self._cancelled)
+        asyncio.get_running_loop().add_reader(self._fd, self._on_timer_cancelled)
 
     def _arm(self) -> None:
-        when = struct.pack("4q", 0, 0, _FAR_S, 0)  # no interval
-        self._libc.timerfd_settime(self._fd, _TFD_TIMER_ABSTIME | _TFD_TIMER_CANCEL_ON_SET, when, None)
+        timer_spec = struct.pack("4q", 0, 0, _FAR_FUTURE_S, 0)  # no interval
+        self._libc.timerfd_settime(self._fd, _TFD_TIMER_ABSTIME | _TFD_TIMER_CANCEL_ON_SET, timer_spec, None)
 
-    def _cancelled(self) -> None:
+    def _on_timer_cancelled(self) -> None:
         try:
             os.read(self._fd, 8)
         except BlockingIOError:

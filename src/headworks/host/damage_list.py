@@ -30,7 +30,7 @@ from headworks.streams.log.recovery.quarantine import REQUEST_NAME, SUFFIX, quar
 
 HISTORY = "/history/"
 NAME_BYTES_MAX = 200
-NAMED_MAX = 3
+NAMES_SHOWN_MAX = 3
 KINDS = {  # by key prefix under `/app/<app>/`: the content of a store entry, and the effect of its loss
     "specs": (
         "the configuration of {}",
@@ -61,17 +61,17 @@ def _journals(home: Path) -> Iterator[str]:
     processes = [
         f"{home}/{Layout.SYSTEM_FOLDER}",
         f"{home}/{Layout.BOOT_FOLDER}",
-        *_below(f"{home}/{Layout.SESSIONS_FOLDER}"),
+        *_child_paths(f"{home}/{Layout.SESSIONS_FOLDER}"),
     ]
     yield from (f"{directory}/{name}" for directory in processes for name in Layout.JOURNALS)
     yield f"{home}/{Layout.HEALTH_HISTORY}"
     yield f"{home}/{Layout.STORE_CHANGES}"
-    yield from (table for app in _below(f"{home}/{Layout.SHARED_DATA}") for table in _below(app))
-    units = (unit for app in _below(f"{home}/{Layout.UNITS}") for unit in _below(app))
-    yield from (f"{instance}/log" for unit in units for instance in _below(unit))
+    yield from (table for app in _child_paths(f"{home}/{Layout.SHARED_DATA}") for table in _child_paths(app))
+    units = (unit for app in _child_paths(f"{home}/{Layout.UNITS}") for unit in _child_paths(app))
+    yield from (f"{instance}/log" for unit in units for instance in _child_paths(unit))
 
 
-def _below(directory: str) -> list[str]:
+def _child_paths(directory: str) -> list[str]:
     return [f"{directory}/{name}" for name in sorted(_names(directory))]
 
 
@@ -109,14 +109,14 @@ def _records(home: Path, directory: Path) -> Damage:
     )
 
 
-def describe_journal(home: Path, folder: Path) -> str:
+def describe_journal(home: Path, directory: Path) -> str:
     """A human-readable description of a journal's content."""
-    parts = folder.relative_to(home / Layout.RUNTIME).parts
+    parts = directory.relative_to(home / Layout.RUNTIME).parts
     if parts[0] == "units":
-        return f"the output of {short(instance_in(folder.parent))}"
+        return f"the output of {short(instance_in(directory.parent))}"
     if parts[:2] == ("data", "shared"):
         return f"the shared data {parts[3]} of {parts[2]}"
-    return str(folder.relative_to(home))
+    return str(directory.relative_to(home))
 
 
 def entries(home: Path) -> Iterator[Damage]:
@@ -137,8 +137,10 @@ def keep_entry(home: Path, key: str, value: bytes) -> Path:
 
 def change_key(revision: int, keys: Iterable[str]) -> str:
     """The quarantine key of a change record: its revision and the first few keys that it changed."""
-    named = [key for key in keys if not key.startswith(f"{OUTBOX}/")]
-    return "\n".join([f"{HISTORY}{revision}", *named[:NAMED_MAX], *["…"] * (len(named) > NAMED_MAX)])
+    listed_keys = [key for key in keys if not key.startswith(f"{OUTBOX}/")]
+    return "\n".join(
+        [f"{HISTORY}{revision}", *listed_keys[:NAMES_SHOWN_MAX], *["…"] * (len(listed_keys) > NAMES_SHOWN_MAX)]
+    )
 
 
 def describe_entry(key: str) -> tuple[str, str]:

@@ -15,9 +15,9 @@ from pathlib import Path
 Failpoint = Callable[[str], None]
 
 
-def failpoint(folder: Path) -> Failpoint:
+def failpoint(directory: Path) -> Failpoint:
     """Return the function to call with the name of each point."""
-    path = folder / "die_at"
+    path = directory / "die_at"
     try:
         line, _, others = path.read_text().strip().partition("\n")
     except OSError:

@@ -70,32 +70,32 @@ class _Pass(Struct):
 
 
 class FolderScanner:
-    """Scans `folder` for files that match the glob `pattern`, where `**` matches any number of directories.
+    """Scans `directory` for files that match the glob `pattern`, where `**` matches any number of directories.
 
     With `may_move`, marks exclude the inode, so that the directory can be restored or copied elsewhere.
     """
 
     def __init__(
-        self, folder: str, pattern: str, stable_s: float, size_min: int = 0, *, may_move: bool = False
+        self, directory: str, pattern: str, stable_s: float, size_min: int = 0, *, may_move: bool = False
     ) -> None:
-        self._folder, self._pattern, self._may_move = folder, pattern, may_move
+        self._directory, self._pattern, self._may_move = directory, pattern, may_move
         self._stable_s, self._size_min = stable_s, size_min
         self._new: dict[str, _New] = {}
         self._known = NumberSet()  # a hash of name and inode of each checked file …
-        self._looks = NumberSet()  # … and one of its size and time, if it needs no further check
-        self._again: set[str] = set()  # paths to recheck unconditionally
+        self._stat_hashes = NumberSet()  # … and one of its size and time, if it needs no further check
+        self._recheck_paths: set[str] = set()  # paths to recheck unconditionally
         self._names = 0
         self._stamps: dict[str, Stamp | None] = {}
         self._changed_at = self._listed_at = self._checked_at = self._thorough_at = float("-inf")
-        self._more = False  # there are more new files than WAITING_MAX
+        self._has_overflow = False  # there are more new files than WAITING_MAX
 
-    def scan(self, steady: float, seen: Seen, most: int) -> list[CompleteFile] | None:
-        """Return up to `most` complete files whose marks are not `seen`, oldest first.
+    def scan(self, steady: float, seen: Seen, limit: int) -> list[CompleteFile] | None:
+        """Return up to `limit` complete files whose marks are not `seen`, oldest first.
 
         Returns None if the directory is unreadable, which does not mean that its files are gone.
         """
         try:
-            os.close(os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
+            os.close(os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
         except OSError:
             return None
         if steady - self._thorough_at >= self._names / NAMES_PER_S:
@@ -103,19 +103,19 @@ class FolderScanner:
             self._list(steady, seen, thorough=True)
         elif self._has_changed(steady):
             self._list(steady, seen, thorough=False)
-        return self._complete(steady, seen, most)
+        return self._complete(steady, seen, limit)
 
     def is_unchanged(self, path: str, mark: int) -> bool:
         """Whether a file still has this mark. If not, any file at that path is treated as new."""
-        file = self._ask(path)
+        file = self._file_state(path)
         if file is not None and mark in (file.mark, old_mark(file.mark)):
             return True
-        self._again.add(path)
+        self._recheck_paths.add(path)
         return False
 
     def marks(self) -> set[int]:
         """The current and legacy marks of all existing files. Stats every file."""
-        files = (self._ask(path) for path, _ in Listing(self._folder, self._pattern))
+        files = (self._file_state(path) for path, _ in Listing(self._directory, self._pattern))
         return {number for file in files if file is not None for number in (file.mark, old_mark(file.mark))}
 
     @property
@@ -127,48 +127,48 @@ class FolderScanner:
         if steady - self._checked_at < max(self._names / LISTED_PER_S, len(self._stamps) / STAMPS_PER_S):
             return False
         self._checked_at = steady
-        if self._more and len(self._new) < WAITING_MAX / 2:
+        if self._has_overflow and len(self._new) < WAITING_MAX / 2:
             return True
         if self._listed_at - self._changed_at < SETTLED_S:
             return True
-        return any(stamp_of(self._folder + directory) != stamp for directory, stamp in self._stamps.items())
+        return any(stamp_of(self._directory + directory) != stamp for directory, stamp in self._stamps.items())
 
     def _list(self, steady: float, seen: Seen, *, thorough: bool) -> None:
         """Scan all names, and track new files until they are complete."""
-        scan = _Pass(Listing(self._folder, self._pattern), steady, thorough)
-        self._new = {file.path: file for file in nsmallest(WAITING_MAX, self._fresh(scan, seen))}
+        scan = _Pass(Listing(self._directory, self._pattern), steady, thorough)
+        self._new = {file.path: file for file in nsmallest(WAITING_MAX, self._new_files(scan, seen))}
         scan.known.extend(file.number for file in self._new.values())
-        self._more = scan.new > WAITING_MAX
+        self._has_overflow = scan.new > WAITING_MAX
         if scan.listing.folders != self._stamps:
             self._changed_at = steady
         if thorough:
-            self._looks, self._again = NumberSet(scan.looks), set()
+            self._stat_hashes, self._recheck_paths = NumberSet(scan.looks), set()
         self._known, self._names, self._stamps = NumberSet(scan.known), scan.listing.names, scan.listing.folders
         self._listed_at = self._checked_at = steady
 
-    def _fresh(self, scan: _Pass, seen: Seen) -> Iterator[_New]:
+    def _new_files(self, scan: _Pass, seen: Seen) -> Iterator[_New]:
         """Yield new files, and record the others in `scan`."""
         for path, inode in scan.listing:
             number, waiting = _number(path, inode), self._new.get(path)
-            is_known = number in self._known and path not in self._again
+            is_known = number in self._known and path not in self._recheck_paths
             if is_known and not scan.thorough:
                 file = waiting
             else:
-                file = self._judge(scan, _New(0.0, path, 0, 0, scan.steady, number), seen, is_known=is_known)
+                file = self._check_file(scan, _New(0.0, path, 0, 0, scan.steady, number), seen, is_known=is_known)
             if file is None:
                 scan.known.append(number)
             else:
                 scan.new += 1
                 yield file
 
-    def _judge(self, scan: _Pass, file: _New, seen: Seen, *, is_known: bool) -> _New | None:
+    def _check_file(self, scan: _Pass, file: _New, seen: Seen, *, is_known: bool) -> _New | None:
         """The current state of the file; None if it needs no further check."""
         waiting, stat = self._new.get(file.path), self._stat(file.path)
         if stat is None:
             return None
         signature = _number(file.path, stat.st_ino, stat.st_mtime_ns, stat.st_size)
         # An undersized file counts as new only once; after that, only thorough scans check it.
-        if is_known and waiting is None and (signature in self._looks or stat.st_size < self._size_min):
+        if is_known and waiting is None and (signature in self._stat_hashes or stat.st_size < self._size_min):
             scan.looks.append(signature)
             return None
         mark = mark_of(file.path, stat, may_move=self._may_move)
@@ -199,14 +199,14 @@ class FolderScanner:
 
     def _recheck(self, file: _New, steady: float) -> bool:
         """Whether a file is unchanged. A changed file restarts its wait, and a missing one is dropped."""
-        current = self._ask(file.path, steady, file.number)
+        current = self._file_state(file.path, steady, file.number)
         if current is None:
             del self._new[file.path]
         elif current.mark != file.mark:
             self._new[file.path] = current
         return current is not None and current.mark == file.mark
 
-    def _ask(self, path: str, steady: float = 0.0, number: int = 0) -> _New | None:
+    def _file_state(self, path: str, steady: float = 0.0, number: int = 0) -> _New | None:
         """The current state of a regular file, or None if there is none."""
         stat = self._stat(path)
         if stat is None:
@@ -215,7 +215,7 @@ class FolderScanner:
 
     def _stat(self, path: str) -> os.stat_result | None:
         try:
-            stat = os.stat(self._folder + path)
+            stat = os.stat(self._directory + path)
         except OSError:
             return None
         return stat if kinds.S_ISREG(stat.st_mode) else None
@@ -228,14 +228,14 @@ class FileSignature(NamedTuple):
     changed_at: float  # ctime; unlike mtime, programs cannot set it
 
 
-def files_below(folder: str, pattern: str) -> dict[str, FileSignature] | None:
+def files_below(directory: str, pattern: str) -> dict[str, FileSignature] | None:
     """Stat all matching files, by relative path. Returns None if the directory is unreadable."""
-    if stamp_of(folder) is None:
+    if stamp_of(directory) is None:
         return None
     signatures = {}
-    for path, _ in Listing(folder, pattern):
+    for path, _ in Listing(directory, pattern):
         with suppress(OSError):
-            stat = os.stat(folder + path)
+            stat = os.stat(directory + path)
             if kinds.S_ISREG(stat.st_mode):
                 signatures[path] = FileSignature(mark_of(path, stat), stat.st_ctime)
     return signatures

@@ -30,13 +30,13 @@ class Listing:
 
     def __iter__(self) -> Iterator[tuple[str, int]]:
         """Yield the relative path and inode of each match. Matches may be directories."""
-        return self._below("", 0, ())
+        return self._match_from("", 0, ())
 
-    def _below(self, directory: str, index: int, ancestors: tuple[Stamp, ...]) -> Iterator[tuple[str, int]]:
+    def _match_from(self, directory: str, index: int, ancestors: tuple[Stamp, ...]) -> Iterator[tuple[str, int]]:
         """Match the pattern components from `index` on in `directory`, which is empty or ends with `/`."""
         step, is_last = self._steps[index], index == len(self._steps) - 1
         if not _WILD.search(step):
-            yield from self._named(directory, index, ancestors)
+            yield from self._match_literal(directory, index, ancestors)
             return
         stamp = stamp_of(self._root + directory)
         if stamp is None or stamp[:2] in [seen[:2] for seen in ancestors]:  # removed, or a symlink loop
@@ -44,7 +44,7 @@ class Listing:
         ancestors = (*ancestors, stamp)
         self.folders[directory] = stamp
         if step == ANY_DEPTH and not is_last:
-            yield from self._below(directory, index + 1, ancestors[:-1])
+            yield from self._match_from(directory, index + 1, ancestors[:-1])
         matches = re.compile(translate(step)).match
         for entry in self._entries(directory):
             if entry.name.startswith(".") and not step.startswith("."):
@@ -52,18 +52,18 @@ class Listing:
             if step == ANY_DEPTH:
                 if is_last:
                     yield directory + entry.name, entry.inode()
-                if _is_folder(entry):
-                    yield from self._below(f"{directory}{entry.name}/", index, ancestors)
+                if _is_directory(entry):
+                    yield from self._match_from(f"{directory}{entry.name}/", index, ancestors)
             elif matches(entry.name) and is_last:
                 yield directory + entry.name, entry.inode()
-            elif matches(entry.name) and _is_folder(entry):
-                yield from self._below(f"{directory}{entry.name}/", index + 1, ancestors)
+            elif matches(entry.name) and _is_directory(entry):
+                yield from self._match_from(f"{directory}{entry.name}/", index + 1, ancestors)
 
-    def _named(self, directory: str, index: int, ancestors: tuple[Stamp, ...]) -> Iterator[tuple[str, int]]:
+    def _match_literal(self, directory: str, index: int, ancestors: tuple[Stamp, ...]) -> Iterator[tuple[str, int]]:
         """Match a literal component without listing its directory, which may not be readable."""
         path = directory + self._steps[index]
         if index < len(self._steps) - 1:
-            yield from self._below(path + "/", index + 1, ancestors)
+            yield from self._match_from(path + "/", index + 1, ancestors)
             return
         self.names += 1
         self.folders[directory] = stamp_of(self._root + directory)
@@ -82,16 +82,16 @@ class Listing:
             return
 
 
-def stamp_of(folder: str) -> Stamp | None:
+def stamp_of(directory: str) -> Stamp | None:
     """The stamp of a directory, or None if it is missing."""
     try:
-        stat = os.stat(folder)
+        stat = os.stat(directory)
     except OSError:
         return None
     return stat.st_dev, stat.st_ino, stat.st_mtime_ns
 
 
-def _is_folder(entry: os.DirEntry[str]) -> bool:
+def _is_directory(entry: os.DirEntry[str]) -> bool:
     try:
         return entry.is_dir()
     except OSError:

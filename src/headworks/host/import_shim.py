@@ -14,7 +14,7 @@ from importlib.machinery import PathFinder
 from importlib.util import module_from_spec
 from typing import Any, NoReturn
 
-_FOLDER = os.path.dirname(os.path.abspath(__file__))
+_DIRECTORY = os.path.dirname(os.path.abspath(__file__))
 
 
 def _reexec(python: str) -> NoReturn:
@@ -53,11 +53,11 @@ class _Needs:
 
 def _find() -> Any:
     """The module spec of the real package."""
-    others = [entry for entry in sys.path if os.path.abspath(entry) != os.path.dirname(_FOLDER)]
+    others = [entry for entry in sys.path if os.path.abspath(entry) != os.path.dirname(_DIRECTORY)]
     spec = PathFinder.find_spec("headworks", others)
     if spec is not None and spec.origin is not None:  # otherwise it is just a directory of that name
         return spec
-    with open(os.path.join(_FOLDER, "place.json"), encoding="utf-8") as file:
+    with open(os.path.join(_DIRECTORY, "place.json"), encoding="utf-8") as file:
         settings = json.load(file)
     version = list(sys.version_info[:2])
     if version < settings["oldest"]:

@@ -29,14 +29,14 @@ class Inotify:
         if self.fd < 0:
             self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)  # never readable, and cannot watch
 
-    def watch(self, folder: str | Path, *, touched: bool = False) -> int:
+    def watch(self, directory: str | Path, *, touched: bool = False) -> int:
         """Watch a directory for new files and writes; with `touched`, also for attribute changes and removals.
 
         Returns the watch descriptor that `read` reports, or raises OSError.
         """
         events = _IN_MODIFY | _IN_MOVED_TO | _IN_CREATE | _IN_ONLYDIR
         events |= _IN_ATTRIB | _IN_MOVED_FROM | _IN_DELETE if touched else 0
-        descriptor = int(_libc.inotify_add_watch(self.fd, os.fsencode(folder), events))
+        descriptor = int(_libc.inotify_add_watch(self.fd, os.fsencode(directory), events))
         if descriptor < 0:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
         return descriptor

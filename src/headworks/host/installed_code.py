@@ -68,21 +68,21 @@ def _modules(path: str) -> Iterator[str]:
             yield from _modules(os.path.join(path, name))
 
 
-def record(folder: Path, parts: tuple[str, ...], owner: str) -> None:
+def record(directory: Path, parts: tuple[str, ...], owner: str) -> None:
     """Record in the process's directory that `owner` runs the installed code."""
     with suppress(OSError):  # if the disk is full, the process counts as outdated and is needlessly replaced
-        files.replace(folder / FILE, f"{digest(parts)} {owner}".encode(), durable=False)
+        files.replace(directory / FILE, f"{digest(parts)} {owner}".encode(), durable=False)
 
 
-def recorded(folder: Path) -> tuple[str, str]:
+def recorded(directory: Path) -> tuple[str, str]:
     """The recorded digest and owner, or empty strings."""
     try:
-        code, _, owner = (folder / FILE).read_text().partition(" ")
+        code, _, owner = (directory / FILE).read_text().partition(" ")
     except (OSError, ValueError):
         return "", ""
     return code, owner
 
 
-def is_current(folder: Path, parts: tuple[str, ...], owner: str) -> bool:
+def is_current(directory: Path, parts: tuple[str, ...], owner: str) -> bool:
     """Whether `owner` runs the code that is installed now."""
-    return recorded(folder) == (digest(parts), owner)
+    return recorded(directory) == (digest(parts), owner)

@@ -29,15 +29,15 @@ FILE, LOCK, SYSTEM_LOG = "versions.json", "lock", "runtime/system/log"
 VARIABLE = "HEADWORKS_PLATFORM_VERSION"  # passes the version number to the system process
 REHEARSAL = "HEADWORKS_REHEARSAL"  # set by `hw self-update` for a dry run on a copy of the state
 STARTS_MAX = 3
-FORGIVE_S = 600.0  # the start count is reset after this long
+START_COUNT_RESET_S = 600.0  # the start count is reset after this long
 LOCK_S_MAX = 5.0  # the lock holder may be suspended
 REASON_LINES, REASON_BYTES = 5, 2000
 
 
 @contextmanager
-def locked(folder: str) -> Iterator[None]:
+def locked(directory: str) -> Iterator[None]:
     """Serialize changes to `versions.json`. Proceeds without the lock after `LOCK_S_MAX`."""
-    lock = os.open(f"{folder}/{LOCK}", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    lock = os.open(f"{directory}/{LOCK}", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         deadline = time.monotonic() + LOCK_S_MAX
         while time.monotonic() < deadline:
@@ -50,29 +50,29 @@ def locked(folder: str) -> Iterator[None]:
         os.close(lock)
 
 
-def read(folder: str) -> dict[str, Any]:
+def read(directory: str) -> dict[str, Any]:
     """Load `versions.json`. Raises OSError or ValueError."""
-    with open(f"{folder}/{FILE}", encoding="utf-8") as file:
+    with open(f"{directory}/{FILE}", encoding="utf-8") as file:
         record = json.load(file)
     if not isinstance(record, dict) or not current(record):
-        raise ValueError(f"{folder}/{FILE} does not specify a version")
+        raise ValueError(f"{directory}/{FILE} does not specify a version")
     return record
 
 
-def write(folder: str, record: dict[str, Any]) -> None:
+def write(directory: str, record: dict[str, Any]) -> None:
     """Replace `versions.json` atomically and durably. Raises OSError."""
-    temporary = f"{folder}/{FILE}.{os.getpid()}"
+    temporary = f"{directory}/{FILE}.{os.getpid()}"
     try:
         with open(temporary, "w", encoding="utf-8") as file:
             json.dump(record, file, indent=1)
             file.flush()
             os.fsync(file.fileno())
-        os.replace(temporary, f"{folder}/{FILE}")
+        os.replace(temporary, f"{directory}/{FILE}")
     except OSError:
         with suppress(OSError):
             os.unlink(temporary)
         raise
-    directory_fd = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+    directory_fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(directory_fd)
     finally:
@@ -95,10 +95,10 @@ def count_start(record: dict[str, Any], now: float, log: str) -> bool:
     version = current(record)
     if version["state"] != "trial":
         return False
-    if not 0 <= now - version["started_at"] < max(FORGIVE_S, 2 * version["healthy_for_s"]):
+    if not 0 <= now - version["started_at"] < max(START_COUNT_RESET_S, 2 * version["healthy_for_s"]):
         version["starts"] = 0
     if version["starts"] >= STARTS_MAX and proved(record):
-        reject(record, last_words(log, version["log_from"]) or f"exited {STARTS_MAX} times without output", now)
+        reject(record, log_tail(log, version["log_from"]) or f"exited {STARTS_MAX} times without output", now)
     else:
         version["starts"], version["started_at"], version["log_from"] = version["starts"] + 1, now, _size(log)
     return True
@@ -112,7 +112,7 @@ def reject(record: dict[str, Any], reason: str, now: float) -> None:
     record["current"] = proved(record)[0]["number"]
 
 
-def last_words(log: str, start: int) -> str:
+def log_tail(log: str, start: int) -> str:
     """The last lines of the log after the offset `start`."""
     with suppress(OSError), open(log, "rb") as file:
         size = _size(log)
@@ -126,14 +126,14 @@ def _size(path: str) -> int:
     return os.path.getsize(path) if os.path.exists(path) else 0
 
 
-def arguments(folder: str, version: dict[str, Any], home: str) -> list[str]:
-    """The command line of a version. Paths inside `folder` are stored as relative, because a home can be moved."""
-    return [os.path.join(folder, version["python"]), "-X", "utf8", "-m", "headworks.system", home]
+def arguments(directory: str, version: dict[str, Any], home: str) -> list[str]:
+    """The command line of a version. Paths inside `directory` are stored as relative, because a home can be moved."""
+    return [os.path.join(directory, version["python"]), "-X", "utf8", "-m", "headworks.system", home]
 
 
-def defect(folder: str, python: str) -> str:
+def defect(directory: str, python: str) -> str:
     """The reason why the environment of this interpreter cannot run Headworks; empty if none is known."""
-    path = os.path.join(folder, python)
+    path = os.path.join(directory, python)
     interpreter = os.path.realpath(path)
     if not os.path.exists(interpreter):
         return f"{interpreter} no longer exists"

@@ -17,7 +17,7 @@ from typing import Any
 
 _READ_ALL = 3  # SYSLOG_ACTION_READ_ALL: the newest lines that fit
 _BYTES_MAX = 256 << 10
-_EARLY_S = 60.0  # the log's clock may drift slightly
+_CLOCK_TOLERANCE_S = 60.0  # the log's clock may drift slightly
 _KILLED = re.compile(rb"^<\d+>\[ *(\d+\.\d+)[^]]*\] oom-kill:.*,pid=(\d+),", re.MULTILINE)
 _COUNT = re.compile(rb"^oom_kill (\d+)$", re.MULTILINE)
 
@@ -29,7 +29,7 @@ def with_oom(message: Mapping[str, Any]) -> Mapping[str, Any]:
     if message.get("event") != "ended" or message.get("signal") != signal.SIGKILL or message.get("oom"):
         return message
     started = time.monotonic() - (time.time() - float(message["started_at"]))
-    return {**message, "oom": includes(_killed(), int(message["pid"]), started - _EARLY_S)}
+    return {**message, "oom": includes(_read_kills(), int(message["pid"]), started - _CLOCK_TOLERANCE_S)}
 
 
 def includes(killed: OomKills, pid: int, since: float) -> bool:
@@ -42,7 +42,7 @@ def oom_kills_in(log: bytes) -> OomKills:
     return tuple((float(match[1]), int(match[2])) for match in _KILLED.finditer(log))
 
 
-def _killed() -> OomKills:
+def _read_kills() -> OomKills:
     """Reading the log takes milliseconds and delays a restart, so it is cached until the OOM kill counter changes."""
     try:
         count = _COUNT.search(Path("/proc/vmstat").read_bytes())

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from headworks.home import Layout
 
-CLOSED, PASSAGE, OTHERS = 0o700, 0o711, 0o077
+OWNER_ONLY, TRAVERSE_ONLY, OTHERS = 0o700, 0o711, 0o077
 DATA = (
     Layout.TOPICS,
     Layout.TOPIC_SETTINGS,
@@ -31,10 +31,10 @@ def close_to_others(home: Path) -> None:
         _close(path)
     units = home / Layout.UNITS
     with suppress(FileNotFoundError):
-        if units.stat().st_mode & OTHERS != PASSAGE & OTHERS:
+        if units.stat().st_mode & OTHERS != TRAVERSE_ONLY & OTHERS:
             for directory in _instance_directories(units):
                 _close(directory)
-            units.chmod(PASSAGE)  # last, because it marks all subdirectories as checked
+            units.chmod(TRAVERSE_ONLY)  # last, because it marks all subdirectories as checked
 
 
 def _instance_directories(units: Path) -> Iterator[Path]:
@@ -46,4 +46,4 @@ def _close(path: Path) -> None:
     with suppress(OSError):
         mode = path.stat().st_mode
         if mode & OTHERS:
-            os.chmod(path, mode & CLOSED)
+            os.chmod(path, mode & OWNER_ONLY)

@@ -47,12 +47,12 @@ def service_of(home: Path) -> Service | None:
     for directory in dict.fromkeys((systemd.SYSTEM_UNITS, systemd.units_folder())):
         with suppress(OSError):
             for file in sorted(directory.glob("headworks*.service")):
-                if _starts(file, home):
+                if _starts_home(file, home):
                     return Service(file.name, directory == systemd.SYSTEM_UNITS)
     return None
 
 
-def _starts(file: Path, home: Path) -> bool:
+def _starts_home(file: Path, home: Path) -> bool:
     with suppress(OSError, ValueError):
         for line in file.read_text().splitlines():
             if line.startswith("ExecStart="):
@@ -65,7 +65,7 @@ def keep_right_to_start(home: Path) -> None:
     """Spawn the helper before root drops privileges. It exits on `give_up_right` or when this process does."""
     if home not in _of_root and (service := service_of(home)):
         with suppress(OSError):
-            _of_root[home] = _starter(service)
+            _of_root[home] = _spawn_starter(service)
 
 
 def give_up_right(home: Path) -> None:
@@ -83,14 +83,14 @@ def start_service(home: Path) -> bool:
     if (service := service_of(home)) is None or service.ends_at_logout:
         return False
     try:
-        child = _of_root.pop(home, None) or _starter(service)
+        child = _of_root.pop(home, None) or _spawn_starter(service)
     except OSError:
         return False
     child.communicate(b"\n")
     return child.returncode == 0
 
 
-def _starter(service: Service) -> subprocess.Popen[bytes]:
+def _spawn_starter(service: Service) -> subprocess.Popen[bytes]:
     options = ["--no-ask-password", *([] if service.of_machine else ["--user"])]
     return subprocess.Popen(
         ["/bin/sh", "-c", START, service.unit, *options],

@@ -78,13 +78,13 @@ def foreign_listener(ports: Collection[int], home: str, runs: Sequence[CheckedRu
     if not listeners:
         return None
     runs = [run._replace(pid=0) if _is_copied(run) else run for run in runs]
-    living = [run for run in runs if run.pid]
-    held = {name for pid in family(*(run.pid for run in living)) for name in _open_files(pid) or ()}
+    running = [run for run in runs if run.pid]
+    open_files = {name for pid in family(*(run.pid for run in running)) for name in _open_files(pid) or ()}
     for listener in listeners:
-        if (name := f"socket:[{listener.inode}]") in held:
+        if (name := f"socket:[{listener.inode}]") in open_files:
             continue
         pid = next((pid for pid in all_pids() if _holds(pid, {name})), 0)
-        foreign = _inspected(listener, pid, home, runs) if pid else _uninspectable(listener, living)
+        foreign = _inspect_listener(listener, pid, home, runs) if pid else _uninspectable(listener, running)
         if foreign is not None and listener in _loopback_listeners(ports):  # an exiting process has no marks
             return foreign
     return None
@@ -94,7 +94,7 @@ def _loopback_listeners(ports: Collection[int]) -> list[TcpSocket]:
     return [item for item in tcp_sockets() if item.state == LISTENING and item.port in ports and item.host in _LOOPBACK]
 
 
-def _inspected(listener: TcpSocket, pid: int, home: str, runs: Sequence[CheckedRun]) -> ForeignListener | None:
+def _inspect_listener(listener: TcpSocket, pid: int, home: str, runs: Sequence[CheckedRun]) -> ForeignListener | None:
     lock, own_home = _inherited_lock(pid), Path(home).resolve()
     locks = {Path(run.lock).resolve() for run in runs}
     if lock in locks or any(run.pid and Processes(run).has(listener.inode) for run in runs):
@@ -103,9 +103,13 @@ def _inspected(listener: TcpSocket, pid: int, home: str, runs: Sequence[CheckedR
         return None
     owner = next((directory for directory in lock.parents if os.path.exists(directory / Layout.BOOT_PID)), None)
     if owner == own_home:
-        return ForeignListener(listener.port, _named(pid)) if lock.is_relative_to(own_home / Layout.UNITS) else None
+        return (
+            ForeignListener(listener.port, _describe_process(pid))
+            if lock.is_relative_to(own_home / Layout.UNITS)
+            else None
+        )
     is_namesake = owner is not None and own_home / lock.relative_to(owner) in locks
-    return ForeignListener(listener.port, _named(pid), str(owner or ""), _is_broker(pid), is_namesake)
+    return ForeignListener(listener.port, _describe_process(pid), str(owner or ""), _is_broker(pid), is_namesake)
 
 
 def _uninspectable(listener: TcpSocket, runs: Sequence[CheckedRun]) -> ForeignListener | None:
@@ -161,7 +165,7 @@ def holders(inodes: set[int], but_for: set[int]) -> set[int]:
 def holder_of(port: int) -> str:
     """Describe the process that listens on a port. Empty if there is none, or it belongs to another user."""
     names = {f"socket:[{tcp.inode}]" for tcp in tcp_sockets() if tcp.state == LISTENING and tcp.port == port}
-    return next((_named(pid) for pid in all_pids() if _holds(pid, names)), "") if names else ""
+    return next((_describe_process(pid) for pid in all_pids() if _holds(pid, names)), "") if names else ""
 
 
 class Processes:
@@ -181,7 +185,7 @@ class Processes:
         names = {f"socket:[{tcp.inode}]" for tcp in listening}
         other = next((pid for pid in all_pids() if _holds(pid, names)), 0)
         if other:
-            name = _named(other)
+            name = _describe_process(other)
             is_forwarder = _command_name(other).startswith(FORWARDERS)
         else:  # it belongs to another user, whose processes we may not inspect
             uid = listening[0].uid
@@ -218,13 +222,13 @@ class Processes:
 
     def _may_forward(self, sockets: Iterable[TcpSocket]) -> bool:
         """Whether the run listens on another address, in which case the responding process may be its proxy."""
-        held = {name for pid in family(self._checked.pid) for name in _open_files(pid) or ()}
-        ports = {tcp.port for tcp in sockets if tcp.state == LISTENING and f"socket:[{tcp.inode}]" in held}
+        open_files = {name for pid in family(self._checked.pid) for name in _open_files(pid) or ()}
+        ports = {tcp.port for tcp in sockets if tcp.state == LISTENING and f"socket:[{tcp.inode}]" in open_files}
         if any(tcp.state != LISTENING and tcp.port in ports for tcp in sockets):
             return True
         with suppress(OSError), open("/proc/net/unix") as table:
             listening = (fields for line in table if len(fields := line.split()) == 8 and fields[3] == "00010000")
-            return any(f"socket:[{fields[6]}]" in held for fields in listening)
+            return any(f"socket:[{fields[6]}]" in open_files for fields in listening)
         return False
 
     def _uids(self) -> set[int]:
@@ -251,7 +255,7 @@ def _holds(pid: int, names: set[str]) -> bool | None:
     return None if open_files is None else not open_files.isdisjoint(names)
 
 
-def _named(pid: int) -> str:
+def _describe_process(pid: int) -> str:
     return f"process {pid} ({_command_name(pid)})"
 
 

@@ -45,7 +45,7 @@ from headworks.model.proxy import NO_SERVER_ERROR
 from headworks.model.specs import Probe
 from hwboot.linux import memory_file
 
-WORDS_MAX = 300  # bytes of output or response body to report
+EXCERPT_BYTES_MAX = 300  # bytes of output or response body to report
 QUERY_ENVIRONMENT = frozenset({"PATH", "HOME", "LANG", "TZ", "JAVA_HOME"})
 
 
@@ -70,28 +70,28 @@ class ProbeContext(NamedTuple):
     listener_problem: Callable[[int], str] | None = None  # replaces a local `tcp` check in a private network
 
 
-async def run_probe(probe: Probe, around: ProbeContext) -> ProbeResult:
+async def run_probe(probe: Probe, context: ProbeContext) -> ProbeResult:
     """Run the probe once. Never raises, and takes little longer than `probe.timeout_s`."""
-    checked, port = around.checked, local_port(probe)
-    if probe.kind == "tcp" and port and around.listener_problem is not None:
-        problem = await asyncio.to_thread(around.listener_problem, port)
+    checked, port = context.checked, local_port(probe)
+    if probe.kind == "tcp" and port and context.listener_problem is not None:
+        problem = await asyncio.to_thread(context.listener_problem, port)
         return ProbeResult(not problem, problem or "the container is listening")
     try:
         if checked is not None and port and port in checked.shared and probe.kind != "jmx":
-            return await _ask_run(probe, checked, around)
+            return await _probe_run(probe, checked, context)
         async with asyncio.timeout(probe.timeout_s):
             if probe.kind == "exec":
                 assert not isinstance(probe.target, str)
-                return await _exec(probe.target, around)
+                return await _exec(probe.target, context)
             if probe.kind in ("sql", "jmx"):
-                result = await _query(probe, around)
+                result = await _query(probe, context)
             else:
-                result = await _ask_unless_foreign(probe, around)
+                result = await _probe_unless_foreign(probe, context)
         if checked is None or not port or not result.ok:
             return result
         listener = await asyncio.to_thread(Processes(checked).listener, port)
         if listener.who == "both":
-            return await _ask_run(probe, checked, around)
+            return await _probe_run(probe, checked, context)
         if listener.who == "unrelated":
             return ProbeResult(False, f"port {port} belongs to {listener.name}, not to this run", is_costly=True)
         return ProbeResult(True, result.detail + (f", via {listener.name}" if listener.name else ""))
@@ -102,7 +102,7 @@ async def run_probe(probe: Probe, around: ProbeContext) -> ProbeResult:
         return ProbeResult(False, _describe_error(error))
 
 
-async def _ask_unless_foreign(probe: Probe, context: ProbeContext) -> ProbeResult:
+async def _probe_unless_foreign(probe: Probe, context: ProbeContext) -> ProbeResult:
     """Send no request to the same unit of another platform, such as the original of a restored copy."""
     checked, port = context.checked, local_port(probe)
     connection = await connect(addresses_of(probe))
@@ -113,17 +113,17 @@ async def _ask_unless_foreign(probe: Probe, context: ProbeContext) -> ProbeResul
             if listener is not None and listener.is_namesake:
                 return ProbeResult(False, str(listener), is_costly=True)
             unused.pop_all()
-    return await _ask(probe, connection, context)
+    return await _probe_connection(probe, connection, context)
 
 
-async def _ask_run(probe: Probe, checked: CheckedRun, context: ProbeContext) -> ProbeResult:
+async def _probe_run(probe: Probe, checked: CheckedRun, context: ProbeContext) -> ProbeResult:
     """Probe an address that other instances also serve."""
     connection = await connect_to_run(checked, addresses_of(probe), probe.timeout_s)
     async with asyncio.timeout(probe.timeout_s):
-        return await _ask(probe, connection, context)
+        return await _probe_connection(probe, connection, context)
 
 
-async def _ask(probe: Probe, connection: socket.socket, context: ProbeContext) -> ProbeResult:
+async def _probe_connection(probe: Probe, connection: socket.socket, context: ProbeContext) -> ProbeResult:
     assert isinstance(probe.target, str)
     if probe.kind == "http":
         return await _http(probe, connection, reads_text=context.reads_text)
@@ -216,10 +216,12 @@ async def _text(reader: asyncio.StreamReader) -> str:
     """The start of the response body, formatted as a suffix for the details."""
     received = b""
     with suppress(EOFError, ValueError):  # a truncated body does not invalidate the status
-        chunks = receive_chunks(reader, WORDS_MAX) if is_chunked(await receive_fields(reader)) else None
-        while len(received) < WORDS_MAX and (more := await (anext(chunks, b"") if chunks else reader.read(WORDS_MAX))):
-            received += more
-    text = " ".join(received[:WORDS_MAX].decode("utf-8", "replace").split())
+        chunks = receive_chunks(reader, EXCERPT_BYTES_MAX) if is_chunked(await receive_fields(reader)) else None
+        while len(received) < EXCERPT_BYTES_MAX and (
+            chunk := await (anext(chunks, b"") if chunks else reader.read(EXCERPT_BYTES_MAX))
+        ):
+            received += chunk
+    text = " ".join(received[:EXCERPT_BYTES_MAX].decode("utf-8", "replace").split())
     return f": {text}" if text else ""
 
 
@@ -263,7 +265,7 @@ async def _exec(argv: Sequence[str], context: ProbeContext, data: bytes = b"") -
                 pass
             code = process.wait()
         size = os.fstat(output).st_size
-        tail = os.pread(output, WORDS_MAX, max(0, size - WORDS_MAX)).decode("utf-8", "replace").strip()
+        tail = os.pread(output, EXCERPT_BYTES_MAX, max(0, size - EXCERPT_BYTES_MAX)).decode("utf-8", "replace").strip()
     finally:
         os.close(output)
         os.close(stdin)

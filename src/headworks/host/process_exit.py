@@ -11,7 +11,7 @@ import os
 from headworks.host.processes import is_running, stat
 from hwboot.linux import open_process
 
-EVERY_S = 0.05
+POLL_INTERVAL_S = 0.05
 
 
 async def wait_for_exit(pid: int, start_ticks: int | None = None) -> None:
@@ -23,7 +23,7 @@ async def wait_for_exit(pid: int, start_ticks: int | None = None) -> None:
     start = stat(pid).start_ticks if start_ticks is None else start_ticks
     if descriptor is None:
         while is_running(pid, start):
-            await asyncio.sleep(EVERY_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
         return
     loop, exited = asyncio.get_running_loop(), asyncio.Event()
     try:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from headworks.host.processes import Stat, all_pids, family, stat
 
-FEW_OF = 20  # above this many processes per run, it is faster to read only the runs' processes
+SELECTIVE_SCAN_RATIO = 20  # above this many processes per run, it is faster to read only the runs' processes
 _HAS_CHILDREN = os.path.exists("/proc/thread-self/children")  # not in every kernel
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
@@ -33,9 +33,9 @@ def sample(pids: Iterable[int]) -> dict[int, Usage]:
     leaders = set(pids)
     if not leaders:
         return {}
-    living = all_pids()
-    are_few = len(leaders) * FEW_OF < len(living) and _HAS_CHILDREN
-    processes = {pid: stat(pid) for pid in (_of_sessions(leaders, living) if are_few else living)}
+    live_pids = all_pids()
+    are_few = len(leaders) * SELECTIVE_SCAN_RATIO < len(live_pids) and _HAS_CHILDREN
+    processes = {pid: stat(pid) for pid in (_session_processes(leaders, live_pids) if are_few else live_pids)}
     totals = {pid: [0, 0, 0] for pid in leaders & processes.keys() if processes[pid].state != "X"}
     for pid, process in processes.items():
         owner = _owner(pid, processes, totals)
@@ -47,9 +47,9 @@ def sample(pids: Iterable[int]) -> dict[int, Usage]:
     return {pid: Usage(cpu / TICKS_PER_S, rss * PAGE_BYTES, count) for pid, (cpu, rss, count) in totals.items()}
 
 
-def _of_sessions(leaders: set[int], living: list[int]) -> set[int]:
+def _session_processes(leaders: set[int], live_pids: list[int]) -> set[int]:
     """These processes, those of their sessions, and all their descendants. Reads no file of any other process."""
-    return family(*(pid for pid in living if pid in leaders or _session(pid) in leaders))
+    return family(*(pid for pid in live_pids if pid in leaders or _session(pid) in leaders))
 
 
 def _session(pid: int) -> int:

@@ -22,17 +22,17 @@ from headworks.foundation.procfs import tcp_sockets
 from headworks.host.port_owners import CheckedRun, Processes
 
 CONNECTIONS_MAX = 100
-LOOK_S, LOOK_S_MAX = 0.001, 0.05  # backoff between checks for the accepting process
+BACKOFF_S, BACKOFF_S_MAX = 0.001, 0.05  # backoff between checks for the accepting process
 UNACCEPTED = frozenset({"01", "03"})  # TCP states of a connection that is still in the backlog, without an inode
 
 Address = tuple[str, int]
 Whose = Literal["run", "other", "pending", "unknown"]
 
 
-async def connect(places: Sequence[Address]) -> socket.socket:
+async def connect(addresses: Sequence[Address]) -> socket.socket:
     """A connection to the first of these addresses that accepts one."""
     first_error: OSError | None = None
-    for host_port in places:
+    for host_port in addresses:
         for family, address in await _addresses(*host_port):
             connection = socket.socket(family, socket.SOCK_STREAM)
             connection.setblocking(False)
@@ -55,15 +55,15 @@ async def _addresses(host: str, port: int) -> list[tuple[int, Any]]:
     return [(family, address) for family, _, _, _, address in results]
 
 
-async def connect_to_run(checked: CheckedRun, places: Sequence[Address], timeout_s: float) -> socket.socket:
+async def connect_to_run(checked: CheckedRun, addresses: Sequence[Address], timeout_s: float) -> socket.socket:
     """A connection that the run has accepted. Raises OSError with a message when there is none."""
     processes, connections, opened, batch_size = Processes(checked), list[socket.socket](), 0, 1
     try:
         while opened < CONNECTIONS_MAX:
             for _ in range(min(batch_size, CONNECTIONS_MAX - opened)):
-                first = opened % len(places)  # so that each of several addresses gets a turn
+                first = opened % len(addresses)  # so that each of several addresses gets a turn
                 async with asyncio.timeout(timeout_s):
-                    connections.append(await connect([*places[first:], *places[:first]]))
+                    connections.append(await connect([*addresses[first:], *addresses[:first]]))
                 opened += 1
             if (connection := await _first_accepted(processes, connections, timeout_s)) is not None:
                 connections.remove(connection)
@@ -93,7 +93,7 @@ async def _first_accepted(
         if connections and loop.time() > deadline:
             raise OSError(f"no process accepted a connection within {timeout_s:g} s")
         tries += 1
-        await asyncio.sleep(backoff_s(tries, LOOK_S, LOOK_S_MAX) if connections else 0)
+        await asyncio.sleep(backoff_s(tries, BACKOFF_S, BACKOFF_S_MAX) if connections else 0)
     return None
 
 

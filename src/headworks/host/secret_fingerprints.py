@@ -34,20 +34,20 @@ def fingerprints(key: bytes, values: Iterable[str]) -> set[str]:
     }
 
 
-def record(folder: Path, number: int, given: set[str]) -> None:
+def record(directory: Path, number: int, given: set[str]) -> None:
     """Record the fingerprints for the instance's next run, if they differ from those of the last run."""
-    changes = read(folder)
+    changes = read(directory)
     if sorted(given) != (changes[-1][1] if changes else []):
         changes = [*changes, (number, sorted(given))][-CHANGES_MAX:]
         text = "\n".join(json.dumps(change, separators=(",", ":")) for change in changes)
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        files.replace(folder / NAME, text.encode(), durable=False)
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        files.replace(directory / NAME, text.encode(), durable=False)
 
 
-def read(folder: Path) -> list[Change]:
+def read(directory: Path) -> list[Change]:
     """All changes, the oldest first."""
     with suppress(FileNotFoundError):
-        with open(f"{folder}/{NAME}") as file:
+        with open(f"{directory}/{NAME}") as file:
             lines = file.read().splitlines()
         return [(int(number), list(given)) for number, given in map(json.loads, lines)]
     return []

@@ -24,15 +24,15 @@ from headworks.foundation.sockets import is_loopback
 from headworks.host.systemd import systemctl
 
 Address = tuple[str, int]
-USUAL = ("127.0.0.1", 22)
+DEFAULT_ADDRESS = ("127.0.0.1", 22)
 SOCKET_UNITS = ("ssh.socket", "sshd.socket")
 PROGRAM_PATH = "/usr/sbin:/usr/local/sbin"
 DROP_IN = Path("/etc/ssh/sshd_config.d/zz-headworks.conf")  # sorted last, because sshd uses the first value
 EXEMPT_LIST = "PerSourcePenaltyExemptList"
-ANSWER_S = 10.0
+TIMEOUT_S = 10.0
 BANNER_BYTES_MAX = 255
-_PLACE = r"\[?([0-9a-f.:]+)\]?:(\d+)"
-_FOR_ALL = {"0.0.0.0": ["127.0.0.1"], "::": ["127.0.0.1", "::1"]}  # an IPv6 socket may be dual-stack
+_ADDRESS = r"\[?([0-9a-f.:]+)\]?:(\d+)"
+_WILDCARD_LOOPBACKS = {"0.0.0.0": ["127.0.0.1"], "::": ["127.0.0.1", "::1"]}  # an IPv6 socket may be dual-stack
 
 
 def addresses() -> list[Address]:
@@ -41,40 +41,42 @@ def addresses() -> list[Address]:
     if program is None:
         return []
     candidates = []
-    for configured in (_of_socket_units(), _of_settings(program)):
-        expanded = [(address, int(port)) for host, port in configured for address in _FOR_ALL.get(host, [host])]
+    for configured in (_socket_unit_addresses(), _configured_addresses(program)):
+        expanded = [
+            (address, int(port)) for host, port in configured for address in _WILDCARD_LOOPBACKS.get(host, [host])
+        ]
         candidates += sorted(expanded, key=lambda address: (not is_loopback(address[0]), ":" in address[0]))
-    return list(dict.fromkeys(candidates)) or [USUAL]
+    return list(dict.fromkeys(candidates)) or [DEFAULT_ADDRESS]
 
 
-def _of_socket_units() -> list[tuple[str, str]]:
+def _socket_unit_addresses() -> list[tuple[str, str]]:
     matches = []
     for unit in SOCKET_UNITS:
         with suppress(Error):
             systemctl("is-active", "--quiet", unit)
             listen = systemctl("show", "--property=Listen", unit)
-            matches += re.findall(rf"^Listen={_PLACE} \(Stream\)", listen, re.MULTILINE)
+            matches += re.findall(rf"^Listen={_ADDRESS} \(Stream\)", listen, re.MULTILINE)
     return matches
 
 
-def _of_settings(program: str) -> list[tuple[str, str]]:
+def _configured_addresses(program: str) -> list[tuple[str, str]]:
     """Empty if the configuration is invalid. `sshd -T` needs a directory that exists only while the service runs."""
 
     def dump_settings() -> subprocess.CompletedProcess[str]:
-        return subprocess.run([program, "-T"], capture_output=True, errors="replace", timeout=ANSWER_S, check=False)
+        return subprocess.run([program, "-T"], capture_output=True, errors="replace", timeout=TIMEOUT_S, check=False)
 
     with suppress(OSError, subprocess.TimeoutExpired):
         result = dump_settings()
         if missing := re.search(r"Missing privilege separation directory: (/run/\w+)", result.stderr):
             os.mkdir(missing[1], 0o755)
             result = dump_settings()
-        return re.findall(rf"^listenaddress {_PLACE}$", result.stdout.lower(), re.MULTILINE)
+        return re.findall(rf"^listenaddress {_ADDRESS}$", result.stdout.lower(), re.MULTILINE)
     return []
 
 
 def answers(address: Address) -> bool:
     """Whether an SSH server responds. Sends its banner first, because nginx on port 443 waits for the client."""
-    with suppress(OSError), socket.create_connection(address, ANSWER_S) as connection:
+    with suppress(OSError), socket.create_connection(address, TIMEOUT_S) as connection:
         connection.sendall(b"SSH-2.0-Headworks\r\n")
         with connection.makefile("rb") as response:
             return response.readline(BANNER_BYTES_MAX).startswith(b"SSH-")
@@ -137,7 +139,7 @@ def _effective_settings() -> dict[str, str]:
     with suppress(OSError, subprocess.SubprocessError):
         if program := shutil.which("sshd", path=PROGRAM_PATH):
             result = subprocess.run(
-                [program, "-G"], capture_output=True, errors="replace", timeout=ANSWER_S, check=True
+                [program, "-G"], capture_output=True, errors="replace", timeout=TIMEOUT_S, check=True
             )
             return dict(re.findall(r"^(\S+) (.*)$", result.stdout.lower(), re.MULTILINE))
     return {}

@@ -26,7 +26,7 @@ TERM = b"xterm"
 PART_BYTES = 65_536
 LINE_BYTES_MAX = 4000  # in canonical mode, Linux truncates lines to 4095 bytes
 LOCK_FD = 63  # as in `hwboot/spawn.py`: each process of a run holds it
-CLOSED_S = 1.0  # polling interval for a closed terminal, since a program may reopen /dev/tty
+REOPEN_POLL_S = 1.0  # polling interval for a closed terminal, since a program may reopen /dev/tty
 CANNOT_START = 127
 
 
@@ -80,7 +80,7 @@ def relay(master: int) -> None:
         except BlockingIOError:
             continue
         except OSError:  # the output is drained, and no process has the terminal open
-            if signal.sigtimedwait(signal.valid_signals() - {signal.SIGCONT}, CLOSED_S):
+            if signal.sigtimedwait(signal.valid_signals() - {signal.SIGCONT}, REOPEN_POLL_S):
                 return
             continue
         while output:

@@ -34,14 +34,14 @@ from headworks.home import Layout
 from headworks.host.platform_versions import versions_of
 from headworks.host.process_log import log
 
-PROMISED = ("hw", "headworks")
+PROVIDED_COMMANDS = ("hw", "headworks")
 OLDEST = (3, 11)  # the oldest Python that can import `headworks`
 MADE_BY_UPGRADE = "headworks-upgrade"  # marks environments that `hw self-update` created
 MADE_FOR_US = ("installed-modbus", "pipx_metadata.json", "uv-receipt.toml", MADE_BY_UPGRADE)  # by ./hw, pipx, uv
 # Packages that may be explicitly installed in a private environment. `hw init --example station` needs pymodbus, and a
 # Kafka cluster needs confluent-kafka.
 ANY_ENVIRONMENT = {"confluent_kafka", "headworks", "pip", "pymodbus", "setuptools", "wheel"}
-_OURS = "#!/bin/sh\n# by Headworks, for units\n"
+_WRAPPER_HEADER = "#!/bin/sh\n# by Headworks, for units\n"
 
 
 class Folders(Struct, frozen=True):
@@ -100,7 +100,7 @@ def prepare(home: Path) -> Folders:
         base = getattr(sys, "_base_executable", None) or sys.executable
         for path in ("first/python", "bin/python", "bin/python3"):
             _link(directory / path, base)
-        for name in PROMISED:
+        for name in PROVIDED_COMMANDS:
             _link(directory / "first" / name, f"{own_bin}/{name}")
         _write_wrappers(directory / "bin", _commands(directory, Path(own_bin)))
     except OSError as problem:  # probably a full disk; retried at the next start
@@ -134,11 +134,11 @@ def _shim_files(python: str) -> Iterator[tuple[str, str]]:
 def _commands(directory: Path, own_bin: Path) -> Iterator[tuple[str, str]]:
     """Wrapper scripts for commands that the machine may lack."""
     for name in ("pip", "pip3"):
-        yield name, f'{_OURS}exec "{directory}/bin/python" -m pip "$@"\n'
+        yield name, f'{_WRAPPER_HEADER}exec "{directory}/bin/python" -m pip "$@"\n'
     for program in own_bin.iterdir():
         is_standard = program.name.lower().startswith(("python", "pip", "activate"))
-        if not is_standard and program.name not in PROMISED and os.access(program, os.X_OK):
-            yield program.name, f'{_OURS}exec "{program}" "$@"\n'
+        if not is_standard and program.name not in PROVIDED_COMMANDS and os.access(program, os.X_OK):
+            yield program.name, f'{_WRAPPER_HEADER}exec "{program}" "$@"\n'
 
 
 def _write(path: Path, text: str) -> None:
@@ -158,6 +158,6 @@ def _write_wrappers(directory: Path, commands: Iterator[tuple[str, str]]) -> Non
     existing = set(os.listdir(directory))
     for name, text in commands:
         path, new = directory / name, text.encode()
-        old = path.read_bytes() if name in existing and path.exists() else _OURS.encode()
-        if old != new and (not old or old.startswith(_OURS.encode())):  # empty after a power cut
+        old = path.read_bytes() if name in existing and path.exists() else _WRAPPER_HEADER.encode()
+        if old != new and (not old or old.startswith(_WRAPPER_HEADER.encode())):  # empty after a power cut
             files.replace(path, new, durable=False, mode=0o755)

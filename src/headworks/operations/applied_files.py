@@ -81,7 +81,7 @@ def edited(home: Path, digest: str) -> str | None:
     has_moved = applied.release_in(applied.folder) != applied.release  # the directory is a symlink
     if not (changed or has_moved) or _has_same_digest(home, applied):
         return None
-    first, *more = map(shortest_path, applied.layers)
+    first, *rest = map(shortest_path, applied.layers)
     if not os.path.exists(applied.layers[0]):
         return (
             f"{first} is missing, but its units keep running; restore the file, or run `hw up DIRECTORY` with its "
@@ -91,13 +91,13 @@ def edited(home: Path, digest: str) -> str | None:
     if has_moved:
         first = shortest_path(applied.folder)
         problem = f"{first} now resolves to a different directory"
-    arguments = " ".join([shlex.quote(first), *(f"-f {shlex.quote(layer)}" for layer in more)])
+    arguments = " ".join([shlex.quote(first), *(f"-f {shlex.quote(layer)}" for layer in rest)])
     return f"{problem}; run `hw apply {arguments}` to update the platform"
 
 
 def _applied_with_digest(home: Path, digest: str) -> AppliedFrom:
-    noted = applied_from(home)
-    return noted if noted.digest == digest else AppliedFrom()
+    recorded = applied_from(home)
+    return recorded if recorded.digest == digest else AppliedFrom()
 
 
 def _has_same_digest(home: Path, applied: AppliedFrom) -> bool:

@@ -61,21 +61,24 @@ class ParquetArchive:
         if self._target.kind != "s3":
             root = Path(self._directory, self._target.place).resolve(strict=True)
             names = [str(path.relative_to(root)) for path in (*root.iterdir(), *root.glob("date=*/*"))]
-            yield from (ArchiveFile(match["writer"], match[0], root / match[0]) for match in self._own(names)[::step])
+            yield from (
+                ArchiveFile(match["writer"], match[0], root / match[0])
+                for match in self._match_stage_files(names)[::step]
+            )
             return
         from headworks.stage.archives.bucket import Bucket
         from headworks.stage.archives.parquet_s3 import date_directory
 
         bucket, first, last = Bucket(self._target), date_directory(period[0]), date_directory(period[-1])
         with chdir(self._directory):  # the address may name a relative certificate file
-            matches = self._own(bucket.names())
+            matches = self._match_stage_files(bucket.names())
         selected = [match for match in matches if first <= (match["date"] or first) <= last]
         for match in selected[::step] or matches[-1:]:
             with chdir(self._directory):
                 content = bucket.download(match[0])
             yield ArchiveFile(match["writer"], match[0], content)
 
-    def _own(self, names: list[str]) -> list[re.Match[str]]:
+    def _match_stage_files(self, names: list[str]) -> list[re.Match[str]]:
         if matches := [match for name in sorted(names) if (match := self._pattern.fullmatch(name))]:
             return matches
         hint = "the stage writes a file after each `every` interval (default: 1h), and when it stops"

@@ -39,8 +39,8 @@ from headworks.operations.applied_files import FILE_S_MAX, edited, files_read
 from headworks.operations.listener import Reporter
 from headworks.operations.machine_hints import missing_folders, other_cases
 
-NAMED_MAX = 5
-STARTED_S = 10.0  # a younger process may not have recorded its code digest yet
+NAMES_SHOWN_MAX = 5
+STARTUP_GRACE_S = 10.0  # a younger process may not have recorded its code digest yet
 
 
 def warn_of_edits(report: Reporter, client: Client) -> None:
@@ -59,14 +59,14 @@ def warn_of_outdated(report: Reporter, client: Client, restarted: Collection[str
 
 def outdated(client: Client, restarted: Collection[str] = ()) -> list[str]:
     """A warning for each changed file, with the command that restarts its readers."""
-    noted = applied_from(client.home)
+    applied = applied_from(client.home)
     with suppress(Error):
-        reads = dict(noted.reads)
+        reads = dict(applied.reads)
         for path, readers in _read_by_apps(client).items():
             reads[path] = (*reads.get(path, ()), *readers)
         if reads:
             units = client.at_once().fetch(Units, "GET", "/v1/units")["units"]
-            return list(sentences(noted._replace(reads=reads), units, restarted))
+            return list(sentences(applied._replace(reads=reads), units, restarted))
     return []
 
 
@@ -85,7 +85,7 @@ def _read_by_apps(client: Client) -> dict[str, list[str]]:
     return {path: readers for path, readers in reads.items() if not path.startswith(("${", *releases))}
 
 
-def sentences(noted: AppliedFrom, units: Iterable[UnitShape], restarted: Collection[str]) -> Iterator[str]:
+def sentences(applied: AppliedFrom, units: Iterable[UnitShape], restarted: Collection[str]) -> Iterator[str]:
     """The warnings of `outdated` for these entries of `hw.ps/1`."""
     from headworks.foundation.file_timeouts import each_in_time  # slow to import
 
@@ -94,18 +94,20 @@ def sentences(noted: AppliedFrom, units: Iterable[UnitShape], restarted: Collect
         name, at = f"{unit['app']}/{unit['name']}", float(unit["started_at"] or 0)
         if unit["pid"] and at and name not in restarted:
             started[name] = min(at, started.get(name, at))
-    states = each_in_time(state_of, list(noted.reads), FILE_S_MAX)
-    for (path, readers), state in zip(noted.reads.items(), states, strict=True):
+    states = each_in_time(state_of, list(applied.reads), FILE_S_MAX)
+    for (path, readers), state in zip(applied.reads.items(), states, strict=True):
         if isinstance(state, Error):
             return  # a network drive is unresponsive; do not wait for each of its files
-        before = noted.states.get(path, FileState())
+        before = applied.states.get(path, FileState())
         old = [short(name) for name in readers if name in started and state.differs(before, started[name])]
         if old:
-            named = ", ".join(old[:NAMED_MAX]) + (f" and {len(old) - NAMED_MAX} more" if len(old) > NAMED_MAX else "")
+            names = ", ".join(old[:NAMES_SHOWN_MAX]) + (
+                f" and {len(old) - NAMES_SHOWN_MAX} more" if len(old) > NAMES_SHOWN_MAX else ""
+            )
             runs = "runs" if len(old) == 1 else "run"
             shown = shortest_path(path)
             yield (
-                f"{shown} has changed, but {named} still {runs} with the old contents; run `hw restart {' '.join(old)}`"
+                f"{shown} has changed, but {names} still {runs} with the old contents; run `hw restart {' '.join(old)}`"
             )
 
 
@@ -182,6 +184,6 @@ def older_sessions(home: Path) -> Iterator[str]:
 
 def _is_young(file: Path) -> bool:
     try:
-        return abs(time.time() - file.stat().st_mtime) < STARTED_S
+        return abs(time.time() - file.stat().st_mtime) < STARTUP_GRACE_S
     except OSError:
         return True

@@ -32,7 +32,7 @@ def _can_run(unit: UnitSpec) -> bool:
         require_tools(*network.TOOLS if unit.container and unit.container.port else ())
     except Refused as error:
         if unit.node is None:
-            raise _refused(unit, error) from None
+            raise _container_error(unit, error) from None
         return False
     return True
 
@@ -44,7 +44,7 @@ def _check_unit(store: ImageStore, unit: UnitSpec, warn: Callable[[str], None]) 
     try:
         image.user_options(unit.container.user)
     except Refused as error:
-        raise _refused(unit, error) from None
+        raise _container_error(unit, error) from None
     for path in image.unmounted_volumes(unit.container.mounts):
         if not unit.standby_name:
             warn(f"the volume {path!r} of {unit.name} is kept in {Layout.VOLUMES}/{unit.full_name}{VOLUMES_SUFFIX}")
@@ -52,9 +52,9 @@ def _check_unit(store: ImageStore, unit: UnitSpec, warn: Callable[[str], None]) 
         problem = f"its image stores data in {path!r}, which the temporary instance of an update would not share"
         hint = "add `data: true` to stop the old run first, or add the path to `mounts:`"
         if unit.container.port:
-            raise _refused(unit, Refused(problem, hint=hint))
+            raise _container_error(unit, Refused(problem, hint=hint))
         warn(f"warning: {unit.name}: {problem}; {hint}")
 
 
-def _refused(unit: UnitSpec, error: Refused) -> Refused:
+def _container_error(unit: UnitSpec, error: Refused) -> Refused:
     return Refused(f"cannot run {unit.full_name} in a container: {error.message}", hint=error.hint)

@@ -19,12 +19,12 @@ from headworks.config.importers.unit_files import SUFFIXES, template_of
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.errors import NotFound, Refused
 
-NODE_S = 30.0
+NODEJS_TIMEOUT_S = 30.0
 EXPORTED = """\
 import(require("url").pathToFileURL(process.argv[1])).then(found =>
   require("fs").writeFileSync(process.argv[2], JSON.stringify(found.default ?? found)));
 """
-UNIT_FOLDERS = (  # systemd's search paths for system and user units, in order of precedence
+UNIT_DIRECTORIES = (  # systemd's search paths for system and user units, in order of precedence
     ("/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system"),
     ("~/.config/systemd/user", "/etc/systemd/user", "/usr/lib/systemd/user"),
 )
@@ -38,12 +38,12 @@ def evaluated(file: str) -> str:
         command = ["node", "-e", EXPORTED, os.path.abspath(file), result.name]
         try:
             done = subprocess.run(
-                command, capture_output=True, text=True, errors="replace", timeout=NODE_S, check=False
+                command, capture_output=True, text=True, errors="replace", timeout=NODEJS_TIMEOUT_S, check=False
             )
         except FileNotFoundError:
             raise Refused(f"cannot evaluate {file}: `node` is not installed", hint="install Node.js") from None
         except subprocess.TimeoutExpired:
-            raise Refused(f"cannot evaluate {file}: node timed out after {NODE_S:g} s") from None
+            raise Refused(f"cannot evaluate {file}: node timed out after {NODEJS_TIMEOUT_S:g} s") from None
         if text := result.read():
             return text
     reason = re.search(r"^\w*Error.*", done.stderr, re.MULTILINE)
@@ -53,8 +53,8 @@ def evaluated(file: str) -> str:
     )
 
 
-def crontabs(tell: Callable[[str], None]) -> Iterator[ForeignFile]:
-    """The caller's crontab, the system crontabs and, for root, those of all users. Read errors go to `tell`."""
+def crontabs(report: Callable[[str], None]) -> Iterator[ForeignFile]:
+    """The caller's crontab, the system crontabs and, for root, those of all users. Read errors go to `report`."""
     spool = (
         next((directory for directory in map(Path, SPOOLS) if directory.is_dir()), None) if os.geteuid() == 0 else None
     )
@@ -64,19 +64,19 @@ def crontabs(tell: Callable[[str], None]) -> Iterator[ForeignFile]:
         try:
             done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
         except FileNotFoundError:
-            tell("`crontab` is not installed; reading only the system crontab files")
+            report("`crontab` is not installed; reading only the system crontab files")
             break
         if not done.returncode:
             yield ForeignFile(" ".join(command), done.stdout, installed=True)
         elif "no crontab" not in done.stderr:
-            tell(f"cannot run `{' '.join(command)}`: {done.stderr.strip()}")
+            report(f"cannot run `{' '.join(command)}`: {done.stderr.strip()}")
     for path in (CRONTAB, *sorted(CRON_FOLDER.glob("*"))):
         if not re.fullmatch(r"[\w-]+", path.name) or not path.is_file() or _is_packaged(path):
             continue  # cron also ignores files with other characters in their names
         try:
             yield replace(read_file(str(path)), installed=True)
         except Refused as error:
-            tell(f"{error.message}; run as root to include it")
+            report(f"{error.message}; run as root to include it")
 
 
 def _is_packaged(path: Path) -> bool:
@@ -98,7 +98,7 @@ def is_file(word: str) -> bool:
 
 def systemd_units(names: Iterable[str]) -> Iterator[ForeignFile]:
     """The named units, with their drop-ins and the timers, paths and sockets that belong to them. Raises NotFound."""
-    search_paths = [[Path(directory).expanduser() for directory in directories] for directories in UNIT_FOLDERS]
+    search_paths = [[Path(directory).expanduser() for directory in directories] for directories in UNIT_DIRECTORIES]
     for given in names:
         name = given if given.endswith(SUFFIXES) else f"{given}.service"
         directories = next((search_path for search_path in search_paths if _unit(name, search_path)), None)

@@ -12,8 +12,8 @@ from headworks.foundation.control_characters import (
 )
 from headworks.names import instance_of, short, split_node
 
-WORDS_MAX = 5  # output lines shown for a failed run
-WORD_MAX = 500  # characters per line
+OUTPUT_LINES_MAX = 5  # output lines shown for a failed run
+LINE_CHARS_MAX = 500  # characters per line
 
 
 class Reporter(Protocol):
@@ -43,16 +43,16 @@ def print_output_of(listener: Listener, client: Client, run: str, redact: Callab
     from headworks.host.output.written import wait_for_output
 
     if "@" in run:
-        params: Answer = {"name": instance_of(run), "run": split_node(run)[0], "tail": WORDS_MAX}
+        params: Answer = {"name": instance_of(run), "run": split_node(run)[0], "tail": OUTPUT_LINES_MAX}
         lines = [line["text"] for line in client.fetch(LogLines, "GET", "/v1/logs", node=None, **params)["lines"]]
     else:
         wait_for_output(client.home, run)
-        query = LogQuery(tail=WORDS_MAX, run=run, unread=True)
+        query = LogQuery(tail=OUTPUT_LINES_MAX, run=run, unread=True)
         lines = [line.data.decode("utf-8", "replace") for line in read_logs(client.home, [instance_of(run)], query)]
     if lines:
         listener.step(f"recent output of {short(run)}:")
     for text in lines:
-        listener.step(f"  {one_line(redact(text)[:WORD_MAX])}")
+        listener.step(f"  {one_line(redact(text)[:LINE_CHARS_MAX])}")
 
 
 def state_phrase(state: str) -> str:

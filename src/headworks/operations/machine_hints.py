@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from headworks.config import Loaded
     from headworks.model.specs import UnitSpec
 
-LOOK_S = 1.0  # timeout for a directory on a network drive
-NAMED_MAX = 5
-_OF_A_SHELL = re.compile(r"/(~|\$(\w+))/")
+STAT_TIMEOUT_S = 1.0  # timeout for a directory on a network drive
+NAMES_SHOWN_MAX = 5
+_SHELL_SYNTAX = re.compile(r"/(~|\$(\w+))/")
 
 
 def missing_folders(folders: Mapping[str, Sequence[str]], unit: str = "") -> Iterator[str]:
@@ -33,15 +33,15 @@ def missing_folders(folders: Mapping[str, Sequence[str]], unit: str = "") -> Ite
 
     selected = [directory for directory, names in folders.items() if not unit or unit in names]
     for directory, exists in zip(
-        selected, each_in_time(os.path.isdir, selected, LOOK_S) if selected else (), strict=True
+        selected, each_in_time(os.path.isdir, selected, STAT_TIMEOUT_S) if selected else (), strict=True
     ):
         if exists is False:
             names = [short(name) for name in folders[directory]]
-            more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
+            more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
             shown = shortest_path(directory.rstrip("/"))
-            waits = f"{', '.join(names[:NAMED_MAX])}{more} {'wait' if len(names) > 1 else 'waits'}"
+            waits = f"{', '.join(names[:NAMES_SHOWN_MAX])}{more} {'wait' if len(names) > 1 else 'waits'}"
             remedy = f"run `mkdir {'-p ' if '/' in shown else ''}{shlex.quote(shown)}`"
-            if shell_syntax := _OF_A_SHELL.search(directory):  # the user expected shell expansion
+            if shell_syntax := _SHELL_SYNTAX.search(directory):  # the user expected shell expansion
                 remedy = f"`{shell_syntax[1]}` is not expanded, use `${{env:{shell_syntax[2] or 'HOME'}}}`"
             yield f"{waits} for files in {shown}, which does not exist; {remedy}"
 
@@ -50,7 +50,7 @@ def other_cases(patterns: Iterable[tuple[str, str]]) -> Iterator[str]:
     """A hint for each pattern that misses a file only because of letter case, as is common with devices and Windows."""
     from headworks.foundation.file_timeouts import each_in_time  # slow to import
 
-    for mismatch in each_in_time(_case_mismatch, list(patterns), LOOK_S):
+    for mismatch in each_in_time(_case_mismatch, list(patterns), STAT_TIMEOUT_S):
         if isinstance(mismatch, str) and mismatch:
             yield f"{mismatch}; set `ignore_case: true` on the trigger to match it"
 
@@ -69,10 +69,10 @@ def hints(loaded: Loaded) -> Iterator[str]:
     """The hints for a configuration that is being planned or applied."""
     yield from missing_folders(folders_of(loaded.spec.units.values()))
     if not any(re.search(r"^zone:", Path(file).read_text("utf-8", "replace"), re.MULTILINE) for file in loaded.files):
-        here, others = other_zones(loaded.spec.units.values())
+        local, others = other_zones(loaded.spec.units.values())
         if others:
             yield (
-                f"schedules use {others[0]}, but the local time zone is {here}; set a top-level `zone: {here}` to "
+                f"schedules use {others[0]}, but the local time zone is {local}; set a top-level `zone: {local}` to "
                 "use local time"
             )
 
@@ -90,8 +90,8 @@ def other_zones(units: Iterable[UnitSpec]) -> tuple[str, list[str]]:
                 zones[trigger.zone] = None
             elif isinstance(trigger, Hours):
                 zones[trigger.window.zone] = None
-    here = local_zone()
-    return here, [zone for zone in zones if _offsets(zone) != _offsets(here)]
+    local = local_zone()
+    return local, [zone for zone in zones if _offsets(zone) != _offsets(local)]
 
 
 def _offsets(zone: str) -> list[object]:

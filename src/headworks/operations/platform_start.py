@@ -31,9 +31,9 @@ if TYPE_CHECKING:
 
 SYSTEM_S = 90.0  # allows for a busy disk; a crash loop or a failed spawn is reported much sooner
 DEATHS_MAX = 4
-WORDS_MAX = 10  # lines to quote from a log that was removed with a new home
-ROOM_BYTES = 64 * 1024
-_BOOT_SAYS = re.compile(r"^cannot start the system process: (cannot start system#\d+: )?")
+LOG_LINES_MAX = 10  # lines to quote from a log that was removed with a new home
+FREE_BYTES_MIN = 64 * 1024
+_BOOT_ERROR_PREFIX = re.compile(r"^cannot start the system process: (cannot start system#\d+: )?")
 
 
 def start(client: Client) -> Platform:
@@ -48,8 +48,8 @@ def start_with(client: Client, loaded: Loaded, by: str, early: EarlyBoot | None)
     from headworks.foundation import files
 
     file = client.home / Layout.NEXT_CONFIG
-    handed = early is not None or (pid_of(client.home) is None and file.parent.is_dir())
-    if handed:
+    via_file = early is not None or (pid_of(client.home) is None and file.parent.is_dir())
+    if via_file:
         with suppress(OSError):  # on a full disk, it is applied after the start instead
             file.parent.mkdir(mode=0o700, exist_ok=True)
             files.replace(file, msgspec.json.encode(new_config(loaded.spec, by)), durable=False, shared=True)
@@ -57,7 +57,7 @@ def start_with(client: Client, loaded: Loaded, by: str, early: EarlyBoot | None)
         platform_start = early.join() if early else None  # after the write: the system process may be waiting for it
         return start(client) if platform_start is None else wait_for_system(client, platform_start)
     finally:
-        if handed:
+        if via_file:
             with suppress(OSError):
                 files.remove_durably(file)  # if it reappeared, it would override a later configuration
 
@@ -107,7 +107,7 @@ def _require_space(home: Path) -> None:
     """Raise OSError on a full disk, where a system process without a disk reserve would only crash-loop."""
     probe = home / Layout.RUNTIME / f".room.{os.getpid()}"
     try:
-        probe.write_bytes(bytes(ROOM_BYTES))
+        probe.write_bytes(bytes(FREE_BYTES_MIN))
     finally:
         probe.unlink(missing_ok=True)
 
@@ -117,7 +117,7 @@ class EarlyBoot:
 
     def __init__(self, home: Path, created: list[Path]) -> None:
         self._home = home
-        self._made = created
+        self._created = created
         self._start: BootStart | None = None
         with suppress(Error):  # `start` retries and reports the error
             self._start = begin_boot(home)
@@ -149,7 +149,7 @@ class EarlyBoot:
             return
         stop_boot(self._home)
         shutil.rmtree(self._home / Layout.RUNTIME, ignore_errors=True)
-        for directory in self._made:
+        for directory in self._created:
             try:
                 directory.rmdir()
             except OSError:
@@ -182,7 +182,7 @@ def _drop_removed_paths(error: Error, directory: Path) -> None:
     error.message = re.sub(re.escape(str(directory.absolute())) + "/[^:]*: ", "", error.message)
     if str(directory) not in error.hint:
         return
-    lines = str(error.detail.get("log", "")).strip().splitlines()[-WORDS_MAX:]
+    lines = str(error.detail.get("log", "")).strip().splitlines()[-LOG_LINES_MAX:]
     if len(lines) > 1:  # a single line is already in the message
         error.hint = "\n".join(["last output:", *lines])
     else:
@@ -233,11 +233,11 @@ def wait_for_system(client: Client, platform_start: int) -> Platform:
         time.sleep(0.01)
 
 
-def _start_error(home: Path, why: str) -> Unavailable:
-    """The error for a system process that cannot be spawned or keeps crashing. `why` is the tail of its stderr."""
-    why = _BOOT_SAYS.sub("", why.strip())
-    last = why.rpartition("\n")[2]
+def _start_error(home: Path, reason: str) -> Unavailable:
+    """The error for a system process that cannot be spawned or keeps crashing. `reason` is the tail of its stderr."""
+    reason = _BOOT_ERROR_PREFIX.sub("", reason.strip())
+    last = reason.rpartition("\n")[2]
     hint = f"the boot process keeps retrying; run `hw doctor`, or see {home}/{Layout.SYSTEM_LOG}"
     if "too many open files" in last.lower():
         hint = "run `hw down`, then raise the limit with `ulimit -n 1024`"
-    return Unavailable("cannot start the system process" + (f": {last}" if last else ""), hint=hint, log=why)
+    return Unavailable("cannot start the system process" + (f": {last}" if last else ""), hint=hint, log=reason)

@@ -37,7 +37,7 @@ def add_package(home: Path, package: str) -> list[plugins.InstalledPlugin]:
     try:
         remove_interrupted(home)
         _install(new, package)
-        name = _checked(home, new.path, package)
+        name = _validate_package(home, new.path, package)
         _run([*PYTHON, "-B", "-m", "headworks.stage.plugin", str(new.path), name], new, package)
         destination = home / Layout.PLUGINS / name
         destination.parent.mkdir(mode=0o755, exist_ok=True)
@@ -118,7 +118,7 @@ def _run(command: list[str], directory: ReleaseFolder, package: str) -> None:
         raise Error(f"cannot install {package}", hint=f"{output}\n{UNCHANGED}") from None
 
 
-def _checked(home: Path, directory: Path, requirement: str) -> str:
+def _validate_package(home: Path, directory: Path, requirement: str) -> str:
     """Return the name of the requested package. Raises Refused or Conflict if the platform cannot use it."""
     provided = plugins.plugins_in(directory, name) if (name := plugins.asked_for(directory, requirement)) else []
     if not provided:

@@ -52,7 +52,7 @@ def write_bundle(home: Path, file: str | None) -> Path:
         with os.fdopen(descriptor, "wb") as out, tarfile.open(fileobj=out, mode="w:gz") as archive:
             remaining = TOTAL_BYTES_MAX
             for part, text in parts(home, redact):
-                data = _cut(redact(text).encode("utf-8", "replace"), min(PART_BYTES_MAX, remaining))
+                data = _keep_tail(redact(text).encode("utf-8", "replace"), min(PART_BYTES_MAX, remaining))
                 remaining -= len(data)
                 entry = tarfile.TarInfo(f"{name}/{part}")
                 entry.size, entry.mtime, entry.mode = len(data), int(time.time()), 0o600
@@ -64,7 +64,7 @@ def write_bundle(home: Path, file: str | None) -> Path:
     return path
 
 
-def _cut(data: bytes, limit: int) -> bytes:
+def _keep_tail(data: bytes, limit: int) -> bytes:
     """Keep the end of the data, which is the newest part."""
     note = b"[cut here: the beginning had no room]\n"
     return data if len(data) <= limit else (note + data[len(data) - limit + len(note) :] if limit > len(note) else b"")
@@ -73,7 +73,7 @@ def _cut(data: bytes, limit: int) -> bytes:
 def parts(home: Path, redactor: Redactor) -> Iterator[tuple[str, str]]:
     """Yield the name and text of each part, most useful first, because the last ones may not fit."""
     client, checked = Client(home), CheckedPlatform(home)
-    yield "about.json", _text(lambda: _about(home))
+    yield "about.json", _text(lambda: _system_info(home))
     yield "doctor.json", _text(lambda: examine(checked, all_checks()))
     yield "status.json", _text(client.platform)
     yield "units.json", _text(client.units)
@@ -101,7 +101,7 @@ def _text(fetch: Callable[[], Any]) -> str:
         return json.dumps(error.to_dict(), indent=1, default=str)
 
 
-def _about(home: Path) -> dict[str, Any]:
+def _system_info(home: Path) -> dict[str, Any]:
     from importlib.metadata import distributions
 
     return {
@@ -113,7 +113,7 @@ def _about(home: Path) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def _below(directory: Path) -> Iterator[Path]:
+def _walk(directory: Path) -> Iterator[Path]:
     """Yield all paths under a directory, tolerating concurrent deletions."""
     for parent, subdirectories, names in os.walk(directory):
         yield from (Path(parent, name) for name in (*subdirectories, *names))
@@ -121,7 +121,7 @@ def _below(directory: Path) -> Iterator[Path]:
 
 def _tree(home: Path) -> Iterator[str]:
     """Modes, owners, sizes and names of the files."""
-    for count, path in enumerate(sorted(_below(home))):
+    for count, path in enumerate(sorted(_walk(home))):
         if count >= 20_000:
             yield "…"
             return
@@ -129,8 +129,8 @@ def _tree(home: Path) -> Iterator[str]:
             info = path.lstat()
         except OSError:
             continue
-        when = time.strftime("%FT%T", time.localtime(info.st_mtime))
-        yield f"{info.st_mode:o} {info.st_uid}:{info.st_gid} {info.st_size:>12} {when} {path.relative_to(home)}"
+        modified = time.strftime("%FT%T", time.localtime(info.st_mtime))
+        yield f"{info.st_mode:o} {info.st_uid}:{info.st_gid} {info.st_size:>12} {modified} {path.relative_to(home)}"
 
 
 def _logs(home: Path, redactor: Redactor) -> Iterator[tuple[str, str]]:

@@ -9,8 +9,8 @@ from headworks.client import Answer
 from headworks.client.boot import connect_to_boot
 from headworks.host.boot_client_blocking import BootConnection
 
-REPLACED_S = 60.0
-LOOK_S = 0.02
+REPLACE_TIMEOUT_S = 60.0
+POLL_INTERVAL_S = 0.02
 
 
 def change_system(home: Path, action: str) -> Answer:
@@ -23,11 +23,11 @@ def change_system(home: Path, action: str) -> Answer:
 
 def _wait_for_replacement(boot: BootConnection, old: Answer) -> Answer:
     """Return the system process's status once its replacement is up or has failed to start."""
-    deadline = time.monotonic() + REPLACED_S
+    deadline = time.monotonic() + REPLACE_TIMEOUT_S
     while True:
         status: Answer = boot.call("hello")["system"]
         is_new = status["state"] == "up" and status["pid"] != old["pid"]
         has_failed = status["state"] == "waiting" and status["restarts"] > old["restarts"] + 1
         if is_new or has_failed or status["state"] == "held" or time.monotonic() > deadline:
             return status
-        time.sleep(LOOK_S)
+        time.sleep(POLL_INTERVAL_S)

@@ -29,7 +29,7 @@ def instant(text: str, now: float) -> float:
     span_s = seconds_of(text.removesuffix(" ago"))
     if span_s is not None:
         return now - span_s
-    typed = _ONE_DIGIT.sub(r"\g<1>0", _dated(text, now))  # 9:00
+    typed = _ONE_DIGIT.sub(r"\g<1>0", _resolve_relative_day(text, now))  # 9:00
     if _TIME.match(typed):
         typed = f"{datetime.fromtimestamp(now):%Y-%m-%d} {typed}"
     if _DATE.match(typed):  # otherwise `12-20`, `2027` and `2026-12` would parse as times of today
@@ -38,7 +38,7 @@ def instant(text: str, now: float) -> float:
     raise Refused(f"cannot parse {text!r} as a time", hint="use `10m`, `2h30m`, `14:05` or `2026-05-01 08:00`")
 
 
-def _dated(text: str, now: float) -> str:
+def _resolve_relative_day(text: str, now: float) -> str:
     """Replace the day in a string such as `yesterday 18:00` with its date."""
     day, _, time = text.strip().partition(" ")
     if day not in _DAYS:
@@ -77,7 +77,7 @@ def end(text: str, begin: float, now: float) -> float:
 
 def last_moment(text: str, now: float) -> float:
     """The end of a past range; a date alone includes the whole day."""
-    text = _dated(text, now)
+    text = _resolve_relative_day(text, now)
     return instant(f"{text} 23:59:59" if len(text) == 10 and text.count("-") == 2 else text, now)
 
 

@@ -19,10 +19,10 @@ from headworks.notifications.message import Alert, Record
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 TIMEOUT_S = 60.0
-TEST_S = 90.0  # longer than the deadline of a delivery attempt
+TEST_TIMEOUT_S = 90.0  # longer than the deadline of a delivery attempt
 
 
-def _sending(function: Function) -> Function:
+def _delivery_options(function: Function) -> Function:
     """Add the options shared by `mail` and `webhook`."""
     for option in (
         click.option(
@@ -64,7 +64,7 @@ def ls(cli: CliContext) -> None:
     cli.show(
         cli.client().fetch(Alerts, "GET", "/v1/alerts"),
         view,
-        lambda answer: [entry["about"] for entry in answer["alerts"]],
+        lambda response: [entry["about"] for entry in response["alerts"]],
     )
 
 
@@ -97,7 +97,7 @@ def test(cli: CliContext) -> None:
 
     Exits with status 1 if a delivery fails.
     """
-    response = Client(cli.home, read_s=TEST_S).fetch(NotificationTest, "POST", "/v1/notifications/test")
+    response = Client(cli.home, read_s=TEST_TIMEOUT_S).fetch(NotificationTest, "POST", "/v1/notifications/test")
     cli.show(response, _test_view)
     if any(result["error"] for result in response["destinations"]):
         raise click.exceptions.Exit(Exit.FAILED)
@@ -125,7 +125,7 @@ def _test_view(response: NotificationTest, display: Display) -> list[str]:
     help="SMTP user name. The password is read from SMTP_PASSWORD or --password-file.",
 )
 @click.option("--password-file", metavar="FILE", help="Read the password from this file.")
-@_sending
+@_delivery_options
 @click.pass_obj
 def mail(cli: CliContext, /, to: tuple[str, ...], server: str, sender: str | None, **options: Any) -> None:
     """Send an alert by email."""
@@ -152,7 +152,7 @@ def mail(cli: CliContext, /, to: tuple[str, ...], server: str, sender: str | Non
     type=click.Choice(["slack", "teams", "discord", "text", "json"]),
     help="Payload format (default: detected from the URL's host, otherwise json).",
 )
-@_sending
+@_delivery_options
 @click.pass_obj
 def webhook(cli: CliContext, /, url: str | None, url_file: str | None, **options: Any) -> None:
     """Post an alert to a webhook.

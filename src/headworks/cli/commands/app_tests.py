@@ -68,7 +68,7 @@ def test(cli: CliContext, source: str, units: tuple[str, ...], deployed: bool, t
         "schema": "hw.test/1", "app": tested.app, "release": tested.release, "source": app_source.origin,
         "commands": tested.commands, "units": dict(tested.units),
     }  # fmt: skip
-    cli.show(response, lambda shown, _: _result(shown), lambda shown: [shown["release"]])
+    cli.show(response, lambda data, _: _result(data), lambda data: [data["release"]])
 
 
 def _current_release(client: Client, app: str) -> Source:

@@ -59,7 +59,7 @@ def _is_platform(app: str | None) -> bool:
     return app is None or app == OF_PLATFORM or any(char in app for char in "./[")
 
 
-def _checked(_context: click.Context, parameter: click.Parameter, app: str | None) -> str | None:
+def _validate_app(_context: click.Context, parameter: click.Parameter, app: str | None) -> str | None:
     if parameter.metavar == APP_OR_VERSION and _is_platform(app):
         return app
     if app is not None and not NAME.fullmatch(app):
@@ -69,7 +69,7 @@ def _checked(_context: click.Context, parameter: click.Parameter, app: str | Non
 
 def app_name(*, required: bool = True, metavar: str | None = None) -> Callable[[Function], Function]:
     """Add the APP argument."""
-    return click.argument("app", required=required, metavar=metavar, callback=_checked, shell_complete=_known_apps)
+    return click.argument("app", required=required, metavar=metavar, callback=_validate_app, shell_complete=_known_apps)
 
 
 def target(app: str, resource: str) -> str:
@@ -88,7 +88,7 @@ def app() -> None:
 def list_apps(cli: CliContext) -> None:
     """List apps and their current releases."""
     cli.show(
-        cli.client().fetch(Apps, "GET", "/v1/apps"), app_table, lambda shown: [entry["name"] for entry in shown["apps"]]
+        cli.client().fetch(Apps, "GET", "/v1/apps"), app_table, lambda data: [entry["name"] for entry in data["apps"]]
     )
 
 
@@ -288,7 +288,7 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
         raise Refused(f"cannot combine --{control} with RELEASE or --plan", hint=f"run `hw upgrade {app} --{control}`")
     if control == "pause":
         response = cli.client().fetch(Upgrade, "POST", target(app, "upgrade"), {"control": control})
-        cli.show(response, lambda shown, _: [f"the deployment of {app} {shown['to']} is paused"])
+        cli.show(response, lambda data, _: [f"the deployment of {app} {data['to']} is paused"])
         return
     _change(cli, app, "upgrade", {"control": control} if control else body, options)
 
@@ -362,12 +362,12 @@ def _change(cli: CliContext, app: str, verb: str, body: Answer, options: Answer)
     request = partial(client.fetch, Upgrade, "POST", target(app, verb), payload, timeout_s=CHANGE_S)
     deployment = request() if options["only_plan"] else with_rebuild(cli, app, request)
     if options["only_plan"]:
-        cli.show(deployment, plan_lines, lambda shown: [shown["to"]])
+        cli.show(deployment, plan_lines, lambda data: [data["to"]])
         return
     for line in plan_lines(deployment, cli.display()) if cli.is_person and deployment["waves"] else ():
         cli.message(line)
     if options["detach"]:
-        cli.show(deployment, lambda shown, _: [f"deploying {app} {shown['to']}; run `hw app ls` to see the progress"])
+        cli.show(deployment, lambda data, _: [f"deploying {app} {data['to']}; run `hw app ls` to see the progress"])
         return
     _follow(cli, client, deployment, options["timeout_s"])
 
@@ -381,7 +381,7 @@ def _follow(cli: CliContext, client: Client, deployment: Upgrade, timeout_s: flo
         Listener(cli.message), client, deployment["app"], rollout_request(deployment), timeout_s=timeout_s
     )
     outcome: Answer = {**deployment, "status": request["status"], "result": request["result"]}
-    cli.show(outcome, lambda shown, _: [short_names(shown["result"])], lambda shown: [shown["to"]])
+    cli.show(outcome, lambda data, _: [short_names(data["result"])], lambda data: [data["to"]])
     if code := exit_code(Listener(cli.message), client, deployment["app"], request):
         raise click.exceptions.Exit(code)
     _check_nodes(cli, client, deployment["app"])
@@ -414,7 +414,7 @@ def releases(cli: CliContext, app: str) -> None:
         response = cast(Releases, {"schema": "hw.releases/1", "app": app, "releases": platform_history(installed)})
     else:
         response = cli.client().fetch(Releases, "GET", target(app, "releases"))
-    cli.show(response, release_table, lambda shown: [entry["name"] for entry in shown["releases"]])
+    cli.show(response, release_table, lambda data: [entry["name"] for entry in data["releases"]])
 
 
 def release_table(response: Releases, display: Display) -> list[str]:
@@ -469,7 +469,7 @@ def versions(cli: CliContext) -> None:
         "schema": "hw.versions/1", "headworks": running or client.platform()["version"], "others": others,
         "note": note(installed), "command": headworks.__version__, "apps": apps, "plugins": _plugins(cli.home),
     }  # fmt: skip
-    cli.show(response, version_table, lambda shown: [f"{entry['name']} {entry['release']}" for entry in shown["apps"]])
+    cli.show(response, version_table, lambda data: [f"{entry['name']} {entry['release']}" for entry in data["apps"]])
 
 
 def _plugins(home: Path) -> list[Answer]:

@@ -114,7 +114,7 @@ def _to_file(cli: CliContext, file: str, keep_s: float | None, options: dict[str
     settings = {name: options[name] for name in ("overwrite", "exclude")}
     response = back_up(home.absolute(), target.absolute(), progress=Progress(cli.message), **settings)
     removed = [str(path) for path in remove_old(target.absolute(), platform, keep, keep_s, timeline_of(home).now())]
-    cli.show({**response, "removed": removed}, backup_lines, lambda shown: [shown["file"]])
+    cli.show({**response, "removed": removed}, backup_lines, lambda data: [data["file"]])
     if "spared" in response:
         cli.message(f"the archive from before the first incomplete one is kept as {response['spared']}", "yellow")
     return response
@@ -165,7 +165,7 @@ def _offsite(cli: CliContext, options: dict[str, Any]) -> Answer | None:
         except Postponed as reason:
             cli.message(f"postponed: {reason}")
             return None
-        cli.show(response, _shipped_lines, lambda shown: [shown["snapshot"]])
+        cli.show(response, _shipped_lines, lambda data: [data["snapshot"]])
         return response
     return None
 
@@ -189,7 +189,7 @@ def show_backups(cli: CliContext, cuts: list[Answer]) -> None:
         return columns(["ID", "TIME", "SIZE", "STATE"], rows, display)
 
     backups = [{name: cut[name] for name in ("id", "at", "size_bytes", "complete")} for cut in reversed(cuts)]
-    cli.show({"schema": "hw.backups/1", "backups": backups}, lines, lambda shown: [cut["id"] for cut in backups])
+    cli.show({"schema": "hw.backups/1", "backups": backups}, lines, lambda data: [cut["id"] for cut in backups])
 
 
 def print_gaps(cli: CliContext, response: Answer) -> None:

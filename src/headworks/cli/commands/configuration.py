@@ -72,37 +72,37 @@ def files(function: Any) -> Any:
     return click.argument("path", required=False, type=click.Path())(function)
 
 
-def layers(path: str | None, more: tuple[str, ...]) -> list[str]:
+def layers(path: str | None, extra: tuple[str, ...]) -> list[str]:
     """The selected files: PATH or the nearest platform.yaml, followed by the overlays.
 
     A file given only with `-f` is never treated as the whole configuration, since that would remove everything else.
     """
     if path:
-        return [path, *more]
+        return [path, *extra]
     base = find_home.file_above(find_home.here())
-    if base is None and more:
+    if base is None and extra:
         hint = (
-            f"specify the base configuration with `hw … PATH -f {shlex.quote(more[0])}`, or omit `-f` to use the file "
+            f"specify the base configuration with `hw … PATH -f {shlex.quote(extra[0])}`, or omit `-f` to use the file "
             "on its own"
         )
         raise NotFound(
-            f"cannot apply the overlay {more[0]}: no platform.yaml in this directory or its parents", hint=hint
+            f"cannot apply the overlay {extra[0]}: no platform.yaml in this directory or its parents", hint=hint
         )
     if base is None:
         raise NotFound(
             "cannot find a platform.yaml in this directory or its parents", hint="specify a file or directory"
         )
-    return [str(base), *(file for file in more if not base.samefile(file_of(file)))]
+    return [str(base), *(file for file in extra if not base.samefile(file_of(file)))]
 
 
-def read(cli: CliContext, path: str | None, more: tuple[str, ...], *, applying: bool = False) -> Loaded:
+def read(cli: CliContext, path: str | None, extra: tuple[str, ...], *, applying: bool = False) -> Loaded:
     """Load the selected files (see `layers`), raising all errors at once.
 
     With `applying`, the home must belong to the files' directory.
     """
     from headworks.config import Checks, load
 
-    paths = layers(path, more)
+    paths = layers(path, extra)
     try:
         choose_home(cli, paths, move=cli.move)
     except Refused as error:
@@ -153,11 +153,11 @@ def choose_home(cli: CliContext, named: list[str], *, move: bool) -> None:
     Raises Refused if it belongs to another directory, unless `move` is set. If the platform's name cannot be read,
     raises all configuration errors.
     """
-    given = cli.home_given or os.environ.get("HEADWORKS_HOME")
+    explicit_home = cli.home_given or os.environ.get("HEADWORKS_HOME")
     directory = os.path.dirname(as_typed(file_of(named[0])))
-    if given:
-        cli.home_given = str(find_home.home_named(given))  # loading needs the home too
-        if not move and not find_home.is_path(given):  # a home given as a path, as in scripts, is not checked
+    if explicit_home:
+        cli.home_given = str(find_home.home_named(explicit_home))  # loading needs the home too
+        if not move and not find_home.is_path(explicit_home):  # a home given as a path, as in scripts, is not checked
             find_home.check_folder(cli.home, directory)
         return
     try:
@@ -202,8 +202,8 @@ def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
         cli.message(notice.render(terminal_width(sys.stderr)), "yellow")
     cli.show(
         response,
-        lambda shown, _: [f"{', '.join(shown['files'])}: valid, {many(len(shown['units']), 'unit')}"],
-        lambda shown: shown["units"],
+        lambda data, _: [f"{', '.join(data['files'])}: valid, {many(len(data['units']), 'unit')}"],
+        lambda data: data["units"],
     )
 
 
@@ -220,7 +220,7 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     remove.
     """
     loaded = read(cli, path, more, applying=True)
-    planned, downloads = _planned(cli, loaded), planned_downloads(cli.home, loaded)
+    planned, downloads = _compute_plan(cli, loaded), planned_downloads(cli.home, loaded)
     replicas = planned_replicas(cli, loaded)
     has_changes = planned.changed or downloads or replicas
     response = plan_answer(planned, replicas) | ({"downloads": downloads} if downloads else {})
@@ -257,7 +257,7 @@ def apply(cli: CliContext, path: str | None, more: tuple[str, ...], token: str |
     """
     loaded = read(cli, path, more, applying=True)
     client = cli.client()
-    planned = _planned(cli, loaded)
+    planned = _compute_plan(cli, loaded)
     if token is not None and token != planned.token:
         raise Conflict(
             f"cannot apply the plan {token}: it is out of date",
@@ -266,7 +266,7 @@ def apply(cli: CliContext, path: str | None, more: tuple[str, ...], token: str |
     prepare_home(cli, loaded)
     replicas = submit_replicas(cli, loaded)
     if await_conversions(cli, loaded, replicas):
-        planned = _planned(cli, loaded)
+        planned = _compute_plan(cli, loaded)
     if planned.changed:
         import msgspec
 
@@ -290,7 +290,7 @@ def prepare_home(cli: CliContext, loaded: Loaded) -> None:
     provision(cli.home, loaded.provisioning)
 
 
-def _planned(cli: CliContext, loaded: Loaded) -> Plan:
+def _compute_plan(cli: CliContext, loaded: Loaded) -> Plan:
     from headworks.config import plan as compare
     from headworks.system.requests.renamed_stages import check_renamed
 
@@ -441,8 +441,8 @@ def config(cli: CliContext, path: str | None, more: tuple[str, ...], origin: boo
     if not (path or more or origin):
         cli.show(
             cli.client().config(everything=True),
-            _applied,
-            lambda answer: sorted((answer.get("spec") or {}).get("units") or {}),
+            _applied_lines,
+            lambda response: sorted((response.get("spec") or {}).get("units") or {}),
         )
         return
     from headworks.config import settings
@@ -467,7 +467,7 @@ def _settings(response: Answer, display: Display) -> list[str]:
     )
 
 
-def _applied(response: Config, display: Display) -> list[str]:
+def _applied_lines(response: Config, display: Display) -> list[str]:
     """The applied configuration as YAML, omitting empty fields."""
     from headworks.cli.yaml_text import yaml_lines
 

@@ -13,7 +13,7 @@ from headworks.cli.text import Display, age, columns
 from headworks.client import ANY_BYTES
 from headworks.client.responses import AccessList, GivenAccess
 
-START_S = 60.0  # allows for a first start on a busy machine
+START_TIMEOUT_S = 60.0  # allows for a first start on a busy machine
 VIEWER = click.option("--viewer", is_flag=True, help="Grant read-only access.")
 
 
@@ -31,9 +31,9 @@ def console(context: click.Context, viewer: bool) -> None:
         return
     cli = context.find_object(CliContext) or CliContext()
     client = cli.client()
-    client.call("POST", "/v1/console", timeout_s=START_S)
+    client.call("POST", "/v1/console", timeout_s=START_TIMEOUT_S)
     response = client.fetch(GivenAccess, "POST", "/v1/console/access", {"role": "viewer" if viewer else "operator"})
-    cli.show(response, lambda shown, _: [shown["url"]], lambda shown: [shown["url"]])
+    cli.show(response, lambda data, _: [data["url"]], lambda data: [data["url"]])
     if cli.is_person:
         is_local = response["url"].startswith(("http://127.", "http://localhost", "http://[::1]"))
         advice = "; for remote access, forward the port with ssh -L" if is_local else ""
@@ -52,7 +52,7 @@ def token(cli: CliContext, name: str, viewer: bool) -> None:
     """
     body = {"name": name, "role": "viewer" if viewer else "operator"}
     response = cli.client().fetch(GivenAccess, "POST", "/v1/console/access", body)
-    cli.show(response, lambda shown, _: [shown["secret"]], lambda shown: [shown["secret"]])
+    cli.show(response, lambda data, _: [data["secret"]], lambda data: [data["secret"]])
 
 
 @console.command()
@@ -61,7 +61,7 @@ def token(cli: CliContext, name: str, viewer: bool) -> None:
 def tokens(cli: CliContext) -> None:
     """List tokens and open sessions."""
     response = cli.client().fetch(AccessList, "GET", "/v1/console/access")
-    cli.show(response, _table, lambda shown: [grant["name"] for grant in shown["access"] if grant["kind"] == "token"])
+    cli.show(response, _table, lambda data: [grant["name"] for grant in data["access"] if grant["kind"] == "token"])
 
 
 def _table(response: AccessList, display: Display) -> list[str]:

@@ -23,7 +23,7 @@ def debug() -> None:
 @click.pass_obj
 def state(cli: CliContext) -> None:
     """Show event loop, store and feed statistics."""
-    cli.show(cli.client().statistics(), lambda answer, display: columns(["NAME", "VALUE"], flat(answer), display))
+    cli.show(cli.client().statistics(), lambda response, display: columns(["NAME", "VALUE"], flat(response), display))
 
 
 @debug.command()
@@ -37,7 +37,7 @@ def system(cli: CliContext, action: str) -> None:
     --installed` instead.
     """
     response = {"schema": "hw.system/1", **change_system(cli.home, action)}
-    cli.show(response, lambda shown, display: columns(["NAME", "VALUE"], flat(shown), display))
+    cli.show(response, lambda data, display: columns(["NAME", "VALUE"], flat(data), display))
 
 
 def flat(value: Any, path: str = "") -> Iterator[tuple[str, str]]:

@@ -80,7 +80,7 @@ def deploy(cli: CliContext, /, source: str, *, label: str | None, timeout_s: flo
 
 def show_result(cli: CliContext, response: Answer) -> None:
     """Print the result of a deployment, and exit with its status."""
-    cli.show(response, lambda *_: (), lambda shown: [shown["release"]])
+    cli.show(response, lambda *_: (), lambda data: [data["release"]])
     if response["exit_code"]:
         raise click.exceptions.Exit(response["exit_code"])
 

@@ -29,7 +29,7 @@ def disk(cli: CliContext) -> None:
     Set `disk_limit` in platform.yaml to limit it. Use `hw keep` to protect data from cleanup.
     """
     response = cli.client().fetch(Disk, "GET", "/v1/disk")
-    cli.show(response, disk_lines, lambda shown: [entry["name"] for entry in shown["kept"]])
+    cli.show(response, disk_lines, lambda data: [entry["name"] for entry in data["kept"]])
 
 
 def disk_lines(response: Disk, display: Display) -> list[str]:

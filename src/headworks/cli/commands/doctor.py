@@ -17,7 +17,7 @@ from headworks.foundation.sizes import many
 from headworks.operations.doctor import CheckedPlatform, machine
 from headworks.operations.doctor.catalog import all_checks, examine
 
-NOWHERE = Path("/nowhere")
+NO_HOME = Path("/nowhere")
 
 
 @click.command()
@@ -44,11 +44,11 @@ def doctor(cli: CliContext, names: tuple[str, ...], verbose: bool) -> None:
             cli.message("no platform exists yet; running machine checks only")
         checks = {name: check for name, check in checks.items() if check in machine.CHECKS}
     chosen = {name: check for name, check in checks.items() if not names or name in names}
-    response = examine(CheckedPlatform(home or NOWHERE, thorough=bool(names)), chosen)
+    response = examine(CheckedPlatform(home or NO_HOME, thorough=bool(names)), chosen)
     cli.show(
         response,
-        lambda shown, display: view(shown, display, verbose),
-        lambda shown: [result["name"] for result in shown["checks"] if result["troubles"]],
+        lambda data, display: view(data, display, verbose),
+        lambda data: [result["name"] for result in data["checks"] if result["troubles"]],
     )
     if any(result["troubles"] for result in response["checks"]):
         raise click.exceptions.Exit(Exit.FAILED)
@@ -72,9 +72,9 @@ def view(response: Answer, display: Display, verbose: bool = False) -> list[str]
         name = display.paint(check["name"], "dim")
         if verbose and not check["troubles"]:
             lines.append(f"{display.paint('✓', 'green')} {check['title']}  {name}")
-        for trouble in check["troubles"]:
-            lines += [f"{display.paint('✗', 'red')} {trouble['text']}  {name}"]
-            lines += [f"    {display.paint('fix', 'cyan')} {trouble['fix']}"]
+        for problem in check["troubles"]:
+            lines += [f"{display.paint('✗', 'red')} {problem['text']}  {name}"]
+            lines += [f"    {display.paint('fix', 'cyan')} {problem['fix']}"]
     failed = sum(not check["ok"] for check in response["checks"])
     passed = many(len(response["checks"]) - failed, "check")
     lines.append(f"{passed} passed" + (f", {failed} failed" if failed else ""))

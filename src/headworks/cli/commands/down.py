@@ -24,7 +24,7 @@ from headworks.foundation.sizes import many
 from headworks.home import Layout
 from headworks.names import short
 
-LONGEST_S = 3600.0
+TIMEOUT_S_MAX = 3600.0
 SLOW_S = 2.0
 
 
@@ -52,7 +52,7 @@ def stop_platform(cli: CliContext, timeout_s: float | None = None) -> None:
         from headworks.host.boot_process import stop_boot
 
         # A killed boot process may have left children. A new one adopts them and stops them in order.
-        had_orphans = stop_boot(home, timeout_s or LONGEST_S)
+        had_orphans = stop_boot(home, timeout_s or TIMEOUT_S_MAX)
         _stop_pause_process(home)
         if had_orphans:
             cli.message("stopped the platform's remaining processes")
@@ -71,7 +71,7 @@ def stop_platform(cli: CliContext, timeout_s: float | None = None) -> None:
         if pid_of(home) == pid:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
-    remaining_s = LONGEST_S if timeout_s is None else max(0.0, started + timeout_s - time.monotonic())
+    remaining_s = TIMEOUT_S_MAX if timeout_s is None else max(0.0, started + timeout_s - time.monotonic())
     if not wait_gone(pid, remaining_s):
         cli.message("shutdown continues in the background")
         raise click.exceptions.Exit(Exit.TIMEOUT)
@@ -111,7 +111,7 @@ def _other_nodes(home: Path) -> str:
 def _follow(cli: CliContext, timeout_s: float | None, started: float) -> int:
     """Ask boot to shut down, and report progress if that is slow. Returns the number of runs that were active."""
     # boot responds only after it has told all runs to stop
-    with connect_to_boot(cli.home, timeout_s=timeout_s or LONGEST_S) as boot:
+    with connect_to_boot(cli.home, timeout_s=timeout_s or TIMEOUT_S_MAX) as boot:
         runs = [run for run in boot.call("list")["runs"] if not run["run"].startswith("@")]  # only units
         active = {run["run"] for run in runs if not run.get("ended")}
         count = len(active)

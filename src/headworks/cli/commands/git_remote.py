@@ -68,7 +68,7 @@ def git_remote(cli: CliContext, app: str, source: str | None) -> None:
         "url": url,
         "branch": BRANCH,
     }
-    cli.show(response, lambda shown, _: _lines(shown, cli.platform), lambda shown: [shown["path"]])
+    cli.show(response, lambda data, _: _lines(data, cli.platform), lambda data: [data["path"]])
 
 
 def _lines(response: dict[str, str], platform: str) -> list[str]:

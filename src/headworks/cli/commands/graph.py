@@ -17,7 +17,7 @@ from headworks.connectors.table import shown_address
 from headworks.model.stages import without_topic_options
 from headworks.names import short
 
-WORDS = {"after": "after ", "feeds": "through "}  # prefixes of edge labels
+EDGE_PREFIXES = {"after": "after ", "feeds": "through "}  # prefixes of edge labels
 LEVELS_MAX = 30  # tree depth; a chain of thousands of units would be wider than any screen
 
 
@@ -36,7 +36,7 @@ def graph(cli: CliContext, style: str | None) -> None:
     if style:
         print_lines(dot(response) if style == "dot" else mermaid(response))
     else:
-        cli.show(response, tree, lambda shown: shown["units"])
+        cli.show(response, tree, lambda data: data["units"])
 
 
 def edges(config: Config) -> Answer:
@@ -118,7 +118,7 @@ class _Branch(NamedTuple):
 
     def branch(self, edge: Answer, *, is_last: bool) -> _Branch:
         """The line for the child that this edge leads to."""
-        label = f"  {WORDS.get(edge['kind'], '')}{edge['condition']}"
+        label = f"  {EDGE_PREFIXES.get(edge['kind'], '')}{edge['condition']}"
         margin = self.margin + ("   " if is_last else "│  ")
         return _Branch(edge["to"], margin, self.margin + ("└─ " if is_last else "├─ "), label, self.level + 1)
 

@@ -39,7 +39,7 @@ def health(cli: CliContext, part: str | None, at: str | None) -> None:
     if part and split_node(part)[1]:
         part, cli.node = split_node(part)
     response = cli.all_nodes().health(part=part, at=None if at is None else past(at, time.time()))
-    cli.show(response, part_view if part else view, lambda shown: [entry["id"] for entry in shown["parts"]])
+    cli.show(response, part_view if part else view, lambda data: [entry["id"] for entry in data["parts"]])
     if (response["enabled"] and not is_healthy(response, whole=not part)) or unreachable_servers(response):
         raise click.exceptions.Exit(Exit.UNMET)
 

@@ -31,7 +31,7 @@ KIND_COLOURS = (
     ("Ready", "green"),
 )
 WAIT_S = 25.0
-AGAIN_S = 2.0  # retry delay after a node failed to respond
+RETRY_DELAY_S = 2.0  # retry delay after a node failed to respond
 STATUS_COLOURS = {"waiting": "yellow", "open": "yellow", "done": "green", "failed": "red"}
 
 
@@ -61,7 +61,7 @@ def events(cli: CliContext, name: str | None, follow: bool, limit: int, since: s
         _check_kind(kind)
     client = cli.all_nodes()
     query: dict[str, Any] = {
-        "about": _about(client, name),
+        "about": _resolve_subject(client, name),
         "kind": list(kinds) or None,
         "since": None if since is None else instant(since, time.time()),
     }
@@ -69,7 +69,7 @@ def events(cli: CliContext, name: str | None, follow: bool, limit: int, since: s
     if response.get("more"):
         cli.message("only recent history was searched; older events may exist")
     if not follow:
-        cli.show(response, event_lines, lambda shown: [str(event["seq"]) for event in shown["events"]])
+        cli.show(response, event_lines, lambda data: [str(event["seq"]) for event in data["events"]])
         return
     from headworks.cli.broken_pipe import until_output_closes
     from headworks.client.waiting import retry_unavailable
@@ -105,7 +105,7 @@ def _follow_nodes(client: Client, answer: Events, query: dict[str, Any]) -> Iter
                 if response["events"]:
                     batches.put(response["events"])
             except Error:
-                time.sleep(AGAIN_S)
+                time.sleep(RETRY_DELAY_S)
 
     unreachable = {entry["node"]: None for entry in answer["unreachable"]}
     for node, after in {**unreachable, **answer["next_of"]}.items():
@@ -122,7 +122,7 @@ def _check_kind(kind: str) -> None:
         raise Refused(f"cannot filter events: unknown kind {kind}", hint=did_you_mean(kind, HISTORY_KINDS))
 
 
-def _about(client: Client, name: str | None) -> str | None:
+def _resolve_subject(client: Client, name: str | None) -> str | None:
     """Resolve NAME to an event filter: an instance, a unit with all its instances, or a request ID."""
     from headworks.host.output.files import was_unit
 
@@ -146,12 +146,12 @@ def event_line(event: EventShape, display: Display) -> str:
     """An event as one line, with the date unless it is from today."""
     colour = next((colour for part, colour in KIND_COLOURS if part in event["kind"]), "")
     at, kind = display.paint(clock(event["at"], now=display.now), "dim"), display.paint(event["kind"], colour)
-    about, text = short(event["about"]), short_names(without_controls(event.get("text") or ""))
-    starts_with_run = instance_of(text.partition(" ")[0]) == about  # `api.2#7@edge-1` is a run of `api.2@edge-1`
+    subject, text = short(event["about"]), short_names(without_controls(event.get("text") or ""))
+    starts_with_run = instance_of(text.partition(" ")[0]) == subject  # `api.2#7@edge-1` is a run of `api.2@edge-1`
     has_subject = starts_with_run or re.match(
-        rf"{re.escape(about)}(?![\w-])", text
+        rf"{re.escape(subject)}(?![\w-])", text
     )  # the text already starts with the name
-    return f"{at}  {kind}  {text if has_subject else ': '.join(filter(None, [about, text]))}"
+    return f"{at}  {kind}  {text if has_subject else ': '.join(filter(None, [subject, text]))}"
 
 
 @click.command()
@@ -182,7 +182,7 @@ def requests(cli: CliContext, id: str | None, only_open: bool, old_too: bool, of
     cli.show(
         listing,
         request_tree if tree else request_table,
-        lambda shown: [request["id"] for request in shown["requests"]],
+        lambda data: [request["id"] for request in data["requests"]],
     )
 
 
@@ -261,7 +261,7 @@ def archive(cli: CliContext, only_list: bool, restore: str | None) -> None:
     response = cli.client().fetch(Archives, "GET" if only_list else "POST", "/v1/archives", None if only_list else body)
     if response["done"] is not None:
         cli.message(f"restored {response['done']}" if restore else f"archived as {response['done']}")
-    cli.show(response, archive_table, lambda shown: shown["archives"])
+    cli.show(response, archive_table, lambda data: data["archives"])
 
 
 def archive_table(response: Archives, display: Display) -> list[str]:

@@ -22,7 +22,7 @@ from headworks.foundation.sizes import many
 WRITTEN = "platform.yaml"
 SCRIPTS = (".js", ".cjs", ".mjs")
 # Directories in which a platform.yaml does not belong.
-SYSTEM_FOLDERS = re.compile(r"/(?:etc|lib|run|usr/(?:local/)?(?:lib|share)|var/spool)(?:/.*)?")
+SYSTEM_DIRECTORIES = re.compile(r"/(?:etc|lib|run|usr/(?:local/)?(?:lib|share)|var/spool)(?:/.*)?")
 
 
 @click.command("import")
@@ -68,7 +68,7 @@ def import_file(
 
     if not files and not from_system:
         raise click.UsageError("specify a file or --from-system")
-    directory = Path() if from_system else _folder(files)
+    directory = Path() if from_system else _target_directory(files)
     target = directory / (WRITTEN if app is None else "app.yaml")
     if write and target.exists():
         raise Conflict(
@@ -83,7 +83,7 @@ def import_file(
             for source in sources
         ]
     name = directory.resolve().name or os.uname().nodename
-    converted = convert_files(sources, zone=local_zone(), platform=name, folder=directory, environment=environment)
+    converted = convert_files(sources, zone=local_zone(), platform=name, directory=directory, environment=environment)
     if app is not None:
         converted = replace(converted, text=converted.as_app(app))
     remarks = [
@@ -103,11 +103,11 @@ def import_file(
     cli.show(response, lambda _, display: [] if write else _lines(converted.text, display), lambda _: [])
 
 
-def _folder(files: tuple[str, ...]) -> Path:
+def _target_directory(files: tuple[str, ...]) -> Path:
     """The directory for platform.yaml: that of the input files, unless they differ or are system files."""
     directories = {Path(file).parent for file in files}
     directory = directories.pop()
-    return Path() if directories or SYSTEM_FOLDERS.fullmatch(str(directory.resolve())) else directory
+    return Path() if directories or SYSTEM_DIRECTORIES.fullmatch(str(directory.resolve())) else directory
 
 
 def _lines(text: str, display: Display) -> list[str]:

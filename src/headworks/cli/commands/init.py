@@ -110,13 +110,13 @@ def init(cli: CliContext, directory: Path | None, example: str | None, listing: 
             if file.is_file() and "__pycache__" not in file.parts
         }
     else:
-        files = _first(target)
+        files = _starter_files(target)
     _write(target, files)
     up = f"hw up {shlex.quote(str(target))}"
     prerequisites = missing(EXAMPLES[example]) if example else []
     written = [str(target / name) for name in files]
     response = {"schema": "hw.init/1", "folder": str(target), "files": written, "next": [*prerequisites, up]}
-    cli.show(response, _written, lambda _: written)
+    cli.show(response, _summary_lines, lambda _: written)
 
 
 def packaged(name: str) -> Path:
@@ -126,7 +126,7 @@ def packaged(name: str) -> Path:
     return installed if installed.is_dir() else package.parents[1] / name
 
 
-def _first(directory: Path) -> dict[Path, bytes]:
+def _starter_files(directory: Path) -> dict[Path, bytes]:
     """The files of a new platform. It is named after the directory, unless this user already has one of that name."""
     from headworks.config.importers.merging import free_name, plain_name
 
@@ -198,7 +198,7 @@ def _list(response: Answer, display: Display) -> list[str]:
     ]
 
 
-def _written(response: Answer, _: Display) -> list[str]:
+def _summary_lines(response: Answer, _: Display) -> list[str]:
     """A summary of the written files, ending with the next command."""
     first, *more = response["files"]
     *missing, up = response["next"]

@@ -94,15 +94,15 @@ def logs(cli: CliContext, /, names: tuple[str, ...], follow: bool, raw: bool, ti
         _check_run_exists(cli, run)
         if pid_of(cli.home, "system") is not None and "@" not in run:
             wait_for_output(cli.home, run)
-    query = _wanted(run, options, all_of_it=not sys.stdout.isatty() and not follow)
+    query = _build_query(run, options, all_of_it=not sys.stdout.isatty() and not follow)
     printer = Printer(cli, chosen, raw=raw, times=times)
     sources = _Sources(cli, others, chosen, is_all=not names and not any(selector))
     if not follow:
         past_lines = sources.past(query, options)
         if cli.form in ("json", "yaml") and not raw:
             lines = [entry(line, None if others is None else others.here) for line in past_lines]
-            more = {} if others is None else {"node": others.here, "unreachable": others.missing}
-            print_lines(format_answer({"schema": "hw.logs/1", "lines": lines, **more}, cli.form))
+            node_fields = {} if others is None else {"node": others.here, "unreachable": others.missing}
+            print_lines(format_answer({"schema": "hw.logs/1", "lines": lines, **node_fields}, cli.form))
         else:
             printer.print(past_lines)
             if names and cli.is_person and not raw and not printer.has_printed:
@@ -126,32 +126,38 @@ class _Sources:
 
     def __init__(self, cli: CliContext, others: OtherNodes | None, chosen: Sequence[str], *, is_all: bool) -> None:
         self._home, self._others, self._is_all = cli.home, others, is_all
-        self._own = [name for name in chosen if "@" not in name]
-        self._elsewhere = [name for name in chosen if "@" in name]
-        self._is_here = bool(self._own) or (is_all and (others is None or cli.node in (None, EVERY, others.here)))
+        self._local_names = [name for name in chosen if "@" not in name]
+        self._remote_names = [name for name in chosen if "@" in name]
+        self._includes_local = bool(self._local_names) or (
+            is_all and (others is None or cli.node in (None, EVERY, others.here))
+        )
 
     def past(self, query: LogQuery, choice: dict[str, Any]) -> Iterator[Line]:
         """The lines logged so far."""
         from headworks.host.output.reader import read_logs
 
-        local = read_logs(self._home, self._own, query) if self._own else iter(())
-        if self._others is None or not (self._elsewhere or self._is_all):
+        local = read_logs(self._home, self._local_names, query) if self._local_names else iter(())
+        if self._others is None or not (self._remote_names or self._is_all):
             return local
-        return self._others.past(local, self._named, remote_query(query, choice["grep"], choice["level"]))
+        return self._others.past(
+            local, self._requested_remote_names, remote_query(query, choice["grep"], choice["level"])
+        )
 
     def follower(self, query: LogQuery, choice: dict[str, Any]) -> Follower | AllFollower:
         """A follower for the selected logs."""
         from headworks.host.output.follower import Follower
 
-        local = Follower(self._home, [] if self._is_all else self._own, query) if self._is_here else None
-        if self._others is None or not (self._elsewhere or self._is_all):
+        local = Follower(self._home, [] if self._is_all else self._local_names, query) if self._includes_local else None
+        if self._others is None or not (self._remote_names or self._is_all):
             assert local is not None
             return local
-        return self._others.follower(local, self._named, remote_query(query, choice["grep"], choice["level"]))
+        return self._others.follower(
+            local, self._requested_remote_names, remote_query(query, choice["grep"], choice["level"])
+        )
 
     @property
-    def _named(self) -> list[str]:
-        return [] if self._is_all else self._elsewhere
+    def _requested_remote_names(self) -> list[str]:
+        return [] if self._is_all else self._remote_names
 
 
 def _explain_empty(cli: CliContext, chosen: list[str], options: dict[str, Any]) -> str:
@@ -183,14 +189,14 @@ def _instances(
     """The selected instances that have logs."""
     from headworks.host.output.files import instances
 
-    here = "" if others is None else others.here
-    with_logs = instances(cli.home) if others is None or cli.node in (None, EVERY, here) else []
+    local_node = "" if others is None else others.here
+    with_logs = instances(cli.home) if others is None or cli.node in (None, EVERY, local_node) else []
     if not with_logs and pid_of(cli.home) is None:
         error = not_running(cli.home)
         raise NotFound(error.message, hint=error.hint)
     client = cli.all_nodes()
     with_logs += [] if others is None else others.instances
-    chosen = _resolve(client, names, with_logs, here) if names else with_logs
+    chosen = _resolve(client, names, with_logs, local_node) if names else with_logs
     if len(names) == 1 and "#" in names[0]:  # each node numbers its own runs
         chosen = [name for name in chosen if not split_node(name)[1]] or chosen
     if chosen and not (chosen := fitting(client, selector, chosen)):
@@ -201,16 +207,16 @@ def _instances(
     return [name for name in chosen if name in written]
 
 
-def _resolve(client: Client, words: Sequence[str], with_logs: Sequence[str], here: str) -> list[str]:
+def _resolve(client: Client, words: Sequence[str], with_logs: Sequence[str], local_node: str) -> list[str]:
     """Resolve names to instances. Exact names with logs need no running platform; it resolves the other words."""
     exact = {spelling for name in with_logs for spelling in spellings(split_node(name)[0])}
-    with_output, resolved = Names(with_logs, here=here), list[str]()
+    with_output, resolved = Names(with_logs, here=local_node), list[str]()
     for word in words:
         known = with_output
         if instance_of(split_node(word)[0]) not in exact:
             with suppress(NotFound, Unavailable):
                 unit = split_node(unit_of(client.at_once().resolve(word)[0]))[0]
-                known = Names([name for name in with_logs if split_node(unit_of(name))[0] == unit], here=here)
+                known = Names([name for name in with_logs if split_node(unit_of(name))[0] == unit], here=local_node)
         try:
             resolved += known.resolve(word)
         except NotFound:
@@ -249,10 +255,10 @@ def _check_run_exists(cli: CliContext, run: str) -> None:
         raise NotFound(f"cannot find the run {short(run)}", hint=hint)
 
 
-def entry(line: Line, here: str | None = None) -> dict[str, object]:
-    """A line in the format of `hw.logs/1`. `here` is the name of this node, if it is in a cluster."""
+def entry(line: Line, local_node: str | None = None) -> dict[str, object]:
+    """A line in the format of `hw.logs/1`. `local_node` is the name of this node, if it is in a cluster."""
     text = line.data.decode("utf-8", "replace")
-    more = {} if here is None else {"node": split_node(line.run)[1] or here}
+    node_fields = {} if local_node is None else {"node": split_node(line.run)[1] or local_node}
     return {
         "run": line.run,
         "stream": line.stream,
@@ -260,11 +266,11 @@ def entry(line: Line, here: str | None = None) -> dict[str, object]:
         "text": text,
         "offset": line.offset,
         "dropped": line.dropped,
-        **more,
+        **node_fields,
     }
 
 
-def _wanted(run: str | None, options: dict[str, Any], *, all_of_it: bool) -> LogQuery:
+def _build_query(run: str | None, options: dict[str, Any], *, all_of_it: bool) -> LogQuery:
     """Build the query from the command's options."""
     from headworks.host.output.reader import LogQuery
     from headworks.operations.times import instant
@@ -301,15 +307,15 @@ class Printer:
     """Prints log lines in the selected output format."""
 
     def __init__(
-        self, cli: CliContext, names: Iterable[str], *, raw: bool = False, times: bool = False, aside: bool = False
+        self, cli: CliContext, names: Iterable[str], *, raw: bool = False, times: bool = False, to_stderr: bool = False
     ) -> None:
-        """With `aside`, print readable lines to stderr, leaving stdout for the command's result."""
-        self._stream = sys.stderr if aside else sys.stdout
+        """With `to_stderr`, print readable lines to stderr, leaving stdout for the command's result."""
+        self._stream = sys.stderr if to_stderr else sys.stdout
         self._display = cli.display(self._stream)
-        self._form = "raw" if raw else "table" if aside else cli.form
+        self._form = "raw" if raw else "table" if to_stderr else cli.form
         self._times = times
         self._width = max((len(short(name)) for name in names), default=0)
-        self._open: set[tuple[str, str]] = set()  # runs and streams whose last line continues
+        self._continued: set[tuple[str, str]] = set()  # runs and streams whose last line continues
         self.has_printed = False
 
     def print(self, lines: Iterable[Line]) -> None:
@@ -318,21 +324,21 @@ class Printer:
         for first in remaining:
             self.has_printed = True
             self._stream.buffer.writelines(
-                map(_raw if self._form == "raw" else self._written, chain((first,), remaining))
+                map(_raw if self._form == "raw" else self._format_line, chain((first,), remaining))
             )
         self._stream.buffer.flush()
 
-    def _written(self, line: Line) -> bytes:
+    def _format_line(self, line: Line) -> bytes:
         if self._form not in ("table", "wide", "name"):
             return json_text(entry(line)).encode() + b"\n"
         return self._pretty(line)
 
     def _pretty(self, line: Line) -> bytes:
         key = (line.run, line.stream)
-        prefix = b"" if key in self._open else prefix_of(line.instance, self._width, self._display).encode()
+        prefix = b"" if key in self._continued else prefix_of(line.instance, self._width, self._display).encode()
         if self._times and prefix:
             prefix = self._display.paint(clock(line.at), "dim").encode() + b" " + prefix
-        (self._open.add if line.continued else self._open.discard)(key)
+        (self._continued.add if line.continued else self._continued.discard)(key)
         data = line.data
         if self._display.width is not None:
             data = without_controls(data.decode("utf-8", "replace")).encode()

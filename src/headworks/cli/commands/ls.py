@@ -39,7 +39,7 @@ def ls(cli: CliContext) -> None:
             }
         )
     response: Answer = {"schema": "hw.ls/1", "platforms": platforms}
-    cli.show(response, view, lambda shown: [entry["name"] for entry in shown["platforms"]])
+    cli.show(response, view, lambda data: [entry["name"] for entry in data["platforms"]])
     if cli.is_person and not platforms:
         cli.message("no platforms yet; create one with `hw init DIRECTORY` and start it with `hw up DIRECTORY`")
 

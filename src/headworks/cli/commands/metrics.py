@@ -20,8 +20,8 @@ from headworks.client import Client
 from headworks.errors import Error, Refused, from_dict
 
 TEXT = "text/plain; version=0.0.4; charset=utf-8"
-READ_S = 5.0  # Prometheus's default scrape timeout is 10 s
-REQUEST_S = 10.0  # for a client to send its request
+READ_TIMEOUT_S = 5.0  # Prometheus's default scrape timeout is 10 s
+REQUEST_TIMEOUT_S = 10.0  # for a client to send its request
 PATHS = ("/", "/metrics")
 
 
@@ -40,7 +40,7 @@ def metrics(cli: CliContext, listen: str | None) -> None:
         return
     host, port = address(listen)
     try:
-        server = MetricsServer((host, port), cli.client(read_s=READ_S).at_once())
+        server = MetricsServer((host, port), cli.client(read_s=READ_TIMEOUT_S).at_once())
     except OSError as error:
         raise Refused(f"cannot listen on {listen}: {error.strerror}", hint="specify a free local port") from None
     with server:
@@ -80,7 +80,7 @@ class Handler(BaseHTTPRequestHandler):
     """Handles a scrape request."""
 
     server: MetricsServer
-    timeout = REQUEST_S
+    timeout = REQUEST_TIMEOUT_S
 
     def do_GET(self) -> None:
         """Fetch and return the current metrics."""

@@ -36,10 +36,10 @@ from headworks.operations.platform_start import EarlyBoot, nothing_left, start, 
 from headworks.operations.times import clock
 
 Function = TypeVar("Function", bound=Callable[..., Any])
-JOIN_S = 120.0
-WORD_CHARS_MAX = 10_000
+JOIN_TIMEOUT_S = 120.0
+TOKEN_CHARS_MAX = 10_000
 DRAIN_POLL_S = 0.3
-EVERYWHERE = "it runs on every node"  # the reason for instances that no drain moves
+EVERY_NODE_REASON = "it runs on every node"  # the reason for instances that no drain moves
 STATE_COLOURS = {"up": "green", "down": "red", "unknown": "yellow"}
 
 
@@ -112,13 +112,13 @@ def invite(cli: CliContext, /, cloud_init: bool, setup: Path | None, edge: bool,
     if cloud_init:
         from headworks.operations.machine.cloud_init import invite_with_user_data
 
-        response = invite_with_user_data(cli.client(), options, setup, JOIN_S)
+        response = invite_with_user_data(cli.client(), options, setup, JOIN_TIMEOUT_S)
     elif setup:
         raise click.UsageError("--setup requires --cloud-init")
     else:
-        response = cli.client().call("POST", "/v1/nodes/invitations", options, timeout_s=JOIN_S)
+        response = cli.client().call("POST", "/v1/nodes/invitations", options, timeout_s=JOIN_TIMEOUT_S)
     if not cli.is_person:
-        cli.show(response, lambda *_: [], lambda shown: [shown["word"]])
+        cli.show(response, lambda *_: [], lambda data: [data["word"]])
     else:
         print_lines(response["user_data" if cloud_init else "command"].splitlines())  # wrapping would break both
         address = response["address"].replace(" ", " or ")
@@ -165,7 +165,7 @@ def add(cli: CliContext, /, host: str, **given: Any) -> None:
                 "POST",
                 "/v1/nodes/invitations",
                 {"edge": True} if given["edge"] else {},
-                timeout_s=JOIN_S,
+                timeout_s=JOIN_TIMEOUT_S,
             )["word"]
         )
 
@@ -212,7 +212,7 @@ def join(cli: CliContext, /, word: str, **options: Any) -> None:
     from headworks.nodes.identity import checked_name, host_and_port, usual_name
 
     cli.may_start = True
-    word = sys.stdin.readline(WORD_CHARS_MAX).strip() if word == "-" else word
+    word = sys.stdin.readline(TOKEN_CHARS_MAX).strip() if word == "-" else word
     invited = joining.located(invitation.read(word))
     host_and_port(options["address"]), host_and_port(options["listen"])  # validate before anything starts
     options["node"] = options["node"] or os.environ.get("HEADWORKS_NODE", "")
@@ -228,7 +228,9 @@ def join(cli: CliContext, /, word: str, **options: Any) -> None:
             early.join()
         client = cli.client().at_once()
         start(client)
-        response = client.fetch(NodeList, "POST", "/v1/nodes/membership", {**options, "word": word}, timeout_s=JOIN_S)
+        response = client.fetch(
+            NodeList, "POST", "/v1/nodes/membership", {**options, "word": word}, timeout_s=JOIN_TIMEOUT_S
+        )
     cli.show(response, _table, _names)
     if cli.is_person:
         hw = find_home.command(cli.home)
@@ -254,7 +256,7 @@ def show(cli: CliContext, name: str | None) -> None:
     if name == os.uname().nodename and not client.fetch(NodeList, "GET", "/v1/nodes")["nodes"]:
         name = None
     try:
-        response = client.fetch(InventoryList, "GET", "/v1/inventory", node=name, timeout_s=JOIN_S)
+        response = client.fetch(InventoryList, "GET", "/v1/inventory", node=name, timeout_s=JOIN_TIMEOUT_S)
     except Denied as error:
         error.hint = error.hint or "nodes of version 0.1.0 report no inventory or capabilities; see `hw node ls`"
         raise
@@ -320,7 +322,7 @@ def rm(cli: CliContext, name: str, force: bool) -> None:
 
     The remaining nodes reject its connections. Its units keep running until you run `hw down` on that node.
     """
-    response = cli.client().fetch(NodeList, "DELETE", _path(name), force=1 if force else None, timeout_s=JOIN_S)
+    response = cli.client().fetch(NodeList, "DELETE", _path(name), force=1 if force else None, timeout_s=JOIN_TIMEOUT_S)
     cli.show(response, _table, _names)
     _warn(cli, response)
 
@@ -354,7 +356,9 @@ def address(cli: CliContext, /, **options: str) -> None:
     """
     if not any(options.values()):
         raise click.UsageError("specify an address, --listen or --first")
-    cli.show(cli.client().fetch(NodeList, "PUT", "/v1/nodes/address", options, timeout_s=JOIN_S), _table, _names)
+    cli.show(
+        cli.client().fetch(NodeList, "PUT", "/v1/nodes/address", options, timeout_s=JOIN_TIMEOUT_S), _table, _names
+    )
 
 
 def _path(name: str, kind: str = "nodes") -> str:
@@ -380,16 +384,20 @@ def drain(cli: CliContext, name: str, ends: bool, force: bool, timeout_s: float 
     """
     client = cli.client()
     response = client.call(
-        "PUT", _path(name, "shares"), {"draining": not ends}, force=1 if force else None, timeout_s=JOIN_S
+        "PUT", _path(name, "shares"), {"draining": not ends}, force=1 if force else None, timeout_s=JOIN_TIMEOUT_S
     )
     if ends:
         cli.show(response, lambda *_: [f"{name} accepts instances again"], lambda _: [name])
         return
-    share = _until_empty(cli, client, name, timeout_s)
-    cli.show({"schema": "hw.share/1", **share}, lambda _, display: _left(share, display), lambda _: [name])
+    assignment = _until_empty(cli, client, name, timeout_s)
+    cli.show(
+        {"schema": "hw.share/1", **assignment},
+        lambda _, display: _remaining_lines(assignment, display),
+        lambda _: [name],
+    )
     if retry_unavailable(client, lambda: client.fetch(NodeList, "GET", "/v1/nodes")).get("topics") == name:
         cli.message(f"{name} still stores the topics, which are unavailable to all nodes while it is down", "yellow")
-    if share["refuses"] or any(reason != EVERYWHERE for reason in share["instances"].values()):
+    if assignment["refuses"] or any(reason != EVERY_NODE_REASON for reason in assignment["instances"].values()):
         raise click.exceptions.Exit(Exit.NO_PLACE)
 
 
@@ -399,15 +407,15 @@ def _until_empty(cli: CliContext, client: Client, name: str, timeout_s: float | 
     has_started = False
     while True:
         shares = retry_unavailable(client, lambda: client.fetch(Assignments, "GET", "/v1/shares"))["shares"]
-        share = next((entry for entry in shares if entry["node"] == name and entry["draining"]), None)
-        if has_started and share is None:
+        assignment = next((entry for entry in shares if entry["node"] == name and entry["draining"]), None)
+        if has_started and assignment is None:
             raise Conflict(
                 f"cannot drain {name}: the drain was cancelled or the node was removed",
                 hint="check the node with `hw node ls`",
             )
-        has_started, pending = share is not None, _waits(share) if share else []
-        if share and pending is None:
-            return share
+        has_started, pending = assignment is not None, _drain_progress(assignment) if assignment else []
+        if assignment and pending is None:
+            return assignment
         for text in pending or ():
             if text not in reported:
                 cli.message(text)
@@ -420,26 +428,26 @@ def _until_empty(cli: CliContext, client: Client, name: str, timeout_s: float | 
         time.sleep(DRAIN_POLL_S)
 
 
-def _waits(share: AssignmentShape) -> list[str] | None:
+def _drain_progress(assignment: AssignmentShape) -> list[str] | None:
     """Progress lines for the instances that a drain is waiting for; None once it has finished."""
-    if leaving := sorted(instance for instance, reason in share["instances"].items() if not reason):
+    if leaving := sorted(instance for instance, reason in assignment["instances"].items() if not reason):
         return [f"{instance} is moving to another node" for instance in leaving]
-    if not share["up"] or share["refuses"] or (share["taken"] and not share["ending"]):
+    if not assignment["up"] or assignment["refuses"] or (assignment["taken"] and not assignment["ending"]):
         return None
-    return [f"{instance} is stopping on {share['node']}" for instance in share["ending"]]
+    return [f"{instance} is stopping on {assignment['node']}" for instance in assignment["ending"]]
 
 
-def _left(share: AssignmentShape, _: Display) -> list[str]:
+def _remaining_lines(assignment: AssignmentShape, _: Display) -> list[str]:
     """The instances that remain on a drained node, with the reasons."""
-    name, remaining = share["node"], share["instances"]
+    name, remaining = assignment["node"], assignment["instances"]
     reasons = [f"  {instance}: {reason}" for instance, reason in remaining.items()]
-    if share["refuses"]:
-        text = f"{name} is ignoring the cluster store and keeps its current units: {share['refuses']}"
+    if assignment["refuses"]:
+        text = f"{name} is ignoring the cluster store and keeps its current units: {assignment['refuses']}"
         return [f"{text}; run `hw node accept {name}` to accept the store"]
-    if not share["up"]:
+    if not assignment["up"]:
         return [f"{name} is drained but unreachable; its units may still be running", *reasons]
-    if share["own"]:
-        reasons.append(f"  {many(share['own'], 'local service')}: run `hw down` on the node to stop all units")
+    if assignment["own"]:
+        reasons.append(f"  {many(assignment['own'], 'local service')}: run `hw down` on the node to stop all units")
     return [f"{name} is drained, except for" if reasons else f"{name} is empty", *reasons]
 
 
@@ -461,7 +469,7 @@ def accept(cli: CliContext, name: str | None) -> None:
     response = client.fetch(
         AssignmentShape, "POST", f"/v1/shares/{quote(name or here, safe='', errors=ANY_BYTES)}/accepted"
     )
-    cli.show(response, lambda shown, _: [f"{shown['node']} follows the cluster store"], lambda shown: [shown["node"]])
+    cli.show(response, lambda data, _: [f"{data['node']} follows the cluster store"], lambda data: [data["node"]])
 
 
 @node.command()
@@ -479,8 +487,8 @@ def topics(cli: CliContext, use: str | None, yes: bool) -> None:
     client, path = cli.client(), "/v1/nodes/topics"
     response = before = client.fetch(NodeTopicsShape, "GET", path)
     if use is not None:
-        response = client.fetch(NodeTopicsShape, "PUT", path, {"use": use, "yes": yes}, timeout_s=JOIN_S)
-    cli.show(response, _topics_view, lambda shown: [shown["node"]])
+        response = client.fetch(NodeTopicsShape, "PUT", path, {"use": use, "yes": yes}, timeout_s=JOIN_TIMEOUT_S)
+    cli.show(response, _topics_view, lambda data: [data["node"]])
     if (response["node"], response["role"]) != (before["node"], before["role"]):
         where = " --node every" * (use == "here")
         cli.message(f"run `hw restart --all{where}` to switch running programs to these topics")

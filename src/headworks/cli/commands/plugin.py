@@ -67,9 +67,7 @@ def remove_plugin(cli: CliContext, name: str) -> None:
         directory = plugins.find(cli.home, name).folder
     response = listed([entry for entry in installed if entry.folder == directory])
     remove_package(directory)
-    cli.show(
-        response, lambda shown, _: [f"removed {directory.name}: {', '.join(_names(shown)) or 'no plugins'}"], _names
-    )
+    cli.show(response, lambda data, _: [f"removed {directory.name}: {', '.join(_names(data)) or 'no plugins'}"], _names)
 
 
 def listed(installed: list[plugins.InstalledPlugin]) -> Answer:

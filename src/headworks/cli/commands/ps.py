@@ -19,7 +19,7 @@ from headworks.model.selection import Selector
 from headworks.names import resolve_all, short, unit_of
 from headworks.operations.times import clock
 
-SPARE = ("CPU", "MEMORY", "RESTARTS", "PID")  # columns dropped to make room for INFO
+OPTIONAL_COLUMNS = ("CPU", "MEMORY", "RESTARTS", "PID")  # columns dropped to make room for INFO
 STARTS_MAX = 1000  # with more instances, next starts are not fetched
 NEVER = "never started"  # not informative for a task that waits for its schedule
 
@@ -50,7 +50,7 @@ def ps(cli: CliContext, names: tuple[str, ...], labels: tuple[str, ...], app: st
             return
     if cli.is_person and "stale" not in response:
         _add_next_starts(client, response["units"])
-    cli.show(response, view, lambda shown: [name_of(unit) for unit in shown["units"]])
+    cli.show(response, view, lambda data: [name_of(unit) for unit in data["units"]])
 
 
 def _add_next_starts(client: Client, units: Sequence[UnitShape]) -> None:
@@ -72,7 +72,7 @@ def view(response: Units, display: Display) -> list[str]:
     if display.wide:
         head[1:1] = ["KIND", "DESIRED"]
         head[-1:-1] = ["RUN", "VERSION", "STARTED"]
-    lines = columns(head, [_row(unit, display) for unit in units], display, SPARE)
+    lines = columns(head, [_row(unit, display) for unit in units], display, OPTIONAL_COLUMNS)
     return lines if display.width is None else [*lines, "", summary(units, display)]
 
 

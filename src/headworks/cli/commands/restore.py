@@ -36,7 +36,7 @@ from headworks.operations.backup.progress import Progress
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.servers import libc_version
 from headworks.operations.offsite import fetching
-from headworks.operations.offsite.catalog import SHORT, Catalog, Cut
+from headworks.operations.offsite.catalog import SHORT_ID_CHARS, Catalog, Cut
 from headworks.operations.offsite.drill import scratch_home
 from headworks.operations.offsite.kit import Kit, read_kit, restic_for
 from headworks.operations.services.downloads import reinstall_nginx
@@ -75,7 +75,7 @@ def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
         _restore_one(cli, file, kit and kit.of_node(options["node"]), options)
         return
     if kit is not None:
-        _from_kit(cli, kit, options)
+        _restore_from_kit(cli, kit, options)
         return
     home = _home_for(cli, restoring.description_of(file))
     response = restoring.restore(file, home)
@@ -84,17 +84,17 @@ def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
     _print_next_step(cli, home, response, start)
 
 
-def _from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> None:
-    own = kit.of_node(options["node"])
-    progress, named = Progress(cli.message), cli.home_given or os.environ.get("HEADWORKS_HOME")
-    if named and not options["list"]:
-        restoring.check_empty(home_named(named))
-    with restic_for(own, cli.message) as restic:
+def _restore_from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> None:
+    node_kit = kit.of_node(options["node"])
+    progress, explicit_home = Progress(cli.message), cli.home_given or os.environ.get("HEADWORKS_HOME")
+    if explicit_home and not options["list"]:
+        restoring.check_empty(home_named(explicit_home))
+    with restic_for(node_kit, cli.message) as restic:
         catalog = fetching.catalog_of(restic)
         if options["list"]:
             show_backups(cli, msgspec.to_builtins(catalog.cuts))
             return
-        cut = _chosen(catalog, options["at"])
+        cut = _select_backup(catalog, options["at"])
         with fetching.downloaded(restic, cut, progress) as archive:
             home = _home_for(cli, restoring.description_of(archive))
             restoring.check_empty(home)
@@ -105,10 +105,10 @@ def _from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> None:
         )
     if home.stat().st_uid == os.geteuid():
         write_status(home, KitStatus(kit.digest))
-        write_status(home, BackupStatus(own.repository_digest, inherited=catalog.writers))
+        write_status(home, BackupStatus(node_kit.repository_digest, inherited=catalog.writers))
     has_original = response["home"] != str(home.absolute()) and pid_of(Path(response["home"]), "boot") is not None
     if not has_original:
-        _put_back_config(cli, home, response)
+        _restore_config(cli, home, response)
     is_configured = not _print_missing_config(cli, home, response)
     obstacles = {
         f"its original runs in {response['home']}; stop it before you start this copy": has_original,
@@ -146,7 +146,7 @@ def _restore_one(cli: CliContext, file: Path, kit: Kit | None, options: dict[str
             restored = restoring.restore(file, copy, wanted=subject.needs)
         else:
             with restic_for(kit, cli.message) as restic:
-                cut = _chosen(fetching.catalog_of(restic), options["at"])
+                cut = _select_backup(fetching.catalog_of(restic), options["at"])
                 with fetching.downloaded(restic, cut, progress) as archive:
                     restored = fetching.restore_cut(restic, archive, copy, progress, subject.needs)
         is_complete = subject.check(msgspec.convert(restored, Report))
@@ -160,7 +160,7 @@ def _restore_one(cli: CliContext, file: Path, kit: Kit | None, options: dict[str
     at = next((restored["saved_at"][path] for path in subject.paths if path in restored["saved_at"]), restored["at"])
     response = {"schema": "hw.restored/1", "only": options["only"], "name": new_name, "at": at, "complete": is_complete}
     line = f"restored {options['only']} of {exact_time(at)} as {new_name}"
-    cli.show(response, lambda shown, display: [line], lambda shown: [new_name])
+    cli.show(response, lambda data, display: [line], lambda data: [new_name])
     cli.message(note)
     if not is_complete:
         print_gaps(cli, restored)
@@ -168,14 +168,14 @@ def _restore_one(cli: CliContext, file: Path, kit: Kit | None, options: dict[str
         raise click.exceptions.Exit(Exit.UNMET)
 
 
-def _chosen(catalog: Catalog, at: str | None) -> Cut:
+def _select_backup(catalog: Catalog, at: str | None) -> Cut:
     latest, complete = catalog.cuts[0], catalog.last_complete
     if at is None:
         if not latest.complete and complete is not None:
             hint = f"use `--at {complete.id}` for the complete one of {exact_time(complete.at)}, or `--at {latest.id}`"
             raise Refused(f"the latest backup, of {exact_time(latest.at)}, is incomplete", hint=hint)
         return latest
-    if by_id := [cut for cut in catalog.cuts if cut.id == at[:SHORT]]:
+    if by_id := [cut for cut in catalog.cuts if cut.id == at[:SHORT_ID_CHARS]]:
         return by_id[0]
     until = int(last_moment(at, time.time())) + 1  # times are listed in whole seconds
     if instant(at, time.time()) > max(time.time(), latest.at) + 60:
@@ -200,7 +200,7 @@ def _finish(
     response["fallbacks"] = [fallback.base.unit for fallback in fallbacks]
     response["dumps"] = [*response["dumps"], *response["fallbacks"]]
     response["snapshots"] = [unit for unit in response["snapshots"] if unit not in response["fallbacks"]]
-    cli.show(response, restored_lines, lambda shown: [shown["restored"]])
+    cli.show(response, restored_lines, lambda data: [data["restored"]])
     print_gaps(cli, response)
     for base, reason in fallbacks:
         dumped = exact_time(base.dump_at or 0)
@@ -222,7 +222,7 @@ def _print_next_step(cli: CliContext, home: Path, response: Answer, start: list[
         raise click.exceptions.Exit(Exit.UNMET)
 
 
-def _put_back_config(cli: CliContext, home: Path, response: Answer) -> None:
+def _restore_config(cli: CliContext, home: Path, response: Answer) -> None:
     """Existing files are replaced only for the original home; otherwise they may belong to another platform."""
     for path in new_machine.differing_config(home, msgspec.convert(response, Report)):
         is_replaced = os.path.lexists(path)

@@ -25,8 +25,8 @@ from headworks.names import instance_of, run_number, short, short_names
 from headworks.operations.drift import refuse_first_version, warn_of_edits
 from headworks.operations.times import ahead, clock
 
-LOOK_AGAIN_S = 2.0  # polling interval while a run is queued
-OUTPUT_S = 30.0  # on a busy disk, a run's last lines can arrive this long after it ends
+QUEUE_POLL_INTERVAL_S = 2.0  # polling interval while a run is queued
+OUTPUT_TIMEOUT_S = 30.0  # on a busy disk, a run's last lines can arrive this long after it ends
 
 
 class _WithArguments(click.Command):
@@ -35,11 +35,11 @@ class _WithArguments(click.Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments before `--`, and store the rest in `arguments`."""
         separator = args.index("--") if "--" in args else len(args)
-        own, task_args = args[:separator], args[separator + 1 :]
+        cli_args, task_args = args[:separator], args[separator + 1 :]
         try:
-            rest = super().parse_args(ctx, list(own))
+            rest = super().parse_args(ctx, list(cli_args))
         except click.MissingParameter:  # `hw run -d -- NAME`
-            rest, task_args = super().parse_args(ctx, [*own, "--", *task_args[:1]]), task_args[1:]
+            rest, task_args = super().parse_args(ctx, [*cli_args, "--", *task_args[:1]]), task_args[1:]
         except click.NoSuchOption as error:
             hint = f"Put task arguments after --, as in `hw run NAME -- {error.option_name}`"
             raise click.UsageError(f"{error.format_message()} {hint}", ctx) from None
@@ -145,7 +145,7 @@ class _Turn:
         except Error:  # the status is only informational
             return
         has_started, status = turn_of(unit["instances"], self.request)
-        self._next_at = math.inf if has_started else time.monotonic() + LOOK_AGAIN_S
+        self._next_at = math.inf if has_started else time.monotonic() + QUEUE_POLL_INTERVAL_S
         if status and status != self._reported:
             self._cli.message(short_names(status))
             if not has_started and not self._reported:
@@ -183,7 +183,7 @@ def _follow(cli: CliContext, client: Client, turn: _Turn, timeout_s: float | Non
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     query = LogQuery(since=request["at"] - 1.0)
     with follower_of(client, list(before), query, lambda text: cli.message(text, "yellow")) as follower:
-        printer = Printer(cli, before, raw=len(before) == 1, aside=not cli.is_person)
+        printer = Printer(cli, before, raw=len(before) == 1, to_stderr=not cli.is_person)
 
         @lru_cache
         def is_new(run: str) -> bool:
@@ -202,7 +202,7 @@ def _follow(cli: CliContext, client: Client, turn: _Turn, timeout_s: float | Non
         while request["status"] == "open":
             if deadline is not None and time.monotonic() > deadline:
                 if not cli.is_person:
-                    cli.show({"schema": REQUEST, **request}, lambda *_: (), lambda shown: [str(shown["id"])])
+                    cli.show({"schema": REQUEST, **request}, lambda *_: (), lambda data: [str(data["id"])])
                 cli.message(f"timed out after {timeout_s:g} s; the run continues, see `hw requests {request['id']}`")
                 raise click.exceptions.Exit(Exit.TIMEOUT)
             turn.update()
@@ -213,14 +213,14 @@ def _follow(cli: CliContext, client: Client, turn: _Turn, timeout_s: float | Non
                 names = " ".join(before)
                 cli.message(f"{names} failed and may be retried; see `hw why {names}`")
         local = {name: number for name, number in before.items() if "@" not in name}
-        _until(lambda: all(all_taken_over(client.home, name, number) for name, number in local.items()), show)
+        _print_until(lambda: all(all_taken_over(client.home, name, number) for name, number in local.items()), show)
         printer.print(line for line in follower.rest() if is_new(line.run))
     return request
 
 
-def _until(is_done: Callable[[], bool], show: Callable[[], bool]) -> None:
-    """Print until `is_done()` or for `OUTPUT_S`, then drain the remaining output."""
-    deadline = time.monotonic() + OUTPUT_S
+def _print_until(is_done: Callable[[], bool], show: Callable[[], bool]) -> None:
+    """Print until `is_done()` or for `OUTPUT_TIMEOUT_S`, then drain the remaining output."""
+    deadline = time.monotonic() + OUTPUT_TIMEOUT_S
     while not is_done() and time.monotonic() < deadline:
         if not show():
             time.sleep(0.02)

@@ -35,7 +35,7 @@ from headworks.operations.times import ahead, clock, end, instant, is_time, last
 FIRINGS, UNITS_MAX = 10, 1000
 
 
-def _ask(cli: CliContext, verb: str, selection: Mapping[str, Any], timeout_s: float | None, **args: Any) -> None:
+def _submit(cli: CliContext, verb: str, selection: Mapping[str, Any], timeout_s: float | None, **args: Any) -> None:
     names, selector, everything = (
         selection["names"],
         Selector(selection["labels"], selection["app"]),
@@ -96,7 +96,7 @@ def pause(cli: CliContext, /, until: str | None, reason: str, timeout_s: float |
     now = time.time()
     until_at = None if until is None else ahead(until, now)
     args = {"until": until_at, "reason": reason}
-    _ask(cli, "pause", selection, timeout_s, **{name: value for name, value in args.items() if value})
+    _submit(cli, "pause", selection, timeout_s, **{name: value for name, value in args.items() if value})
     if until_at is not None:
         cli.message(f"until {clock(until_at, now=now)}")
 
@@ -111,7 +111,7 @@ def pause(cli: CliContext, /, until: str | None, reason: str, timeout_s: float |
 @click.pass_obj
 def resume(cli: CliContext, /, timeout_s: float | None, **selection: Any) -> None:
     """Resume paused schedules and triggers."""
-    _ask(cli, "resume", selection, timeout_s)
+    _submit(cli, "resume", selection, timeout_s)
 
 
 @click.command()
@@ -127,7 +127,7 @@ def cancel(cli: CliContext, /, timeout_s: float | None, **selection: Any) -> Non
     Cancels runs requested with `hw run --at` or `hw backfill`, and runs queued behind an active run. Active runs
     continue.
     """
-    _ask(cli, "cancel", selection, timeout_s)
+    _submit(cli, "cancel", selection, timeout_s)
 
 
 @click.command()
@@ -203,9 +203,9 @@ def _print_zones(cli: CliContext, client: Client) -> None:
 
     with suppress(Error):
         spec = applied(client.at_once())
-        here, others = other_zones(spec.units.values() if spec is not None else ())
+        host_zone, others = other_zones(spec.units.values() if spec is not None else ())
         if others:
-            cli.message(f"times are shown in {here}; schedules use {', '.join(others[:3])}", "dim")
+            cli.message(f"times are shown in {host_zone}; schedules use {', '.join(others[:3])}", "dim")
 
 
 def firing_table(response: Next, display: Display) -> list[str]:

@@ -103,7 +103,7 @@ def ls(cli: CliContext) -> None:
             if (copy := files.copy(name)).exists
         ]
         response = {"schema": "hw.secrets/1", "secrets": entries, "unreachable": []}
-    cli.show(response, _table, lambda shown: dict.fromkeys(entry["name"] for entry in shown["secrets"]))
+    cli.show(response, _table, lambda data: dict.fromkeys(entry["name"] for entry in data["secrets"]))
     is_incomplete = any(not node.get("edge") for node in response["unreachable"])
     if is_incomplete or any(entry["status"] in ("outdated", "conflict") for entry in response["secrets"]):
         raise click.exceptions.Exit(Exit.UNMET)

@@ -81,7 +81,7 @@ def show_update(cli: CliContext, update: Answer) -> None:
     from headworks.operations.self_update.upgrade import plan_lines
 
     lines = [update["result"]] if "result" in update else plan_lines(update)
-    cli.show(update, lambda *_: lines, lambda shown: [shown["to"]])
+    cli.show(update, lambda *_: lines, lambda data: [data["to"]])
     if code := {"failed": Exit.ROLLED_BACK, "open": Exit.TIMEOUT}.get(update.get("status", "")):
         raise click.exceptions.Exit(code)
 
@@ -100,7 +100,7 @@ def _update_nodes(cli: CliContext, source: str, options: UpdateOptions, *, abort
     if remaining and not options.only_plan:
         cli.message(f"not updated: {', '.join(remaining)}; repeat the command to continue", "yellow")
     response = {"schema": "hw.cluster-update/1", "source": source, "nodes": results, "not_updated": remaining}
-    cli.show(response, _table, lambda shown: [node["name"] for node in shown["nodes"]])
+    cli.show(response, _table, lambda data: [node["name"] for node in data["nodes"]])
     if code:
         raise click.exceptions.Exit(code)
 

@@ -95,14 +95,14 @@ def upgrade(cli: CliContext, name: str, version: str, abort: bool) -> None:
     if (definition := find_replicated(cli, short(name))) is not None:
         if abort:
             raise Refused(f"cannot abort an upgrade of {name}: its members finish it by themselves")
-        cli.show(upgrade_replicated(cli, definition, version), _upgraded)
+        cli.show(upgrade_replicated(cli, definition, version), _upgrade_lines)
         return
     platform, unit = find_service(cli, name)
     result = upgrade_service(cli.client(), platform, unit, version, cli.message, abort=abort)
-    cli.show(result, (lambda *_: [f"{name} runs its old version with its data"]) if abort else _upgraded)
+    cli.show(result, (lambda *_: [f"{name} runs its old version with its data"]) if abort else _upgrade_lines)
 
 
-def _upgraded(result: Answer, display: Display) -> list[str]:
+def _upgrade_lines(result: Answer, display: Display) -> list[str]:
     name = result["service"]
     if not result["changed"]:
         return [f"{name} is up to date"]

@@ -53,7 +53,7 @@ def session(cli: CliContext, lines: tuple[str, ...], for_s: float | None) -> int
 def sessions(cli: CliContext, ended_too: bool) -> None:
     """List interactive sessions."""
     response = cli.client().fetch(Sessions, "GET", "/v1/sessions", all=1 if ended_too else None)
-    cli.show(response, session_table, lambda shown: [entry["id"] for entry in shown["sessions"]])
+    cli.show(response, session_table, lambda data: [entry["id"] for entry in data["sessions"]])
 
 
 def session_table(response: Sessions, display: Display) -> list[str]:

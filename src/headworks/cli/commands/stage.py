@@ -27,7 +27,7 @@ def ack(cli: CliContext, name: str) -> None:
     Incidents, such as lost records, appear in `hw status` until they are acknowledged. Run this on the stage's node.
     """
     response = cli.client().fetch(AcknowledgedIncidents, "DELETE", "/v1/stages/incidents", stage=name)
-    cli.show(response, lambda shown, _: [f"acknowledged {many(len(shown['incidents']), 'incident')} of {name}"])
+    cli.show(response, lambda data, _: [f"acknowledged {many(len(data['incidents']), 'incident')} of {name}"])
 
 
 @stage.command("try")

@@ -76,11 +76,14 @@ def status(cli: CliContext, name: str | None, at: str | None, strict: bool) -> N
     response: Platform | UnitDetail
     if name is None:
         response = platform = client.platform()
-        cli.show(platform, lambda shown, display: platform_view(shown, display, _more(client.at_once(), None, shown)))
-        is_unmet = bool(platform.get("unmet") or _degraded(platform))
+        cli.show(
+            platform,
+            lambda data, display: platform_view(data, display, _fetch_details(client.at_once(), None, data)),
+        )
+        is_unmet = bool(platform.get("unmet") or _degraded_count(platform))
     else:
         response = unit = _unit_with_conditions(client, name)
-        cli.show(unit, lambda shown, display: unit_view(shown, display, _more(client.at_once(), name)))
+        cli.show(unit, lambda data, display: unit_view(data, display, _fetch_details(client.at_once(), name)))
         is_unmet = not all(instance["unit"]["ok"] for instance in unit["instances"])
     if (
         is_unmet
@@ -116,7 +119,7 @@ def _status_at(cli: CliContext, name: str | None, at: str) -> None:
         raise click.exceptions.Exit(Exit.UNMET)
 
 
-def _more(client: Client, name: str | None, platform: Platform | None = None) -> Answer:
+def _fetch_details(client: Client, name: str | None, platform: Platform | None = None) -> Answer:
     """Fetch recent events and output, plus configuration drift for the platform or the explanation for a unit."""
     from headworks.host.output.reader import LogQuery, read_logs
 
@@ -126,8 +129,8 @@ def _more(client: Client, name: str | None, platform: Platform | None = None) ->
         details |= {"label": label(client.home), "outdated": [*outdated(client), *without_folder(client.home)]}
         details["older"] = older_system(client.home, platform.get("system_pid"))
     try:
-        about = client.unit(name)["name"] if name else None
-        details["events"] = client.events(limit=EVENTS, about=about)["events"]
+        subject = client.unit(name)["name"] if name else None
+        details["events"] = client.events(limit=EVENTS, about=subject)["events"]
         if name:
             details["why"] = client.why(name)
     except Error:
@@ -169,7 +172,7 @@ def _verdict(response: Platform) -> tuple[str, str]:
         headline, colour = f"{many(count, 'instance')}; {many(len(nodes), 'node')} unreachable", "red"
     elif faults := response.get("faults"):
         headline, colour = f"{many(count, 'instance')}; {many(len(faults), 'platform fault')}", "red"
-    elif degraded := _degraded(response):
+    elif degraded := _degraded_count(response):
         headline, colour = f"{many(count, 'instance')}; {many(degraded, 'replicated service')} degraded", "red"
     elif stages := {unit_of(problem.partition(" ")[0]) for problem in response.get("stage_problems") or ()}:
         headline, colour = f"{many(count, 'instance')}; {many(len(stages), 'stage')} cannot deliver", "yellow"
@@ -186,10 +189,10 @@ def _verdict(response: Platform) -> tuple[str, str]:
     return headline, colour
 
 
-def platform_view(response: Platform, display: Display, more: Answer) -> list[str]:
+def platform_view(response: Platform, display: Display, details: Answer) -> list[str]:
     """`hw.status/1` as text."""
     headline, colour = _verdict(response)
-    title = response["platform"] and (more.get("label") or response["platform"])
+    title = response["platform"] and (details.get("label") or response["platform"])
     name = display.paint(title or "unconfigured platform", "bold")
     lines = [f"{name}  {display.paint(headline, colour)}"]
     lines.append("  " + ", ".join(f"{number} {display.state(word)}" for word, number in response["counts"].items()))
@@ -221,12 +224,18 @@ def platform_view(response: Platform, display: Display, more: Answer) -> list[st
     for damage in response.get("damages") or ():
         lines += ["", f"  {display.paint('✗', 'red')} {damage['text']}", f"    {display.paint(damage['fix'], 'dim')}"]
     notes = _upgrade_notes(response)
-    notes += _skipped(response.get("skipped") or [])
-    hints = (*notes, response.get("topics_warning"), more.get("edited"), more.get("older"), *more.get("outdated", ()))
+    notes += _skipped_lines(response.get("skipped") or [])
+    hints = (
+        *notes,
+        response.get("topics_warning"),
+        details.get("edited"),
+        details.get("older"),
+        *details.get("outdated", ()),
+    )
     hints += tuple(response.get("data_warnings", ())[:UNMET_MAX])
     for text in filter(None, hints):
         lines += ["", display.paint(f"  {text}", "yellow")]
-    lines += [] if response.get("unmet") else _tail(more, display)  # a crash loop would fill it with repetitions
+    lines += [] if response.get("unmet") else _tail(details, display)  # a crash loop would fill it with repetitions
     return [*lines, "", f"  try     {display.paint(_suggested_command(response), 'cyan')}"]
 
 
@@ -255,7 +264,7 @@ def _offsite(summaries: list[OffsiteSummary], display: Display) -> list[str]:
     return lines
 
 
-def _degraded(response: Platform) -> int:
+def _degraded_count(response: Platform) -> int:
     """The number of replicated services with a member that is not in sync."""
     tolerance = response.get("fault_tolerance")
     services = tolerance.get("services", []) if tolerance else []
@@ -278,11 +287,11 @@ def _pools(pools: list[PoolShape], with_nodes: bool) -> list[str]:
         )
         line = f"  pool {pool['name']}{node}: {pool['used']} of {many(pool['slots'], 'slot')} in use{waiting}"
         lines.append(line if pool["declared"] else f"{line}; platform.yaml does not declare it")
-    more = len(pools) - POOLS_MAX
-    return [*lines, f"  … and {many(more, 'more pool')}: hw status --json"] if more > 0 else lines
+    omitted = len(pools) - POOLS_MAX
+    return [*lines, f"  … and {many(omitted, 'more pool')}: hw status --json"] if omitted > 0 else lines
 
 
-def _skipped(tasks: list[str]) -> list[str]:
+def _skipped_lines(tasks: list[str]) -> list[str]:
     """A reminder of the skipped tasks, which appear successful but do nothing."""
     more = f" and {len(tasks) - SKIPPED_MAX} more" if len(tasks) > SKIPPED_MAX else ""
     return [f"skipped because of `skip: true`: {', '.join(map(short, tasks[:SKIPPED_MAX]))}{more}"] if tasks else []
@@ -342,8 +351,8 @@ def _stage_problems(problems: list[str], display: Display) -> list[str]:
     for problem in problems[:TARGETS_MAX]:
         marked = f"  {display.paint('!', 'yellow')} {short(without_controls(problem))}"
         lines += wrapped(marked, display.width, hang=4)[:REASON_LINES]
-    more = len(problems) - TARGETS_MAX
-    return [*lines, f"  … and {more} more: hw ps"] if more > 0 else lines
+    omitted = len(problems) - TARGETS_MAX
+    return [*lines, f"  … and {omitted} more: hw ps"] if omitted > 0 else lines
 
 
 def _causes_first(response: Platform) -> list[str]:
@@ -379,7 +388,7 @@ def _suggested_command(response: Platform) -> str:
     return "hw top" if response["counts"] else "hw up DIRECTORY"
 
 
-def unit_view(response: UnitDetail, display: Display, more: Answer) -> list[str]:
+def unit_view(response: UnitDetail, display: Display, details: Answer) -> list[str]:
     """`hw.unit/1` as text."""
     spec = response.get("spec") or {}
     lines = [f"{display.paint(short(response['name']), 'bold')}  {spec.get('kind', 'no longer in the configuration')}"]
@@ -402,8 +411,8 @@ def unit_view(response: UnitDetail, display: Display, more: Answer) -> list[str]
             *(f"    {display.paint(without_controls(line), 'red')}" for line in response["stderr"][-LINES:]),
         ]
     conditions = [condition for condition in response.get("conditions") or () if condition["kind"] != "unit"]
-    lines += _faults(conditions or response.get("faults") or [], display) + _tail(more, display)
-    why = more.get("why") or {}
+    lines += _faults(conditions or response.get("faults") or [], display) + _tail(details, display)
+    why = details.get("why") or {}
     try_next = why.get("try") or f"hw logs -f {short(response['name'])}"
     return [*lines, "", f"  try     {display.paint(try_next, 'cyan')}"]
 

@@ -26,8 +26,8 @@ from headworks.foundation.sizes import size
 from headworks.operations.times import clock
 
 SECONDS_MAX = 60.0
-LOOK_EVERY_S = 0.2
-MOVE_S = 600.0  # allows for moving a large store to a slow server
+POLL_INTERVAL_S = 0.2
+MOVE_TIMEOUT_S = 600.0  # allows for moving a large store to a slow server
 
 
 @click.group()
@@ -45,12 +45,12 @@ def store() -> None:
 def ls(cli: CliContext, prefix: str) -> None:
     """List the keys under PREFIX (default: /user)."""
     client = cli.client()
-    response = client.fetch(Entries, "GET", "/v1/store", prefix=_rooted(prefix))
+    response = client.fetch(Entries, "GET", "/v1/store", prefix=_absolute_key(prefix))
     while response.get("more"):
         after = response["entries"][-1]["key"]
-        following = client.fetch(Entries, "GET", "/v1/store", prefix=_rooted(prefix), after=after)
+        following = client.fetch(Entries, "GET", "/v1/store", prefix=_absolute_key(prefix), after=after)
         response = {**following, "entries": response["entries"] + following["entries"]}
-    cli.show(response, view, lambda shown: [entry["key"] for entry in shown["entries"]])
+    cli.show(response, view, lambda data: [entry["key"] for entry in data["entries"]])
 
 
 @store.command()
@@ -104,7 +104,7 @@ def move(cli: CliContext, address: str, replace: bool, force: bool) -> None:
     store is in effect; run the command again to resume.
     """
     body = {"address": address, "replace": replace, **({"force": True} if force else {})}
-    response = cli.client().fetch(StorePlaceShape, "PUT", "/v1/nodes/store", body, timeout_s=MOVE_S)
+    response = cli.client().fetch(StorePlaceShape, "PUT", "/v1/nodes/store", body, timeout_s=MOVE_TIMEOUT_S)
     from headworks.operations.hosted_store.hosting import remove_superseded
 
     remove_superseded(cli.client(), cli.message)
@@ -189,7 +189,7 @@ def recover(cli: CliContext, file: Path | None, yes: bool) -> None:
 @click.pass_obj
 def watch(cli: CliContext, prefix: str) -> None:
     """Watch PREFIX and the keys under it (default: /user)."""
-    client, after, prefix = cli.client(), None, _rooted(prefix)
+    client, after, prefix = cli.client(), None, _absolute_key(prefix)
     with until_output_closes():
         while True:
             response = retry_unavailable(
@@ -201,17 +201,17 @@ def watch(cli: CliContext, prefix: str) -> None:
                     print_lines([f"{clock(time.time())}  {change['key']}{'  removed' if change['removed'] else ''}"])
                 else:
                     print_lines([change["key"]] if cli.form == "name" else format_answer(change, "json"))
-            time.sleep(LOOK_EVERY_S)
+            time.sleep(POLL_INTERVAL_S)
 
 
-def _rooted(key: str) -> str:
+def _absolute_key(key: str) -> str:
     """Normalize a key to start with `/`, which users may omit."""
     return f"/{key.lstrip('/')}"
 
 
 def _exchange(cli: CliContext, method: str, key: str, value: bytes | None = None) -> bytes:
     """Send a request with a raw body, and return the raw response."""
-    path = f"/v1/store/{quote(_rooted(key)[1:], errors=ANY_BYTES)}"
+    path = f"/v1/store/{quote(_absolute_key(key)[1:], errors=ANY_BYTES)}"
     status, body = cli.client().exchange(method, path, value, timeout_s=SECONDS_MAX)
     if status >= 400:
         import json

@@ -32,9 +32,9 @@ from headworks.exit_codes import Exit
 if TYPE_CHECKING:
     from types import FrameType
 
-EVERY_S = 1.0
+POLL_INTERVAL_S = 1.0
 QUESTION = "\n  d, Ctrl-C  detach and keep running   s  stop everything   other keys  back\n"
-ELSEWHERE = "use `hw ps` or `hw events -f` instead"
+ALTERNATIVES_HINT = "use `hw ps` or `hw events -f` instead"
 
 
 @click.command()
@@ -53,7 +53,7 @@ def top(cli: CliContext) -> None:
         reason = (
             f"TERM={os.environ.get('TERM', '')} does not support cursor movement" if is_terminal else "not a terminal"
         )
-        raise Refused(f"cannot draw a live view: {reason}", hint=ELSEWHERE)
+        raise Refused(f"cannot draw a live view: {reason}", hint=ALTERNATIVES_HINT)
     client = cli.all_nodes().at_once()
     try:
         watch(cli, client, client.units(), "q quit")
@@ -137,24 +137,24 @@ def print_detached(cli: CliContext) -> None:
 def _print_changes(cli: CliContext, client: Client) -> None:
     """Print a line for each state change until a signal ends this command. The platform keeps running."""
     cli.message("reporting changes until interrupted; use `hw up -d` to return immediately")
-    progress, last_trouble = Progress(cli, (), at_once=True), ""
+    progress, last_problem = Progress(cli, (), at_once=True), ""
     received = _remembered(signal.SIGINT, signal.SIGTERM)
     try:
         while not received:
             try:
                 response = client.fetch(Units, "GET", "/v1/units")
                 progress.update(response["units"])
-                if (trouble := trouble_of(response)) != last_trouble:
+                if (problem := trouble_of(response)) != last_problem:
                     cli.message(
-                        cannot_write(trouble) if trouble else "state can be persisted again", "red" if trouble else ""
+                        cannot_write(problem) if problem else "state can be persisted again", "red" if problem else ""
                     )
-                last_trouble = trouble
+                last_problem = problem
             except Error as error:
                 if client.units_or_none() is None:
                     cli.message(f"{cli.platform} was stopped")
                     return
                 cli.message(error.message)
-            time.sleep(EVERY_S)
+            time.sleep(POLL_INTERVAL_S)
     except (KeyboardInterrupt, SystemExit):
         pass
     print_detached(cli)

@@ -32,11 +32,11 @@ if TYPE_CHECKING:
 def _connected_for(cli: CliContext, name: str) -> Iterator[tuple[KafkaClient, Topics, str]]:
     """Like `connected`, for a name that may be `shared:TOPIC`. Also yields the name without the prefix."""
     shared = _shared_name(name)
-    with connected(cli.client(), shared=shared is not None) as (cluster, about):
+    with connected(cli.client(), shared=shared is not None) as (cluster, topics_info):
         try:
-            yield cluster, about, shared or name
+            yield cluster, topics_info, shared or name
         except NotFound as error:
-            is_own = not shared and about["engine"].startswith("embedded")
+            is_own = not shared and topics_info["engine"].startswith("embedded")
             if error.code == "no_such_topic" and is_own and (node := shared_topics_node(cli.home)):
                 error.hint = (
                     f"{error.hint}\nthis node has its own topics; use `shared:NAME` for a topic on {node}".lstrip()
@@ -63,9 +63,9 @@ def _own_name(cli: CliContext, name: str) -> str:
     return shared or name
 
 
-def _require_local_broker(about: Topics, action: str) -> None:
+def _require_local_broker(topics_info: Topics, action: str) -> None:
     """Refuse an action that needs the broker's files if they are on another node."""
-    if node := about.get("node"):
+    if node := topics_info.get("node"):
         raise Refused(f"cannot {action} here: {node} stores the topics", hint=f"run this command on {node}")
 
 
@@ -82,12 +82,12 @@ def ls(cli: CliContext, all_of_them: bool) -> None:
     """List topics."""
     from headworks.cli.topics import tables
 
-    with connected(cli.client()) as (cluster, about):
-        response = tables.list_topics(cluster, about, all_of_them)
+    with connected(cli.client()) as (cluster, topics_info):
+        response = tables.list_topics(cluster, topics_info, all_of_them)
     cli.show(
         response,
-        lambda shown, display: tables.list_view(shown, display, all_of_them),
-        lambda shown: [entry["name"] for entry in shown["topics"]],
+        lambda data, display: tables.list_view(data, display, all_of_them),
+        lambda data: [entry["name"] for entry in data["topics"]],
     )
 
 
@@ -99,8 +99,8 @@ def describe(cli: CliContext, name: str) -> None:
     """Show a topic's partitions, settings and consumer groups."""
     from headworks.cli.topics import tables
 
-    with _connected_for(cli, name) as (cluster, about, topic_name):
-        response = tables.describe_topic(cluster, about, topic_name)
+    with _connected_for(cli, name) as (cluster, topics_info, topic_name):
+        response = tables.describe_topic(cluster, topics_info, topic_name)
     cli.show(response, tables.topic_view)
 
 
@@ -131,8 +131,8 @@ def tail(cli: CliContext, /, name: str, **options: Any) -> None:
     """
     from headworks.cli.topics.records import RecordFilter, show_records
 
-    with _connected_for(cli, name) as (cluster, about, topic_name):
-        show_records(cli, cluster, topic_name, RecordFilter(**options), about=about)
+    with _connected_for(cli, name) as (cluster, topics_info, topic_name):
+        show_records(cli, cluster, topic_name, RecordFilter(**options), topics_info=topics_info)
 
 
 @topic.command()
@@ -178,11 +178,11 @@ def produce(cli: CliContext, /, name: str, values: tuple[str, ...], **choice: An
         raise Refused("cannot combine --csv with VALUES or --key-separator", hint="import one file at a time")
     if choice["key"] is not None and options.key_column:
         raise Refused("cannot combine --key with --key-column", hint="omit one of them")
-    with _connected_for(cli, name) as (cluster, about, topic_name):
+    with _connected_for(cli, name) as (cluster, topics_info, topic_name):
         if choice["csv_file"]:
-            import_csv(cli.client(), cluster, topic_name, options, choice, about=about, report=cli.message)
+            import_csv(cli.client(), cluster, topic_name, options, choice, topics_info=topics_info, report=cli.message)
         else:
-            write_records(cli, cluster, topic_name, values, choice, about=about)
+            write_records(cli, cluster, topic_name, values, choice, topics_info=topics_info)
 
 
 @topic.command()
@@ -223,9 +223,9 @@ def limits(cli: CliContext) -> None:
     """Show usage of the embedded broker's limits and quotas."""
     from headworks.cli.topics.limits import limits_view, used
 
-    with connected(cli.client()) as (_, about):
-        _require_local_broker(about, "show the limits of the broker")
-        cli.show(used(cli.home, about), limits_view)
+    with connected(cli.client()) as (_, topics_info):
+        _require_local_broker(topics_info, "show the limits of the broker")
+        cli.show(used(cli.home, topics_info), limits_view)
 
 
 @topic.command()
@@ -238,7 +238,7 @@ def ack(cli: CliContext, name: str) -> None:
     NAME is the unit or topic that `hw status` shows with the incident. Run this on the node that reports it.
     """
     response = cli.client().fetch(AcknowledgedIncidents, "DELETE", "/v1/stages/incidents", stage=name)
-    cli.show(response, lambda shown, _: [f"acknowledged {many(len(shown['incidents']), 'incident')} of {name}"])
+    cli.show(response, lambda data, _: [f"acknowledged {many(len(data['incidents']), 'incident')} of {name}"])
 
 
 @topic.command()
@@ -256,7 +256,7 @@ def forget(cli: CliContext, group: str, name: str, yes: bool) -> None:
 
     name = _own_name(cli, name)
     with connected(cli.client()) as (cluster, _):
-        cli.message(forget_group(cluster, group, name, do=yes))
+        cli.message(forget_group(cluster, group, name, confirmed=yes))
 
 
 @topic.command()
@@ -329,8 +329,8 @@ def rm(cli: CliContext, name: str, yes: bool) -> None:
     from headworks.cli.topics.manage import remove
 
     name = _own_name(cli, name)
-    with connected(cli.client()) as (cluster, about):
-        cli.message(remove(cluster, about, name, do=yes))
+    with connected(cli.client()) as (cluster, topics_info):
+        cli.message(remove(cluster, topics_info, name, confirmed=yes))
 
 
 @topic.command()
@@ -347,7 +347,7 @@ def empty(cli: CliContext, name: str, yes: bool) -> None:
 
     name = _own_name(cli, name)
     with connected(cli.client()) as (cluster, _):
-        cli.message(empty_topic(cluster, name, do=yes))
+        cli.message(empty_topic(cluster, name, confirmed=yes))
 
 
 @topic.command()
@@ -363,9 +363,9 @@ def repair(cli: CliContext, name: str, yes: bool) -> None:
     from headworks.cli.topics.manage import repair_topic
 
     name = _own_name(cli, name)
-    with connected(cli.client()) as (cluster, about):
-        _require_local_broker(about, f"repair {name}")
-        repair_topic(cli, cluster, name, do=yes)
+    with connected(cli.client()) as (cluster, topics_info):
+        _require_local_broker(topics_info, f"repair {name}")
+        repair_topic(cli, cluster, name, confirmed=yes)
 
 
 @topic.command()
@@ -382,8 +382,8 @@ def replicas(cli: CliContext, name: str, copies: int | None) -> None:
     from headworks.cli.topics.replicas import print_plan
 
     name = _own_name(cli, name)
-    with connected(cli.client()) as (cluster, about):
-        print_plan(cli, cluster, about, name=name, copies=copies)
+    with connected(cli.client()) as (cluster, topics_info):
+        print_plan(cli, cluster, topics_info, name=name, copies=copies)
 
 
 @topic.command()
@@ -413,8 +413,8 @@ def import_(cli: CliContext, directory: Path, name: str | None) -> None:
     from headworks.operations.topics.export_import import read_files
 
     name = name and _own_name(cli, name)
-    with connected(cli.client()) as (cluster, about):
-        read_files(cli.message, cluster, directory, topic=name, embedded=not about["engine"].startswith("kafka"))
+    with connected(cli.client()) as (cluster, topics_info):
+        read_files(cli.message, cluster, directory, topic=name, embedded=not topics_info["engine"].startswith("kafka"))
 
 
 @topic.command()
@@ -436,10 +436,10 @@ def migrate(cli: CliContext, service: str, force: bool, abort: bool) -> None:
         cli.message("the migration was aborted; the topics remain embedded")
     else:
         result = migrate_topics(cli.client(), service, cli.message, force=force)
-        cli.show(result, _migrated, lambda result: [result["service"]])
+        cli.show(result, _migration_lines, lambda result: [result["service"]])
 
 
-def _migrated(result: Answer, _: object) -> list[str]:
+def _migration_lines(result: Answer, _: object) -> list[str]:
     lines = [f"the cluster's topics are in {result['service']}"]
     if copied := result["copied"]:
         counts = ", ".join(f"{name}: {copied[name]:,}" for name in ("topics", "records", "groups"))

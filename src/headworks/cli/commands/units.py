@@ -56,9 +56,9 @@ UNHOLD = """Allow held units to start again.
 
 Services start again unless they were stopped before or during the hold."""
 UNITS_MAX = 1000  # limit on the number of schedules checked
-NAMED_MAX = 3
+NAMES_SHOWN_MAX = 3
 EXACT_NAMES = "HEADWORKS_EXACT_NAMES"  # for scripts: `hw stop db` never means `db-backup`
-LOOKED_AT = ("start", "restart", "reload")  # users expect these verbs to pick up an edited file
+DRIFT_CHECKED_VERBS = ("start", "restart", "reload")  # users expect these verbs to pick up an edited file
 ALL = {
     "start": "All services that start with the platform.",
     "restart": "All running services.",
@@ -94,7 +94,7 @@ def _verb(name: str, text: str) -> click.Command:
             raise Refused(f"cannot {name}: no units specified", hint=f"specify units, or use `hw {name} --all`")
         client, typed = cli.client(node=cli.node), words(names, everything, selector)
         args = {"force": True} if options.get("force") else {}
-        if name in LOOKED_AT and is_about_this_node(cli, names):
+        if name in DRIFT_CHECKED_VERBS and is_about_this_node(cli, names):
             warn_of_edits(cli.message, client)
         if cli.node is None and (everything or any(selector)):
             names = tuple(select(name, client, () if everything else names, selector))
@@ -144,9 +144,9 @@ def warn_of_schedules(cli: CliContext, client: Client, targets: Sequence[str], t
     with suppress(Error):
         firings = client.with_nodes_of(targets).at_once().next(only_unit, UNITS_MAX, each=1)["firings"]
         if scheduled := list(dict.fromkeys(short(firing["unit"]) for firing in firings if firing["unit"] in stopped)):
-            more = f" and {len(scheduled) - NAMED_MAX} more" if len(scheduled) > NAMED_MAX else ""
-            named = ", ".join(scheduled[:NAMED_MAX]) + more
-            cli.message(f"schedules will still start {named}; use `hw hold {typed}` to prevent that", "yellow")
+            more = f" and {len(scheduled) - NAMES_SHOWN_MAX} more" if len(scheduled) > NAMES_SHOWN_MAX else ""
+            name_list = ", ".join(scheduled[:NAMES_SHOWN_MAX]) + more
+            cli.message(f"schedules will still start {name_list}; use `hw hold {typed}` to prevent that", "yellow")
 
 
 def ask(cli: CliContext, client: Client, verb: str, names: Sequence[str], **args: Any) -> Request:

@@ -54,13 +54,13 @@ if TYPE_CHECKING:
     from headworks.config import Loaded, Plan
 
 STOPPED_MAX = 5  # stopped units listed by name
-BAD = frozenset({"failed", "retrying", "skipped"})  # states that `--wait` treats as failures
-REST = frozenset({"inactive", "done"})
-LOOK_S = 0.1
+FAILED_STATES = frozenset({"failed", "retrying", "skipped"})  # states that `--wait` treats as failures
+IDLE_STATES = frozenset({"inactive", "done"})
+POLL_INTERVAL_S = 0.1
 FAILURES_MANY, FAILING_S = 3, 30.0  # give up on a service after this many consecutive failures over this long
-TOPICS_S = 30.0  # how long `hw up --wait` waits for declared topics
-CLUSTER_S = 3.0  # how long `hw up -d` waits to learn whether a Kafka cluster is reachable
-STOPPED_S = 5.0  # an update stopped for this long counts as failed; until then, a retry may succeed
+TOPICS_TIMEOUT_S = 30.0  # how long `hw up --wait` waits for declared topics
+CLUSTER_TIMEOUT_S = 3.0  # how long `hw up -d` waits to learn whether a Kafka cluster is reachable
+STOPPED_GRACE_S = 5.0  # an update stopped for this long counts as failed; until then, a retry may succeed
 
 
 @click.command()
@@ -210,9 +210,9 @@ def _print_stopped(cli: CliContext, platform: Platform) -> None:
 
 def _warn_of_kafka_outage(cli: CliContext, client: Client, platform: Platform) -> None:
     """Warn if the external Kafka cluster is unreachable, waiting briefly for the first probe."""
-    deadline = time.monotonic() + CLUSTER_S
+    deadline = time.monotonic() + CLUSTER_TIMEOUT_S
     while platform.get("cluster") == "asked" and time.monotonic() < deadline:
-        time.sleep(LOOK_S)
+        time.sleep(POLL_INTERVAL_S)
         platform = client.platform()
     if platform.get("cluster") == "away":
         cli.message(platform["topics_trouble"], "yellow")
@@ -221,7 +221,7 @@ def _warn_of_kafka_outage(cli: CliContext, client: Client, platform: Platform) -
 def _show_result(cli: CliContext) -> None:
     """Print the platform's status if structured output was requested."""
     if not cli.is_person:
-        cli.show(cli.client().platform(), lambda *_: (), lambda shown: filter(None, [shown["platform"]]))
+        cli.show(cli.client().platform(), lambda *_: (), lambda data: filter(None, [data["platform"]]))
 
 
 def _fresh_file() -> Path | None:
@@ -312,16 +312,16 @@ def wait_until_ready(cli: CliContext, client: Client, timeout_s: float | None = 
     Exits with status 1 on failure, and 124 on timeout.
     """
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
-    progress, patience = Progress(cli, ()), WaitForFailing()
+    progress, failure_grace = Progress(cli, ()), WaitForFailing()
     try:
         while True:
             polled_at = time.monotonic()
             response = retry_unavailable(client, lambda: client.fetch(Units, "GET", "/v1/units"))
             check_writable(response, "free disk space; the units then start automatically")
             units = [unit for unit in response["units"] if is_awaited(unit)]
-            pending, failed = verdict(units, patience.failing(units, polled_at))
+            pending, failed = verdict(units, failure_grace.failing(units, polled_at))
             stopped = [unit for unit in response["units"] if unit.get("update") == "stopped"]
-            if not pending or patience.is_over(pending, failed, stopped, polled_at):
+            if not pending or failure_grace.is_over(pending, failed, stopped, polled_at):
                 break
             progress.update(units)
             if deadline is not None and time.monotonic() > deadline:
@@ -329,7 +329,7 @@ def wait_until_ready(cli: CliContext, client: Client, timeout_s: float | None = 
                 cli.message(f"timed out after {timeout_s:g} s waiting for these units (see `hw why NAME`):")
                 print_pending(cli, client.at_once(), [name_of(unit) for unit in pending])
                 raise click.exceptions.Exit(Exit.TIMEOUT)
-            rest = rest_s(polled_at, LOOK_S)
+            rest = rest_s(polled_at, POLL_INTERVAL_S)
             time.sleep(rest if deadline is None else max(0.0, min(rest, deadline - time.monotonic())))
     finally:
         progress.clear()
@@ -341,7 +341,7 @@ def wait_until_ready(cli: CliContext, client: Client, timeout_s: float | None = 
     _print_failures(cli, client.at_once(), failed, pending)
     if failed or stopped:
         raise click.exceptions.Exit(Exit.FAILED)
-    _wait_for_topics(cli, client, min(deadline or float("inf"), time.monotonic() + TOPICS_S))
+    _wait_for_topics(cli, client, min(deadline or float("inf"), time.monotonic() + TOPICS_TIMEOUT_S))
     cli.message(f"{cli.platform} is up: all services are ready and all on-start tasks have finished")
 
 
@@ -354,13 +354,13 @@ def _wait_for_topics(cli: CliContext, client: Client, deadline: float) -> None:
         if polled_at > deadline:
             cli.message("the topics do not match their declarations yet; see `hw topic ls`", "yellow")
             return
-        time.sleep(rest_s(polled_at, LOOK_S))
+        time.sleep(rest_s(polled_at, POLL_INTERVAL_S))
 
 
 def _print_failures(cli: CliContext, client: Client, failed: Sequence[UnitShape], pending: Sequence[UnitShape]) -> None:
     """Print the failed instances with their last output, and those that are still pending."""
     for unit in failed:
-        state = unit["found"] if unit["found"] in BAD else "failing"
+        state = unit["found"] if unit["found"] in FAILED_STATES else "failing"
         cli.message(f"{short(name_of(unit))} {state_phrase(state)}: {short_names(unit.get('reason') or '?')}", "red")
         print_last_output(cli, client, [name_of(unit)])
     if failed and pending:
@@ -375,7 +375,7 @@ class WaitForFailing:
 
     def __init__(self) -> None:
         self._failing: dict[str, float] = {}  # when each service's current run of failures was first seen
-        self._stopped_at = self._bad_at = 0.0
+        self._stopped_at = self._failed_at = 0.0
 
     def failing(self, units: Sequence[UnitShape], now: float) -> set[str]:
         """The services that have kept failing for a while. A few failures are normal while a dependency starts."""
@@ -387,19 +387,19 @@ class WaitForFailing:
         return {name for name, at in self._failing.items() if now - at >= FAILING_S and failures[name] >= FAILURES_MANY}
 
     def is_over(
-        self, moving: Sequence[UnitShape], bad: Sequence[UnitShape], stopped: Sequence[UnitShape], now: float
+        self, moving: Sequence[UnitShape], failed: Sequence[UnitShape], stopped: Sequence[UnitShape], now: float
     ) -> bool:
         """Whether to give up although some instances are pending.
 
         That is the case if an update has stopped, or if some instances have failed and the rest are blocked or slow.
         """
         self._stopped_at = (self._stopped_at or now) if stopped else 0.0
-        self._bad_at = (self._bad_at or now) if bad else 0.0
-        wait_for_bad = bool(bad) and all(unit["found"] == "waiting" for unit in moving)
+        self._failed_at = (self._failed_at or now) if failed else 0.0
+        wait_for_bad = bool(failed) and all(unit["found"] == "waiting" for unit in moving)
         return (
             wait_for_bad
-            or bool(stopped and now - self._stopped_at > STOPPED_S)
-            or bool(bad and now - self._bad_at > FAILING_S)
+            or bool(stopped and now - self._stopped_at > STOPPED_GRACE_S)
+            or bool(failed and now - self._failed_at > FAILING_S)
         )
 
 
@@ -415,10 +415,10 @@ def verdict(units: Sequence[UnitShape], failing: Collection[str] = ()) -> tuple[
     """Return the pending and the failed instances. Those in `failing` count as failed. Pure."""
     pending, failed = [], []
     for unit in filter(is_awaited, units):
-        if unit["found"] in BAD or name_of(unit) in failing:
+        if unit["found"] in FAILED_STATES or name_of(unit) in failing:
             failed.append(unit)
         elif unit["kind"] == "task":
-            pending += [] if unit["found"] in REST else [unit]
+            pending += [] if unit["found"] in IDLE_STATES else [unit]
         elif unit["found"] not in ("ready", "done") or unit.get("update") == "pending":
             pending.append(unit)
     return pending, failed

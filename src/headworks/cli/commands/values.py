@@ -34,8 +34,8 @@ from headworks.home import Layout
 from headworks.operations.times import clock
 
 PAGE = 10_000
-DRAW_EVERY_S = 0.25
-CURVE_S = 60.0
+REDRAW_INTERVAL_S = 0.25
+SPARKLINE_WINDOW_S = 60.0
 BARS = "▁▂▃▄▅▆▇█"
 BARS_SHOWN = 20
 MOVES_MAX = 2000
@@ -59,7 +59,7 @@ def ls(cli: CliContext, patterns: tuple[str, ...]) -> None:
 
     PATTERNS are names or glob patterns such as `plc.*`; the default is all values.
     """
-    cli.show(_all(cli.client(), patterns), view, _names)
+    cli.show(_fetch_all(cli.client(), patterns), view, _names)
 
 
 @values.command()
@@ -68,13 +68,13 @@ def ls(cli: CliContext, patterns: tuple[str, ...]) -> None:
 @click.pass_obj
 def get(cli: CliContext, names: tuple[str, ...]) -> None:
     """Print the values of NAMES, one per line."""
-    by_name = {value["name"]: value for value in _all(cli.client(), names)["values"]}
+    by_name = {value["name"]: value for value in _fetch_all(cli.client(), names)["values"]}
     if missing := [name for name in names if name not in by_name and not set(name) & set("*?[")]:
         raise NotFound(f"cannot find a value named `{missing[0]}`", hint="run `hw values ls` to list values")
     response: Values = {"schema": "hw.values/1", "values": list(by_name.values())}
     cli.show(
         response,
-        lambda shown, display: [line for entry in shown["values"] for line in value_text(entry).split("\n")],
+        lambda data, display: [line for entry in data["values"] for line in value_text(entry).split("\n")],
         _names,
     )
 
@@ -151,7 +151,7 @@ def follow(client: Client, patterns: tuple[str, ...]) -> Iterator[Answer]:
         try:
             for changes in stream(str(client.home / Layout.SYSTEM_SOCKET), target):
                 silent = 0
-                fresh = [entry for entry in changes["values"] if not _same(entry, latest.get(entry["name"]))]
+                fresh = [entry for entry in changes["values"] if not _is_unchanged(entry, latest.get(entry["name"]))]
                 latest.update((entry["name"], entry) for entry in fresh)
                 if fresh or changes["lost"]:
                     yield {**changes, "values": fresh}
@@ -161,7 +161,7 @@ def follow(client: Client, patterns: tuple[str, ...]) -> Iterator[Answer]:
             retry_unavailable(client, partial(client.call, "GET", "/v1/values", limit=0))
 
 
-def _same(entry: Value, other: Value | None) -> bool:
+def _is_unchanged(entry: Value, other: Value | None) -> bool:
     return other is not None and all(entry[part] == other[part] for part in ("value", "at", "quality"))
 
 
@@ -190,7 +190,7 @@ def _draw(cli: CliContext, client: Client, patterns: tuple[str, ...]) -> None:
         sys.stdout.write("\x1b[A" * drawn + "".join(frame) + "\x1b[J")  # overwrites the previous frame
         sys.stdout.flush()
         drawn = len(frame)
-        time.sleep(DRAW_EVERY_S)
+        time.sleep(REDRAW_INTERVAL_S)
     raise errors[0]
 
 
@@ -215,7 +215,7 @@ def curve(points: list[tuple[float, float]], now: float) -> str:
     """A sparkline of the last minute, scaled to its range. An older reading carries in from the left."""
     bars: list[float | None] = [None] * BARS_SHOWN
     for at, value in points:
-        index = BARS_SHOWN - 1 - int((now - at) / (CURVE_S / BARS_SHOWN))
+        index = BARS_SHOWN - 1 - int((now - at) / (SPARKLINE_WINDOW_S / BARS_SHOWN))
         bars[min(max(index, 0), BARS_SHOWN - 1)] = value
     known = [bar for bar in bars if bar is not None]
     low, high = min(known, default=0.0), max(known, default=0.0)
@@ -252,7 +252,7 @@ def _age(entry: Value, display: Display) -> str:
     return age(entry["at"], display)
 
 
-def _all(client: Client, patterns: tuple[str, ...]) -> Values:
+def _fetch_all(client: Client, patterns: tuple[str, ...]) -> Values:
     """Fetch all pages of the matching values."""
     response = client.fetch(Values, "GET", "/v1/values", name=patterns, limit=PAGE)
     page = response["values"]

@@ -18,17 +18,17 @@ from headworks.client import Answer
 @click.pass_obj
 def version(cli: CliContext) -> None:
     """Print the version of this command."""
-    about = {
+    info = {
         "schema": "hw.version/1",
         "version": headworks.__version__,
         "python": platform.python_version(),
         "system": platform.system(),
         "machine": platform.machine(),
     }
-    cli.show(about, view, lambda shown: [shown["version"]])
+    cli.show(info, view, lambda data: [data["version"]])
 
 
-def view(about: Answer, _: Display) -> list[str]:
+def view(info: Answer, _: Display) -> list[str]:
     """`hw.version/1` in a line."""
-    machine = f"{about['system']} {about['machine']}"
-    return [f"headworks {about['version']} (Python {about['python']}, {machine})"]
+    machine = f"{info['system']} {info['machine']}"
+    return [f"headworks {info['version']} (Python {info['python']}, {machine})"]

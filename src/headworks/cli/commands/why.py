@@ -35,18 +35,18 @@ def why(cli: CliContext, name: str) -> None:
     try:
         instances = client.resolve(name)
     except NotFound:
-        if not (missing := _missing(client, name)):
+        if not (missing := _unplaced_instances(client, name)):
             raise
         instance, reasons = next(iter(missing.items()))
         explanation = {"instance": instance, "wanted": "up", "found": "waiting", "because": reasons}
-        cli.show(cast(Why, {"schema": "hw.why/1", **explanation}), view, lambda shown: [shown["instance"]])
+        cli.show(cast(Why, {"schema": "hw.why/1", **explanation}), view, lambda data: [data["instance"]])
         return
     unit = unit_of(instances[0])
     is_whole_unit = len(instances) > 1 and not any(
         "@" in candidate for candidate in instances
     )  # the API picks one that fails
     response = client.why(unit if is_whole_unit else instances[0])
-    cli.show(response, view, lambda shown: [shown["instance"]])
+    cli.show(response, view, lambda data: [data["instance"]])
     for line in (*without_folder(client.home, unit), *missed_files(client.home, unit)) if "@" not in unit else ():
         cli.message(line, "yellow")
     if len(instances) > 1:
@@ -54,7 +54,7 @@ def why(cli: CliContext, name: str) -> None:
         cli.message(f"showing one of {len(instances)} instances; for another, run `hw why {short(other)}`", "dim")
 
 
-def _missing(client: Client, name: str) -> dict[str, list[str]]:
+def _unplaced_instances(client: Client, name: str) -> dict[str, list[str]]:
     """The matching instances that no node runs, with the reasons. Only cluster apps have any."""
     try:
         apps = client.fetch(Apps, "GET", "/v1/apps")["apps"]

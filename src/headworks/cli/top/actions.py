@@ -23,8 +23,8 @@ EFFECTS = {
     "pause": "The unit's schedules and triggers are paused until you resume them. Active runs continue.",
     "resume": "The unit's schedules and triggers become active again.",
 }
-FOR_MANY = ("start", "restart", "stop", "hold", "unhold")
-NAMED_MAX = 5
+BULK_VERBS = ("start", "restart", "stop", "hold", "unhold")
+NAMES_SHOWN_MAX = 5
 
 # The verbs of each key. The first available one applies.
 KEYS = {
@@ -48,7 +48,7 @@ def possible(platform: PlatformState, names: Sequence[str]) -> tuple[UnitAction,
     """The actions that are currently available for these instances."""
     if len(names) != 1:
         by_verb = (
-            (verb, tuple(name for name in names if _applies_to(verb, platform.units[name]))) for verb in FOR_MANY
+            (verb, tuple(name for name in names if _applies_to(verb, platform.units[name]))) for verb in BULK_VERBS
         )
         return tuple(UnitAction(verb, eligible) for verb, eligible in by_verb if eligible)
     unit = platform.units[names[0]]
@@ -89,10 +89,10 @@ def title(action: UnitAction) -> str:
 
 
 def named(action: UnitAction) -> str:
-    """The names of an action's targets, truncated to `NAMED_MAX`."""
-    names = [short(name) for name in action.targets[:NAMED_MAX]]
-    more = len(action.targets) - len(names)
-    return ", ".join(names) + (f" and {more} more" if more else "")
+    """The names of an action's targets, truncated to `NAMES_SHOWN_MAX`."""
+    names = [short(name) for name in action.targets[:NAMES_SHOWN_MAX]]
+    omitted = len(action.targets) - len(names)
+    return ", ".join(names) + (f" and {omitted} more" if omitted else "")
 
 
 def command(action: UnitAction) -> str:

@@ -77,22 +77,22 @@ def start_thread(inbox: Inbox[News], work: Callable[[], None]) -> None:
     threading.Thread(target=run, daemon=True).start()
 
 
-def platform_after(platform: PlatformState, news: News) -> PlatformState:
+def platform_after(platform: PlatformState, update: News) -> PlatformState:
     """Apply an update to the platform state."""
-    match news:
+    match update:
         case UnitsChanged():
-            return replace(platform, units=_units_after(platform.units, news), away="")
+            return replace(platform, units=_units_after(platform.units, update), away="")
         case StateUpdate():
-            fields = dict(news.fields)
+            fields = dict(update.fields)
             if "problems" in fields:
-                fields["problems"] = _steady(platform, fields["problems"])
+                fields["problems"] = _debounce_problems(platform, fields["problems"])
             return replace(platform, **fields)
         case SystemUnavailable(answer=answer) if answer is not None:
             return _merge_boot_report(platform, answer)
     return platform
 
 
-def _steady(platform: PlatformState, new: Answer) -> Answer:
+def _debounce_problems(platform: PlatformState, new: Answer) -> Answer:
     """The new problems, plus those of crash-looping units that just restarted, so that the list does not flicker."""
     old = {
         problem["instance"]: problem
@@ -114,12 +114,12 @@ def keeps_failing(platform: PlatformState, problem: Problem) -> bool:
     return unit is not None and unit.get("wanted") == "up" and (unit.get("failures") or 0) > 1
 
 
-def _units_after(known: Mapping[str, UnitShape], news: UnitsChanged) -> Mapping[str, UnitShape]:
-    changed = {name_of(unit): _with_usage(unit, known.get(name_of(unit))) for unit in news.units}
-    if news.is_all:
-        return {**{name: unit for name, unit in known.items() if news.is_own and "@" in name}, **changed}
+def _units_after(known: Mapping[str, UnitShape], update: UnitsChanged) -> Mapping[str, UnitShape]:
+    changed = {name_of(unit): _with_usage(unit, known.get(name_of(unit))) for unit in update.units}
+    if update.is_all:
+        return {**{name: unit for name, unit in known.items() if update.is_own and "@" in name}, **changed}
     units = {**known, **changed}
-    for name in news.gone:
+    for name in update.gone:
         units.pop(name, None)
     return units
 
@@ -137,33 +137,33 @@ def _merge_boot_report(platform: PlatformState, response: Units) -> PlatformStat
     for unit in response["units"]:
         known = {key: value for key, value in unit.items() if value is not None}
         units[name_of(unit)] = cast(UnitShape, {**unit, **units.get(name_of(unit), unit), **known, "pid": unit["pid"]})
-    away = str(response.get("stale") or "not responding")
-    return replace(platform, units=units, away=away, trouble=trouble_of(response))
+    stale_reason = str(response.get("stale") or "not responding")
+    return replace(platform, units=units, away=stale_reason, trouble=trouble_of(response))
 
 
-def output_after(output: OutputText, news: OutputRead, *, is_read: bool) -> OutputText:
+def output_after(output: OutputText, update: OutputRead, *, is_read: bool) -> OutputText:
     """Add lines to the output buffer.
 
     `is_read` means that the user has scrolled back, so the view must not move; lines that do not fit are only counted.
     """
-    if news.place == OLDER:
-        lines = [*news.lines, *output.lines]
-        first, excess = output.first - len(news.lines), max(0, len(lines) - LINES_MAX)
-        return OutputText(lines[: len(lines) - excess], first, news.left > 0, output.newer + excess)
-    if news.place == OLDEST:
-        return OutputText(news.lines, newer=news.left)
+    if update.place == OLDER:
+        lines = [*update.lines, *output.lines]
+        first, excess = output.first - len(update.lines), max(0, len(lines) - LINES_MAX)
+        return OutputText(lines[: len(lines) - excess], first, update.left > 0, output.newer + excess)
+    if update.place == OLDEST:
+        return OutputText(update.lines, newer=update.left)
     if output.is_loading and not output.lines:
-        return OutputText(news.lines, has_older=news.left > 0)
+        return OutputText(update.lines, has_older=update.left > 0)
     newest = output.lines[-1].offset if output.lines else -1
-    fresh = [line for line in news.lines if line.offset < 0 or line.offset > newest]
-    if news.place == NEWER:
-        return _appended(replace(output, newer=news.left, is_loading=False), fresh)
+    fresh = [line for line in update.lines if line.offset < 0 or line.offset > newest]
+    if update.place == NEWER:
+        return _append_lines(replace(output, newer=update.left, is_loading=False), fresh)
     if is_read and (output.newer or len(output.lines) + len(fresh) > LINES_MAX):
         return replace(output, newer=output.newer + len(fresh))
-    return _appended(output, fresh)
+    return _append_lines(output, fresh)
 
 
-def _appended(output: OutputText, fresh: Sequence[OutputLine]) -> OutputText:
+def _append_lines(output: OutputText, fresh: Sequence[OutputLine]) -> OutputText:
     """Append lines, and drop the oldest beyond `LINES_MAX`."""
     lines = [*output.lines, *fresh]
     excess = max(0, len(lines) - LINES_MAX)

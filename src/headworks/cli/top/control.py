@@ -19,7 +19,7 @@ TYPED_MAX = 200
 KEY_NOTICE = "key"  # the ID of a notice about a key press, which the next key dismisses
 
 # Aliases from other tools and terminals.
-SAME = {
+KEY_ALIASES = {
     "k": "up",
     "j": "down",
     "ctrl-p": "up",
@@ -76,16 +76,16 @@ def press(scene: Scene, key: str) -> Result:
     if choice.typing:
         return _type(choice, key), None
     if choice.question is not None:
-        return _answer(choice, choice.question, key)
-    key = SAME.get(key, key)
+        return _handle_confirmation(choice, choice.question, key)
+    key = KEY_ALIASES.get(key, key)
     if choice.focus != LIST or choice.has_help:
         key = IN_PANE.get(key, key)
     if key == "q":
         return (replace(choice, has_help=False), None) if choice.has_help else (choice, Effect("leave"))
     if choice.has_help:
-        return _in_help(scene, key)
+        return _handle_help_key(scene, key)
     if choice.menu:
-        return _in_menu(choice, key), None
+        return _handle_menu_key(choice, key), None
     if key in MOVES:
         return _move(scene, key) if choice.focus == LIST else _scroll(scene, key)
     if key in CHOICES:
@@ -171,7 +171,7 @@ def _search(scene: Scene) -> Choice:
     return replace(scene.choice, typing="find", pane=OUTPUT)
 
 
-def _order(step: int) -> Callable[[Scene], Choice]:
+def _cycle_order(step: int) -> Callable[[Scene], Choice]:
     def chosen(scene: Scene) -> Choice:
         orders = list(ORDERS)
         index = (orders.index(scene.choice.order) + step) % len(orders)
@@ -201,8 +201,8 @@ CHOICES: dict[str, Callable[[Scene], Choice]] = {
     "w": _show(WHY),
     "H": _show(HEALTH),
     "/": _search,
-    "o": _order(1),
-    "O": _order(-1),
+    "o": _cycle_order(1),
+    "O": _cycle_order(-1),
     " ": _mark,
     "a": _menu,
     "?": lambda scene: replace(scene.choice, has_help=True, place=None),
@@ -218,30 +218,30 @@ def _type(choice: Choice, key: str) -> Choice:
     if key == "enter":
         return replace(choice, typing="")
     if key == "esc":
-        return _typed(replace(choice, typing=""), choice.typing, "")
+        return _with_input(replace(choice, typing=""), choice.typing, "")
     if key in ("backspace", "ctrl-u", "ctrl-w"):
         kept = {"backspace": text[:-1], "ctrl-u": "", "ctrl-w": text.rstrip().rpartition(" ")[0]}[key]
-        return _typed(choice, choice.typing, kept)
-    return _typed(choice, choice.typing, (text + key)[:TYPED_MAX]) if len(key) == 1 else choice
+        return _with_input(choice, choice.typing, kept)
+    return _with_input(choice, choice.typing, (text + key)[:TYPED_MAX]) if len(key) == 1 else choice
 
 
-def _typed(choice: Choice, name: str, text: str) -> Choice:
+def _with_input(choice: Choice, name: str, text: str) -> Choice:
     return replace(choice, filter=text, top=0) if name == "filter" else replace(choice, find=text, place=None)
 
 
-def _answer(choice: Choice, question: UnitAction, key: str) -> Result:
+def _handle_confirmation(choice: Choice, action: UnitAction, key: str) -> Result:
     """Handle a key at a confirmation prompt. Only `y` and Enter confirm."""
     choice = replace(choice, question=None)
     if key not in ("y", "Y", "enter"):
         return choice, None
-    return replace(choice, marked=frozenset()), Effect("request", question)
+    return replace(choice, marked=frozenset()), Effect("request", action)
 
 
-def _in_menu(choice: Choice, key: str) -> Choice:
+def _handle_menu_key(choice: Choice, key: str) -> Choice:
     return replace(choice, menu=(), question=actions.action_of(key, choice.menu))
 
 
-def _in_help(scene: Scene, key: str) -> Result:
+def _handle_help_key(scene: Scene, key: str) -> Result:
     if key in MOVES:
         return _scroll(scene, key)
     return replace(scene.choice, has_help=False, place=None), None

@@ -30,16 +30,16 @@ from headworks.names import short_names
 if TYPE_CHECKING:
     import asyncio
 
-OTHERS_S = 2.0  # polling interval for other nodes, which do not push changes
-HEALTH_S = 2.2  # shows a fault within five seconds, even if it takes two to measure
-AGAIN_S = 0.5  # retry interval while the system process is unavailable
-REFUSED_MAX, CROWDED_S = 3, 5.0  # poll less often if it responds but refuses more live clients
-SHARE = 0.05  # the largest fraction of time spent on one query
-SELECTED_REST_S = 0.2  # minimum interval between queries about the selected unit
+REMOTE_POLL_S = 2.0  # polling interval for other nodes, which do not push changes
+HEALTH_POLL_S = 2.2  # shows a fault within five seconds, even if it takes two to measure
+RETRY_INTERVAL_S = 0.5  # retry interval while the system process is unavailable
+REFUSED_MAX, OVERLOAD_RETRY_S = 3, 5.0  # poll less often if it responds but refuses more live clients
+DUTY_CYCLE_MAX = 0.05  # the largest fraction of time spent on one query
+SELECTED_PAUSE_S = 0.2  # minimum interval between queries about the selected unit
 STARTS_MAX = 1000
 ENDS, ENDS_MAX = ("RunEnded", "RunFailed", "RunStopped"), 100
 WAIT_S = 20.0
-DONE_S = 10.0  # how long a success is shown; a failure stays until dismissed
+SUCCESS_NOTICE_S = 10.0  # how long a success is shown; a failure stays until dismissed
 
 
 @dataclass(slots=True)
@@ -51,24 +51,24 @@ class PeriodicQuery:
     depends_on_units: bool = False  # also run soon after each unit change
     rest_s: float = 1.0  # minimum pause between runs
     due_at: float = 0.0
-    _rests_until: float = 0.0
+    _not_before: float = 0.0
     _is_outdated: bool = False  # something changed since the last run began
 
     def answer(self) -> dict[str, Any]:
         """Run the query and schedule its next run."""
         self._is_outdated = False
-        began = time.monotonic()
+        started_at = time.monotonic()
         try:
             return self.ask()
         finally:
             ended = time.monotonic()
-            self._rests_until = ended + max(self.rest_s, (ended - began) / SHARE)
-            self.due_at = self._rests_until if self._is_outdated else max(ended + self.every_s, self._rests_until)
+            self._not_before = ended + max(self.rest_s, (ended - started_at) / DUTY_CYCLE_MAX)
+            self.due_at = self._not_before if self._is_outdated else max(ended + self.every_s, self._not_before)
 
     def hurry(self) -> None:
         """Run the query as soon as the throttle allows."""
         self._is_outdated = True
-        self.due_at = min(self.due_at, self._rests_until)
+        self.due_at = min(self.due_at, self._not_before)
 
 
 class Feed:
@@ -80,24 +80,24 @@ class Feed:
         self._refused = 0  # consecutive refused connections
         self._changed = threading.Event()
         self._is_closed = False
-        self._ends = PeriodicQuery(self._ask_ends, 30.0, True, SELECTED_REST_S)
-        self._why = PeriodicQuery(self._ask_why, 5.0, True, SELECTED_REST_S)
-        self._schedules = PeriodicQuery(self._ask_next, 30.0)
-        self._questions = [
+        self._ends_query = PeriodicQuery(self._fetch_ends, 30.0, True, SELECTED_PAUSE_S)
+        self._why_query = PeriodicQuery(self._fetch_why, 5.0, True, SELECTED_PAUSE_S)
+        self._schedules = PeriodicQuery(self._fetch_schedules, 30.0)
+        self._queries = [
             PeriodicQuery(
                 lambda: {"problems": with_missing_nodes(client.fetch(Problems, "GET", "/v1/problems"))}, 10.0, True
             ),
-            self._why,
-            self._ends,
-            PeriodicQuery(self._measure_usage, 5.0 if client.node is None else OTHERS_S),
-            PeriodicQuery(lambda: {"health": client.health()}, HEALTH_S),
+            self._why_query,
+            self._ends_query,
+            PeriodicQuery(self._measure_usage, 5.0 if client.node is None else REMOTE_POLL_S),
+            PeriodicQuery(lambda: {"health": client.health()}, HEALTH_POLL_S),
             self._schedules,
         ]
         self._pushed: set[str] = set()  # instances that changed since the usage query began
-        self._elsewhere: dict[str, UnitShape] = {}  # units of other nodes
-        self._order = threading.Lock()  # orders unit updates
+        self._remote_units: dict[str, UnitShape] = {}  # units of other nodes
+        self._update_lock = threading.Lock()  # orders unit updates
         self._following: tuple[asyncio.AbstractEventLoop, asyncio.Task[None]] | None = None
-        for work in (self._ask, self._follow):
+        for work in (self._run_queries, self._follow):
             start_thread(inbox, work)
 
     def close(self) -> None:
@@ -113,8 +113,8 @@ class Feed:
         """Poll the exits of this instance and, if `is_explained`, its `hw why`. An empty name selects none."""
         if (instance, is_explained) != (self._selected, self._is_explained):
             self._selected, self._is_explained = instance, is_explained
-            self._why.hurry()
-            self._ends.hurry()
+            self._why_query.hurry()
+            self._ends_query.hurry()
             self._changed.set()
 
     # --- changes of units
@@ -133,11 +133,11 @@ class Feed:
         with suppress(asyncio.CancelledError):
             while not self._is_closed:
                 try:
-                    await self._take_changes()
+                    await self._receive_changes()
                 except Error:
-                    await asyncio.sleep(self._ask_without_connection())
+                    await asyncio.sleep(self._poll_once())
 
-    def _ask_without_connection(self) -> float:
+    def _poll_once(self) -> float:
         """Poll once without the WebSocket, and return the delay before reconnecting.
 
         The response comes from boot, or from a system process that has too many live clients.
@@ -145,12 +145,12 @@ class Feed:
         response = self._client.units_or_none()  # the event loop has nothing else to do
         if response is None or "stale" in response:
             self._inbox.put(SystemUnavailable(response))
-            return AGAIN_S
+            return RETRY_INTERVAL_S
         self._inbox.put(UnitsChanged(response["units"], is_all=True))
         self._refused += 1
-        return AGAIN_S if self._refused < REFUSED_MAX else CROWDED_S
+        return RETRY_INTERVAL_S if self._refused < REFUSED_MAX else OVERLOAD_RETRY_S
 
-    async def _take_changes(self) -> None:
+    async def _receive_changes(self) -> None:
         from headworks.client.live import follow
 
         is_first = True
@@ -158,23 +158,23 @@ class Feed:
             async for message in messages:
                 self._refused = 0
                 if message["type"] == "units":
-                    with self._order:
+                    with self._update_lock:
                         self._pushed.update(map(name_of, message["units"]), message["gone"])
                         self._inbox.put(UnitsChanged(message["units"], message["gone"], is_first, is_own=True))
                     is_first = False
-                self._hurry()
+                self._expedite_queries()
 
-    def _hurry(self) -> None:
-        for query in self._questions:
+    def _expedite_queries(self) -> None:
+        for query in self._queries:
             if query.depends_on_units:
                 query.hurry()
         self._changed.set()
 
     # --- everything else
 
-    def _ask(self) -> None:
+    def _run_queries(self) -> None:
         while not self._is_closed:
-            query = min(self._questions, key=lambda candidate: candidate.due_at)
+            query = min(self._queries, key=lambda candidate: candidate.due_at)
             if self._changed.wait(max(0.0, query.due_at - time.monotonic())):
                 self._changed.clear()
                 if query.due_at > time.monotonic():
@@ -183,7 +183,7 @@ class Feed:
                 if fields := query.answer():
                     self._inbox.put(StateUpdate(fields))
 
-    def _ask_why(self) -> dict[str, Any]:
+    def _fetch_why(self) -> dict[str, Any]:
         if not self._selected or not self._is_explained:
             return {}
         try:
@@ -191,7 +191,7 @@ class Feed:
         except Error as error:
             return {"why": {"error": error.message}}
 
-    def _ask_ends(self) -> dict[str, Any]:
+    def _fetch_ends(self) -> dict[str, Any]:
         if not self._selected:
             return {}
         events = self._client.events(about=self._selected, kind=ENDS, limit=ENDS_MAX)["events"]
@@ -201,14 +201,17 @@ class Feed:
         """Poll CPU, memory and other values that vary without a state change."""
         self._pushed.clear()
         response = self._client.fetch(Units, "GET", "/v1/units")
-        with self._order:
+        with self._update_lock:
             units = [unit for unit in response["units"] if name_of(unit) not in self._pushed]
-            units += missing_units(self._elsewhere, response)
-            before, self._elsewhere = self._elsewhere, {name: unit for unit in units if "@" in (name := name_of(unit))}
-            self._inbox.put(UnitsChanged(units, [*(before.keys() - self._elsewhere.keys())]))
+            units += missing_units(self._remote_units, response)
+            before, self._remote_units = (
+                self._remote_units,
+                {name: unit for unit in units if "@" in (name := name_of(unit))},
+            )
+            self._inbox.put(UnitsChanged(units, [*(before.keys() - self._remote_units.keys())]))
         return {"trouble": trouble_of(response)}
 
-    def _ask_next(self) -> dict[str, Any]:
+    def _fetch_schedules(self) -> dict[str, Any]:
         firings = self._client.next(count=STARTS_MAX, each=1)["firings"]
         return {
             "starts": {firing["unit"]: firing["at"] for firing in reversed(firings)},
@@ -219,9 +222,9 @@ class Feed:
 
     def request(self, action: UnitAction) -> None:
         """Submit an action in the background, and report its result as a notice."""
-        start_thread(self._inbox, partial(self._carry_out, action))
+        start_thread(self._inbox, partial(self._execute, action))
 
-    def _carry_out(self, action: UnitAction) -> None:
+    def _execute(self, action: UnitAction) -> None:
         id, title = uuid.uuid4().hex[:12], actions.title(action)  # the ID makes retries idempotent
         self._inbox.put(Notice(id, f"{title} …"))
         try:
@@ -236,7 +239,7 @@ class Feed:
         self._inbox.put(notice)
         if action.verb in ("pause", "resume"):
             self._schedules.hurry()
-        self._hurry()
+        self._expedite_queries()
 
     def _results(self, request: Request) -> list[TargetResult]:
         """The result for each instance, if the request has several."""
@@ -278,4 +281,4 @@ def result_of(request: Request, title: str, results: list[TargetResult]) -> Noti
         text = "; ".join(map(short_names, sentences(request)))
     if request["status"] == "failed":
         return Notice(request["id"], text, "red")
-    return Notice(request["id"], text, "green", time.time() + DONE_S)
+    return Notice(request["id"], text, "green", time.time() + SUCCESS_NOTICE_S)

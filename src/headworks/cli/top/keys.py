@@ -58,7 +58,7 @@ def next_key(typed: bytes, *, is_all: bool = False) -> tuple[str, int]:
     """
     first = typed[0]
     if first == 0x1B and (match := _SEQUENCE.match(typed)):
-        return _named(match), match.end()
+        return _key_name(match), match.end()
     if first == 0x1B:
         is_begun = not is_all and len(typed) < SEQUENCE_BYTES_MAX and _BEGINNING.fullmatch(typed)
         return ("", 0) if is_begun else ("esc", 1)
@@ -71,7 +71,7 @@ def next_key(typed: bytes, *, is_all: bool = False) -> tuple[str, int]:
     return (text, size) if text.isprintable() and len(text) == 1 else ("", 1)
 
 
-def _named(match: re.Match[bytes]) -> str:
+def _key_name(match: re.Match[bytes]) -> str:
     parts = {name: (value or b"").decode() for name, value in match.groupdict().items()}
     if parts["console"]:
         return CONSOLE[parts["console"]]

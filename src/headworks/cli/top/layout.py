@@ -37,17 +37,17 @@ class Division(NamedTuple):
 
 def divide(scene: Scene) -> Division:
     """Allocate lines to each part. The title and the key hints get one each."""
-    room = max(0, scene.lines - 2)
-    below = _below(scene)[: max(1, room - 1)] if room else []
-    warnings = _warnings(scene)[: max(0, (room - len(below)) // 4)]
-    room -= len(below) + len(warnings)
+    available = max(0, scene.lines - 2)
+    below = _footer_lines(scene)[: max(1, available - 1)] if available else []
+    warnings = _warnings(scene)[: max(0, (available - len(below)) // 4)]
+    available -= len(below) + len(warnings)
     if scene.choice.focus == FULL or scene.choice.has_help:
-        return Division(warnings, 0, room, below)
-    if room < SMALL_LINES:
+        return Division(warnings, 0, available, below)
+    if available < SMALL_LINES:
         is_list = scene.choice.focus == LIST
-        return Division(warnings, room if is_list else 0, 0 if is_list else room, below)
-    height = min(len(scene.rows) + 1, room - room // LOWER_SHARE)
-    return Division(warnings, height, room - height, below)
+        return Division(warnings, available if is_list else 0, 0 if is_list else available, below)
+    height = min(len(scene.rows) + 1, available - available // LOWER_SHARE)
+    return Division(warnings, height, available - height, below)
 
 
 def list_height(scene: Scene) -> int:
@@ -72,7 +72,7 @@ def _warnings(scene: Scene) -> list[Text]:
     return warnings
 
 
-def _below(scene: Scene) -> list[Text]:
+def _footer_lines(scene: Scene) -> list[Text]:
     """The confirmation prompt, the action menu, or the latest notices."""
     choice, width = scene.choice, max(1, scene.columns - 1)
     if choice.question is not None:

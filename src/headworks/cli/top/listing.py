@@ -44,7 +44,7 @@ def listing(platform: PlatformState, choice: Choice, now: float) -> list[Row]:
     problems = list(_problems(platform, set(names)))
     named = {row.name for row in problems}
     others = [name for name in names if name not in named]
-    return [*problems, *_by_app(platform.units, others, has_headings=bool(problems))]
+    return [*problems, *_group_by_app(platform.units, others, has_headings=bool(problems))]
 
 
 def fits(platform: PlatformState, name: str, words: str, now: float) -> bool:
@@ -88,9 +88,9 @@ def _advice(problem: Problem) -> str:
     parts = [f"try: {short_names(problem['try'])}"] if problem["try"] else []
     if problem["waiting_count"]:
         names = [short(waiter["instance"]) for waiter in problem["waiting"][:WAITING_MAX]]
-        more = problem["waiting_count"] - len(names)
+        omitted = problem["waiting_count"] - len(names)
         wait = "waits" if problem["waiting_count"] == 1 else "wait"
-        parts.append(f"{', '.join(names)}{f' and {more} more' if more else ''} {wait} for it")
+        parts.append(f"{', '.join(names)}{f' and {omitted} more' if omitted else ''} {wait} for it")
     if problem["instances"] > 1:
         parts.append(f"also affects {many(problem['instances'] - 1, 'other instance')}")
     if problem["again_at"] is None:
@@ -98,7 +98,7 @@ def _advice(problem: Problem) -> str:
     return " · ".join(parts)
 
 
-def _by_app(units: Mapping[str, UnitShape], names: Iterable[str], *, has_headings: bool) -> Iterator[Row]:
+def _group_by_app(units: Mapping[str, UnitShape], names: Iterable[str], *, has_headings: bool) -> Iterator[Row]:
     apps: dict[str, list[str]] = {}
     for name in names:
         apps.setdefault(app_of(name), []).append(name)

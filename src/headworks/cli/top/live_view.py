@@ -40,7 +40,7 @@ from headworks.cli.top.screen import Screen, is_ascii
 from headworks.client import Client
 from headworks.client.responses import Units
 
-DRAW_EVERY_S = 0.1  # minimum interval between frames; key presses redraw immediately
+REDRAW_INTERVAL_S = 0.1  # minimum interval between frames; key presses redraw immediately
 
 
 @dataclass(slots=True)
@@ -57,7 +57,7 @@ def watch(cli: CliContext, client: Client, units: Units, footer: str) -> None:
     inbox.put(UnitsChanged(units["units"], is_all=True))
     platform = PlatformState(name=cli.platform if units["platform"] else "", host=socket.gethostname())
     scene = Scene(platform, output=OutputText(is_loading=True), footer=footer, is_ascii=is_ascii(os.environ))
-    with _remembered(inbox) as signals, Screen() as screen:
+    with _defer_signals(inbox) as signals, Screen() as screen:
         view = LiveView(client, inbox, screen, scene)
         try:
             is_left = view.run(signals)
@@ -71,7 +71,7 @@ def watch(cli: CliContext, client: Client, units: Units, footer: str) -> None:
 
 
 @contextmanager
-def _remembered(inbox: Inbox[News]) -> Iterator[Signals]:
+def _defer_signals(inbox: Inbox[News]) -> Iterator[Signals]:
     """Defer terminating signals until the terminal is restored. SIGWINCH and SIGCONT only wake the loop."""
     signals = Signals()
 
@@ -103,9 +103,9 @@ class LiveView:
         self._wanted = WantedOutput()
         self._has_colour = wants_colour(sys.stdout)
         self._listed: tuple[object, ...] = ()  # the inputs from which the rows were last built
-        self._has_ended = self._is_left = False
-        for news in inbox.take():
-            self._take(news)
+        self._has_ended = self._has_quit = False
+        for update in inbox.take():
+            self._apply_update(update)
         self._draw()  # before other threads compete for the CPU
         self._feed, self._reader = Feed(client, inbox), OutputReader(client, inbox)
 
@@ -117,44 +117,44 @@ class LiveView:
     def run(self, signals: Signals) -> bool:
         """Run until the platform stops, the user quits or a signal arrives. Returns whether the user quit."""
         drawn_at = 0.0
-        while not (self._has_ended or self._is_left or signals.ending):
+        while not (self._has_ended or self._has_quit or signals.ending):
             if signals.has_continued:  # the shell owned the terminal in the meantime
                 signals.has_continued = False
                 self._screen.take()
-            for news in self._inbox.take():
-                self._take(news)
-            is_pressed = self._take_keys()
-            wait_s = drawn_at + DRAW_EVERY_S - time.monotonic()
+            for update in self._inbox.take():
+                self._apply_update(update)
+            is_pressed = self._handle_keys()
+            wait_s = drawn_at + REDRAW_INTERVAL_S - time.monotonic()
             if is_pressed or wait_s <= 0:
                 self._draw()
                 drawn_at = time.monotonic()
                 wait_s = 1.0 - time.time() % 1.0
             self._screen.wait(self._inbox, wait_s)
-        return self._is_left
+        return self._has_quit
 
-    def _take(self, news: News) -> None:
+    def _apply_update(self, update: News) -> None:
         """Apply an update to the scene."""
         scene = self._scene
-        if isinstance(news, ThreadFailed):
-            raise news.error
-        if isinstance(news, OutputRead):
-            if news.turn == self._wanted.turn:
-                output = output_after(scene.output, news, is_read=scene.choice.place is not None)
+        if isinstance(update, ThreadFailed):
+            raise update.error
+        if isinstance(update, OutputRead):
+            if update.turn == self._wanted.turn:
+                output = output_after(scene.output, update, is_read=scene.choice.place is not None)
                 self._scene = replace(scene, output=output)
-        elif isinstance(news, Notice):
-            others = [notice for notice in scene.choice.notices if notice.id != news.id]
-            self._scene = replace(scene, choice=replace(scene.choice, notices=(*others, news)))
-        elif isinstance(news, SystemUnavailable) and news.answer is None:
+        elif isinstance(update, Notice):
+            others = [notice for notice in scene.choice.notices if notice.id != update.id]
+            self._scene = replace(scene, choice=replace(scene.choice, notices=(*others, update)))
+        elif isinstance(update, SystemUnavailable) and update.answer is None:
             self._has_ended = True
         else:
-            self._scene = replace(scene, platform=platform_after(scene.platform, news))
+            self._scene = replace(scene, platform=platform_after(scene.platform, update))
 
     # --- keys
 
-    def _take_keys(self) -> bool:
+    def _handle_keys(self) -> bool:
         """Handle all pending keys, up to one that quits. Returns whether there were any."""
         is_pressed = False
-        while not self._is_left:
+        while not self._has_quit:
             try:
                 key = self._screen.next_key()
             except EOFError:  # the terminal is gone
@@ -167,7 +167,7 @@ class LiveView:
             self._scene = replace(self._scene, choice=choice)
             self._show_output()
             if effect is not None:
-                self._carry_out(effect)
+                self._run_effect(effect)
         return is_pressed
 
     def _show_output(self) -> None:
@@ -175,20 +175,20 @@ class LiveView:
         choice = self._scene.choice
         self._feed.select(choice.selected, is_explained=choice.pane == WHY)
         if (choice.selected, choice.find) != self._wanted[1:]:
-            self._read_again()
+            self._reload_output()
 
-    def _read_again(self) -> None:
+    def _reload_output(self) -> None:
         choice = self._scene.choice
         self._wanted = WantedOutput(self._wanted.turn + 1, choice.selected, choice.find)
         self._scene = replace(self._scene, choice=replace(choice, place=None), output=OutputText(is_loading=True))
         self._reader.show(self._wanted)
 
-    def _carry_out(self, effect: Effect) -> None:
+    def _run_effect(self, effect: Effect) -> None:
         output = self._scene.output
         if effect.action is not None:
             self._feed.request(effect.action)
         elif effect.kind == "leave":
-            self._is_left = True
+            self._has_quit = True
         elif effect.kind == "redraw":
             self._screen.redraw()
         elif effect.kind == "suspend":
@@ -196,7 +196,7 @@ class LiveView:
             os.killpg(0, signal.SIGTSTP)  # emulate Ctrl-Z; returns after SIGCONT
             self._screen.take()
         elif effect.kind == "newest" or output.lines[-1].offset < 0:
-            self._read_again()
+            self._reload_output()
         else:
             self._scene = replace(self._scene, output=replace(output, is_loading=True))
             edge = output.lines[-1 if effect.kind == NEWER else 0]

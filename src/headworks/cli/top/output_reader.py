@@ -29,10 +29,10 @@ if TYPE_CHECKING:
 
 PART = 300  # lines per page
 TEXT_MAX = 4000  # characters per line
-REST_S = 0.2  # minimum pause between reads of new lines
-SHARE = 0.2  # limits the fraction of time spent reading: a thousand units may print nonstop
-FAILED_S = 30.0  # retry delay after an error, unless the selection changes
-LOOK_S = 1.0  # interval for discovering units that start to print
+PAUSE_S_MIN = 0.2  # minimum pause between reads of new lines
+DUTY_CYCLE_MAX = 0.2  # limits the fraction of time spent reading: a thousand units may print nonstop
+RETRY_DELAY_S = 30.0  # retry delay after an error, unless the selection changes
+DISCOVERY_INTERVAL_S = 1.0  # interval for discovering units that start to print
 
 
 class WantedOutput(NamedTuple):
@@ -87,7 +87,7 @@ class OutputReader:
             except (Error, OSError) as error:
                 error_line = OutputLine("", f"cannot read the output: {error}", is_bad=True)
                 self._inbox.put(OutputRead(selection.turn, [error_line]))
-                self._rest(FAILED_S)
+                self._sleep(RETRY_DELAY_S)
 
     def _begin(self, selection: WantedOutput, follower: Follower | AllFollower) -> None:
         """Read the tail. It may overlap with the followed lines, which `changes.py` deduplicates."""
@@ -101,19 +101,19 @@ class OutputReader:
 
         while self._wanted is selection and not self._is_closed:
             lines: list[Line] = []
-            began = time.monotonic()
-            while time.monotonic() < began + REST_S and (batch := follower.lines()):
+            started_at = time.monotonic()
+            while time.monotonic() < started_at + PAUSE_S_MIN and (batch := follower.lines()):
                 lines = [*lines, *batch][-4 * PART :]
-            took_s = time.monotonic() - began
+            took_s = time.monotonic() - started_at
             if lines:
                 self._inbox.put(OutputRead(selection.turn, shown(join_parts(lines), is_of_one=bool(selection.name))))
             while self._parts:
                 self._read_part(selection, *self._parts.pop(0))
-            self._rest(max(REST_S, took_s / SHARE))
+            self._sleep(max(PAUSE_S_MIN, took_s / DUTY_CYCLE_MAX))
             if self._wanted is selection and not self._parts and not self._is_closed:
-                polling.ready([self._waker, follower], timeout_s=LOOK_S)
+                polling.ready([self._waker, follower], timeout_s=DISCOVERY_INTERVAL_S)
 
-    def _rest(self, wait_s: float) -> None:
+    def _sleep(self, wait_s: float) -> None:
         """Sleep until the timeout or the next request."""
         if polling.is_readable(self._waker, wait_s):
             self._waker.clear()
@@ -130,9 +130,9 @@ class OutputReader:
         """Read the page before an offset. A search continues until it finds a match or reaches the start."""
         while self._wanted is selection and not self._is_closed:
             part = self._client.log_part(selection.name, find=selection.find, before=before, limit=PART)
-            before, left = part["begin"], part["begin"] - part["first"]
-            if part["lines"] or left <= 0:
-                self._inbox.put(OutputRead(selection.turn, lines_of(part), direction, left))
+            before, remaining = part["begin"], part["begin"] - part["first"]
+            if part["lines"] or remaining <= 0:
+                self._inbox.put(OutputRead(selection.turn, lines_of(part), direction, remaining))
                 return
 
 

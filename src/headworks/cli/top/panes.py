@@ -20,7 +20,7 @@ from headworks.operations.times import clock
 
 NAME_MAX = 14
 TIMES_FROM = 60  # minimum width for showing timestamps
-NEAR = 2  # load older lines when within this many screens of the oldest buffered one
+PREFETCH_SCREENS = 2  # load older lines when within this many screens of the oldest buffered one
 _SGR = re.compile(r"(\x1b\[[0-9;:]*m)")
 
 HELP = """\
@@ -111,9 +111,9 @@ def output_on(scene: Scene, height: int, display: Display) -> Visible:
     first = last + 1
     while first > output.first and len(drawn) < height:
         first -= 1
-        drawn = [*_drawn(scene, first, display), *drawn]
+        drawn = [*_render_line(scene, first, display), *drawn]
     while last < output.end - 1:  # near the beginning, fill the remaining space below
-        more = _drawn(scene, last + 1, display)
+        more = _render_line(scene, last + 1, display)
         if len(drawn) + len(more) > height:
             break
         drawn, last = [*drawn, *more], last + 1
@@ -123,7 +123,7 @@ def output_on(scene: Scene, height: int, display: Display) -> Visible:
     return Visible(drawn[excess:], first, last)
 
 
-def _drawn(scene: Scene, number: int, display: Display) -> list[str]:
+def _render_line(scene: Scene, number: int, display: Display) -> list[str]:
     """Render one line of output, followed by the run's result if it is the run's last line."""
     output, is_of_one = scene.output, bool(scene.choice.selected)
     line = output.lines[number - output.first]
@@ -131,9 +131,9 @@ def _drawn(scene: Scene, number: int, display: Display) -> list[str]:
     prefix = _prefix(line, display, is_of_one=is_of_one, has_time=width >= TIMES_FROM)
     text = line.text if display.colour else plain(line.text)
     text = display.paint(text, "red") if line.is_bad and "\x1b" not in text else text
-    room = max(1, width - cells(prefix))
-    pieces = list(folded(text, room)) if scene.choice.focus == FULL else [cut(text, room)]
-    lines = [prefix + pieces[0], *(" " * (width - room) + piece for piece in pieces[1:])]
+    text_width = max(1, width - cells(prefix))
+    pieces = list(folded(text, text_width)) if scene.choice.focus == FULL else [cut(text, text_width)]
+    lines = [prefix + pieces[0], *(" " * (width - text_width) + piece for piece in pieces[1:])]
     is_newest = number + 1 == output.end
     following = "" if is_newest else output.lines[number + 1 - output.first].run
     if (
@@ -142,12 +142,14 @@ def _drawn(scene: Scene, number: int, display: Display) -> list[str]:
         and (not is_newest or (line.run in scene.platform.ends and not output.newer))
     ):
         lines.append(
-            display.paint(cut(f" ── {_end(scene.platform.ends.get(line.run), line.run, display)} ──", width), "dim")
+            display.paint(
+                cut(f" ── {_describe_end(scene.platform.ends.get(line.run), line.run, display)} ──", width), "dim"
+            )
         )
     return lines
 
 
-def _end(event: EventShape | None, run: str, display: Display) -> str:
+def _describe_end(event: EventShape | None, run: str, display: Display) -> str:
     """Describe how a run ended, if its event is still available."""
     return f"{short_names(event['text'])}, {clock(event['at'], now=display.now)}" if event else f"{short(run)} ended"
 
@@ -208,14 +210,17 @@ def scroll_position(scene: Scene, key: str) -> tuple[int | None, str]:
         return None, ""  # everything fits on the screen
     if not output.has_older or output.is_loading:
         return visible.last, ""
-    return visible.last, "oldest" if key == "home" else "older" if visible.first - output.first < NEAR * height else ""
+    return (
+        visible.last,
+        "oldest" if key == "home" else "older" if visible.first - output.first < PREFETCH_SCREENS * height else "",
+    )
 
 
 def _page_from(scene: Scene, first: int, height: int, display: Display) -> int:
     """The last line of the page that starts at `first`; at least `first + 1`."""
-    last, used = first, len(_drawn(scene, first, display))
+    last, used = first, len(_render_line(scene, first, display))
     while last < scene.output.end - 1:
-        used += len(_drawn(scene, last + 1, display))
+        used += len(_render_line(scene, last + 1, display))
         if used > height:
             break
         last += 1

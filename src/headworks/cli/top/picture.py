@@ -67,16 +67,16 @@ def _text(line: Text, scene: Scene, display: Display) -> str:
 
 def _title(scene: Scene, display: Display) -> str:
     """The platform's name, a summary of its problems, and the time, as far as they fit."""
-    platform, room = scene.platform, scene.columns
+    platform, width = scene.platform, scene.columns
     name = f" {platform.name or 'headworks'} "
-    title = f"\x1b[1;7m{cut(name, room)}\x1b[0m"
-    room -= cells(title)
+    title = f"\x1b[1;7m{cut(name, width)}\x1b[0m"
+    width -= cells(title)
     for text, colour in _summary(platform):
-        if len(text) + 2 <= room:
+        if len(text) + 2 <= width:
             title += "  " + display.paint(text, colour)
-            room -= len(text) + 2
+            width -= len(text) + 2
     now = clock(display.now, now=display.now)
-    return title + " " * (room - len(now)) + display.paint(now, "dim") if room > len(now) else title
+    return title + " " * (width - len(now)) + display.paint(now, "dim") if width > len(now) else title
 
 
 def _summary(platform: PlatformState) -> list[tuple[str, str]]:
@@ -138,7 +138,7 @@ def _head(scene: Scene, columns: Mapping[str, int], display: Display) -> str:
     if choice.filter or choice.typing == "filter":
         count = sum(bool(row.name) for row in scene.rows)
         headers["info"] = f"/{choice.filter}  {count} of {many(len(scene.platform.units), 'unit')}"
-    return display.paint("  " + _aligned(headers, columns), "dim")
+    return display.paint("  " + _align_cells(headers, columns), "dim")
 
 
 def _row(scene: Scene, row: Row, columns: Mapping[str, int], display: Display) -> str:
@@ -151,11 +151,11 @@ def _row(scene: Scene, row: Row, columns: Mapping[str, int], display: Display) -
     content = {
         "name": shortened(short(row.name), columns["name"]),
         "state": display.paint(f"{SIGNS.get(state, TROUBLE)} {state}", STATE_COLOURS.get(state, "")),
-        **_measured(unit, display),
+        **_metric_cells(unit, display),
         "info": one_line(row.text) or about(platform, row.name, display),
     }
     is_selected = row.name == choice.selected
-    line = f"{'>' if is_selected else ' '}{'+' if row.name in choice.marked else ' '}" + _aligned(content, columns)
+    line = f"{'>' if is_selected else ' '}{'+' if row.name in choice.marked else ' '}" + _align_cells(content, columns)
     if not is_selected:
         return line
     line = cut(plain(line), scene.columns)
@@ -163,7 +163,7 @@ def _row(scene: Scene, row: Row, columns: Mapping[str, int], display: Display) -
     return f"\x1b[{style}m{line}{' ' * (scene.columns - cells(line))}\x1b[0m"
 
 
-def _measured(unit: UnitShape, display: Display) -> dict[str, str]:
+def _metric_cells(unit: UnitShape, display: Display) -> dict[str, str]:
     since, cpu = unit.get("since_at") or unit.get("started_at"), unit.get("cpu_percent")
     return {
         "for": "" if since is None else age_in_one_unit(display.now - since),
@@ -178,7 +178,7 @@ def age_in_one_unit(seconds: float) -> str:
     return " ".join(span(seconds).split()[:2]) if seconds >= 1 else "0 s"
 
 
-def _aligned(content: Mapping[str, str], columns: Mapping[str, int]) -> str:
+def _align_cells(content: Mapping[str, str], columns: Mapping[str, int]) -> str:
     parts = []
     for name, width in columns.items():
         text = cut(content[name], width) if width else content[name]

@@ -22,7 +22,7 @@ from headworks.foundation import polling
 # Switch to the alternate screen, disable line wrapping and hide the cursor.
 TAKE = "\x1b[?1049h\x1b[?7l\x1b[?25l\x1b[2J"
 GIVE_BACK = "\x1b[0m\x1b[?25h\x1b[?7h\x1b[?1049l"
-ESCAPE_S = 0.05  # a terminal sends the rest of a key's sequence within this time
+ESCAPE_TIMEOUT_S = 0.05  # a terminal sends the rest of a key's sequence within this time
 COLUMNS_MAX, LINES_MAX = 1000, 500
 _UTF8 = re.compile(r"utf-?8", re.IGNORECASE)
 
@@ -33,9 +33,9 @@ class Screen:
     def __init__(self) -> None:
         self._in, self._out = sys.stdin.fileno(), sys.stdout.fileno()
         self._encoding = sys.stdout.encoding or "utf-8"
-        self._before = termios.tcgetattr(self._in)
-        self._shown: list[str] = []
-        self._typed = b""
+        self._saved_termios = termios.tcgetattr(self._in)
+        self._last_frame: list[str] = []
+        self._input_buffer = b""
 
     def __enter__(self) -> Screen:
         self.take()
@@ -52,17 +52,17 @@ class Screen:
         settings[6][termios.VMIN], settings[6][termios.VTIME] = 1, 0
         termios.tcsetattr(self._in, termios.TCSADRAIN, settings)
         self._write(TAKE)
-        self._shown = []
+        self._last_frame = []
 
     def give_back(self) -> None:
         """Restore the terminal."""
         with suppress(OSError, termios.error):  # it may be gone
             self._write(GIVE_BACK)
-            termios.tcsetattr(self._in, termios.TCSADRAIN, self._before)
+            termios.tcsetattr(self._in, termios.TCSADRAIN, self._saved_termios)
 
     def redraw(self) -> None:
         """Force a full redraw, in case another program has written to the terminal."""
-        self._shown = []
+        self._last_frame = []
 
     @property
     def size(self) -> tuple[int, int]:
@@ -72,9 +72,9 @@ class Screen:
 
     def draw(self, lines: Sequence[str]) -> None:
         """Show these lines."""
-        if text := differences(self._shown, lines):
+        if text := differences(self._last_frame, lines):
             self._write(text)
-        self._shown = list(lines)
+        self._last_frame = list(lines)
 
     def _write(self, text: str) -> None:
         sys.stdout.flush()
@@ -88,12 +88,12 @@ class Screen:
     def next_key(self) -> str | None:
         """The next pending key, whose name may be empty, or None. Raises EOFError if the terminal is gone."""
         while True:
-            if self._typed:
-                key, size = next_key(self._typed)
-                if not size and not polling.is_readable(self._in, ESCAPE_S):
-                    key, size = next_key(self._typed, is_all=True)
+            if self._input_buffer:
+                key, size = next_key(self._input_buffer)
+                if not size and not polling.is_readable(self._in, ESCAPE_TIMEOUT_S):
+                    key, size = next_key(self._input_buffer, is_all=True)
                 if size:
-                    self._typed = self._typed[size:]
+                    self._input_buffer = self._input_buffer[size:]
                     return key
             elif not polling.is_readable(self._in):
                 return None
@@ -103,7 +103,7 @@ class Screen:
                 data = b""
             if not data:
                 raise EOFError
-            self._typed += data
+            self._input_buffer += data
 
     def wait(self, other: Waker, timeout_s: float) -> None:
         """Wait until a key is pressed, `other` is readable, or the timeout expires."""

@@ -15,15 +15,15 @@ from headworks.foundation.durations import span
 from headworks.foundation.sizes import size
 from headworks.streams.broker.usage import read_usage
 
-FIRST_S = 2.0  # a newly started broker needs a moment to report its usage
+FIRST_REPORT_WAIT_S = 2.0  # a newly started broker needs a moment to report its usage
 
 
-def used(home: Path, about: Topics) -> Answer:
-    """Return `hw.limits/1`. `about` is the `hw.topics/1` response."""
-    if about.get("broker") == "external":
+def used(home: Path, topics_info: Topics) -> Answer:
+    """Return `hw.limits/1`. `topics_info` is the `hw.topics/1` response."""
+    if topics_info.get("broker") == "external":
         hint = "use Kafka's tools: kafka-configs.sh --describe --entity-type users"
         raise Refused("cannot show the limits of an external Kafka cluster", hint=hint)
-    until = time.monotonic() + FIRST_S
+    until = time.monotonic() + FIRST_REPORT_WAIT_S
     while not (usage := read_usage(home)).limits and time.monotonic() < until:
         time.sleep(0.05)
     response: Answer = msgspec.to_builtins(usage)

@@ -22,7 +22,7 @@ from headworks.streams.client.interface import KafkaClient, TopicPartition
 from headworks.streams.log.recovery.damage_search import damage_of
 from headworks.streams.log.recovery.repair import REQUEST_NAME
 
-MEND_S_MAX = 600.0  # a repair reads the whole partition
+REPAIR_S_MAX = 600.0  # a repair reads the whole partition
 MOVE_S_MAX = 60.0
 POLL_S = 0.2
 
@@ -46,7 +46,7 @@ def reset_group(cluster: KafkaClient, target: str, client: Client | None, *, gro
     return {"schema": "hw.reset/1", "group": group, "topic": name, "done": client is not None, "partitions": rows}
 
 
-def forget_group(cluster: KafkaClient, group: str, name: str, *, do: bool) -> str:
+def forget_group(cluster: KafkaClient, group: str, name: str, *, confirmed: bool) -> str:
     """Delete the offsets of a group in one topic, and return the message."""
     if not isinstance(cluster, EmbeddedClient):
         hint = "use `kafka-consumer-groups.sh --delete-offsets`"
@@ -54,7 +54,7 @@ def forget_group(cluster: KafkaClient, group: str, name: str, *, do: bool) -> st
     committed, corrupt = cluster.offsets_and_lost(group)
     if not (numbers := sorted(number for topic, number in {*committed, *corrupt} if topic == name)):
         raise NotFound(f"cannot find offsets of {group} in {name}", hint="list the groups with `hw topic lag`")
-    if not do:
+    if not confirmed:
         return f"nothing was changed; add --yes to delete the offsets of {group} in {name}"
     groups.delete_offsets(cluster, group, name, numbers)
     return f"deleted the offsets of {group} in {name}"
@@ -77,30 +77,30 @@ def reset_view(response: Answer, display: Display) -> list[str]:
     return columns(["PARTITION", "OLD OFFSET", "NEW OFFSET", "RECORDS"], rows, display)
 
 
-def remove(cluster: KafkaClient, about: Topics, name: str, *, do: bool) -> str:
-    """Remove a topic, or without `do` describe the removal. Returns the message."""
+def remove(cluster: KafkaClient, topics_info: Topics, name: str, *, confirmed: bool) -> str:
+    """Remove a topic, or without `confirmed` describe the removal. Returns the message."""
     partitions = partitions_of(cluster, name)
-    if name in about["topics"]:
+    if name in topics_info["topics"]:
         hint = (
             "remove it from `topics:` and apply the change first, or delete only its records with `hw topic "
             f"empty {name}`"
         )
         raise Conflict(f"cannot remove {name}: it is declared in the configuration", hint=hint)
     description = f"{name} with {_content(cluster, partitions)}"
-    if not do:
+    if not confirmed:
         return f"nothing was changed; add --yes to remove {description}"
     cluster.delete_topic(name)
     return f"removed {description}"
 
 
-def empty_topic(cluster: KafkaClient, name: str, *, do: bool) -> str:
-    """Remove all records of a topic, or without `do` count them. Returns the message."""
+def empty_topic(cluster: KafkaClient, name: str, *, confirmed: bool) -> str:
+    """Remove all records of a topic, or without `confirmed` count them. Returns the message."""
     counts, damaged = count_records(cluster, partitions_of(cluster, name))
     for error in damaged.values():
         if isinstance(error, Unavailable):  # in an external cluster, the partition may recover
             raise error
     description = _counts_text(counts, damaged)
-    if not do:
+    if not confirmed:
         return f"nothing was changed; add --yes to remove {description} from {name}"
     if cluster.topics([name])[name].internal:
         raise Refused(f"cannot remove the records of {name}: the broker needs them")
@@ -120,8 +120,8 @@ def _counts_text(counts: Mapping[TopicPartition, int], damaged: Mapping[TopicPar
     return text + (f" and {many(len(damaged), 'corrupt partition')}" if damaged else "")
 
 
-def repair_topic(cli: CliContext, cluster: KafkaClient, name: str, *, do: bool) -> None:
-    """Report corrupt records and, with `do`, have the broker discard them."""
+def repair_topic(cli: CliContext, cluster: KafkaClient, name: str, *, confirmed: bool) -> None:
+    """Report corrupt records and, with `confirmed`, have the broker discard them."""
     partitions_of(cluster, name)
     if cluster.home is None:
         raise Refused(
@@ -134,14 +134,14 @@ def repair_topic(cli: CliContext, cluster: KafkaClient, name: str, *, do: bool) 
             cli.message(error.message.removeprefix("cannot read "))
     if not damaged:
         cli.message(f"{name} is intact")
-    elif not do:
+    elif not confirmed:
         cli.message("nothing was changed; add --yes to discard these records so that consumers can continue")
     else:
         requests = [cluster.home / Layout.TOPICS / f"{name}-{number}" / REQUEST_NAME for number in damaged]
         for request in requests:
             request.parent.mkdir(exist_ok=True)
             request.touch()
-        until = time.monotonic() + MEND_S_MAX
+        until = time.monotonic() + REPAIR_S_MAX
         while any(request.exists() for request in requests):
             if time.monotonic() > until:
                 raise Unavailable(

@@ -41,7 +41,7 @@ from headworks.streams.log.record_batch import BATCH_BYTES_MAX, Record
 from headworks.streams.record_fields import RecordFields
 
 NEWEST, READ_BYTES_MAX = 10, 1 << 16
-ONE_A_LINE = "each line becomes a record; use `jq -c '.[]'` to print one array element per line"
+JSON_LINES_HINT = "each line becomes a record; use `jq -c '.[]'` to print one array element per line"
 Test = Callable[[int, Record], bool]
 
 
@@ -83,13 +83,15 @@ class RecordFilter:
         return test
 
 
-def show_records(cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, about: Topics) -> None:
+def show_records(
+    cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, topics_info: Topics
+) -> None:
     """Print the selected records, and then new ones if `follow` is set."""
     if choice.until is not None and (choice.follow or choice.group):
         other = "--follow" if choice.follow else "--group"
         raise Refused(f"cannot use --until with {other}", hint="use --until only to read a range of existing records")
     if choice.group:
-        _read_as_member(cli, cluster, name, choice, about=about)
+        _read_as_member(cli, cluster, name, choice, topics_info=topics_info)
         return
     partitions = [item for item in partitions_of(cluster, name) if choice.partition in (None, item[1])]
     if not partitions:
@@ -108,7 +110,7 @@ def show_records(cli: CliContext, cluster: KafkaClient, name: str, choice: Recor
     else:
         starts = cluster.offsets(partitions, START)
 
-    reader = TopicReader(cli.client(), name, about) if choice.converted else None
+    reader = TopicReader(cli.client(), name, topics_info) if choice.converted else None
 
     def chosen(selected: Iterable[tuple[int, Record]]) -> Iterator[tuple[int, Record]]:
         if reader is not None:
@@ -131,7 +133,9 @@ def show_records(cli: CliContext, cluster: KafkaClient, name: str, choice: Recor
             print_records(cli, name, chosen(follow_records(cluster, dict(ends), None)), choice.raw)
 
 
-def _read_as_member(cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, about: Topics) -> None:
+def _read_as_member(
+    cli: CliContext, cluster: KafkaClient, name: str, choice: RecordFilter, *, topics_info: Topics
+) -> None:
     """Print the group's unread records. Offsets are committed only for records that have been handled."""
     group = str(choice.group)
     if choice.start is not None or choice.partition is not None:
@@ -139,10 +143,10 @@ def _read_as_member(cli: CliContext, cluster: KafkaClient, name: str, choice: Re
             "cannot choose a read position with --group", hint="use `hw topic reset` to change the group's offsets"
         )
     partitions_of(cluster, name)
-    test, left = choice.test, choice.limit or sys.maxsize
-    reader, dead = TopicReader(cli.client(), name, about), DeadLetters(cluster, group)
+    test, remaining = choice.test, choice.limit or sys.maxsize
+    reader, dead = TopicReader(cli.client(), name, topics_info), DeadLetters(cluster, group)
     with cluster.consumer(group, [name], START, instance_of_run(group)) as member:
-        while left:
+        while remaining:
             received = False
             for _, partition, fetched in member.read(WAIT_MS):
                 received = True
@@ -156,8 +160,8 @@ def _read_as_member(cli: CliContext, cluster: KafkaClient, name: str, choice: Re
                     continue
                 if test is None or test(partition, record):
                     print_records(cli, name, [(partition, record)], choice.raw)
-                    left -= 1
-                if not left:
+                    remaining -= 1
+                if not remaining:
                     member.places[name, partition] = record.offset + 1
                     break
             member.commit()
@@ -184,8 +188,8 @@ def line_of(partition: int, record: Record, display: Display) -> str:
     value = "(deleted)" if record.value is None else _data_text(record.value, display)
     key = "" if record.key is None else display.paint(_data_text(record.key, display), "cyan") + "  "
     at = f"{partition}@{record.offset}".ljust(8)
-    when = clock(record.timestamp_ms / 1000, now=display.now)
-    return cut(f"{display.paint(f'{when}  {at}', 'dim')}  {key}{value}".replace("\n", "\\n"), display.width)
+    timestamp = clock(record.timestamp_ms / 1000, now=display.now)
+    return cut(f"{display.paint(f'{timestamp}  {at}', 'dim')}  {key}{value}".replace("\n", "\\n"), display.width)
 
 
 def _data_text(data: bytes, display: Display) -> str:
@@ -198,14 +202,20 @@ def _data_text(data: bytes, display: Display) -> str:
 
 
 def write_records(
-    cli: CliContext, cluster: KafkaClient, name: str, values: Iterable[str], choice: Mapping[str, Any], *, about: Topics
+    cli: CliContext,
+    cluster: KafkaClient,
+    name: str,
+    values: Iterable[str],
+    choice: Mapping[str, Any],
+    *,
+    topics_info: Topics,
 ) -> None:
     """Write the given values, or the lines of stdin as they arrive."""
     separator = (choice["key_separator"] or "").replace("\\t", "\t").encode("utf-8", "surrogateescape")
     if choice["key_separator"] is not None and (choice["key"] is not None or not separator):
         raise Refused("cannot use this --key-separator", hint="use a non-empty separator and omit --key")
 
-    spec = writable_topic(cluster, name, about)
+    spec = writable_topic(cluster, name, topics_info)
     key = None if choice["key"] is None else choice["key"].encode("utf-8", "surrogateescape")
     headers, writer, count = parse_headers(choice["headers"]), cluster.producer(), 0
     readers = ReadRecords()
@@ -224,10 +234,10 @@ def write_records(
                 progress = f"; {many(count, 'earlier record')} written" if count else ""
                 shown = spelled((record.value or b"").decode("utf-8", "replace"))[:200]
                 where_from = "" if given else f" (line {at})"
-                hint = ONE_A_LINE if _opens_json(record.value) else ""
+                hint = JSON_LINES_HINT if _opens_json(record.value) else ""
                 raise Refused(f"cannot write `{shown}`{where_from} to {name}: {fault}{progress}", hint=hint)
         if not given and not line and _opens_json(batch[0]):
-            cli.message(f"the input looks like multi-line JSON, but {ONE_A_LINE}", "yellow")
+            cli.message(f"the input looks like multi-line JSON, but {JSON_LINES_HINT}", "yellow")
         if records:
             writer.append(name, records, choice["partition"])
         line += len(batch)

@@ -72,7 +72,7 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
             raise NotFound(f"cannot preview {name}: {origin} has no records")
         clients = partial(_lookup_client, cli, uses_shared(unit))
         transform = transform_of(stage, str(cli.home), None, _target_types(cli, stage), launch.env, clients=clients)
-        results, failed, warning = _transformed(stage, transform, inputs, launch.env)
+        results, failed, warning = _run_transform(stage, transform, inputs, launch.env)
     if cli.form == "json":
         entries = [json.loads(RecordFields(0, record).line(name)) for record in results]
         cli.show({"schema": "hw.records/1", "records": entries}, lambda *_: [])
@@ -136,8 +136,11 @@ def _newest(cli: CliContext, source: Address, limit: int, launch: Launch, *, mov
         with connect(source.place) as cluster:
             latest = newest_records(cluster, source.name, limit)
     else:
-        with connected(cli.client(), shared=source.is_shared or moves) as (cluster, about):
-            latest, reader = newest_records(cluster, source.name, limit), TopicReader(cli.client(), source.name, about)
+        with connected(cli.client(), shared=source.is_shared or moves) as (cluster, topics_info):
+            latest, reader = (
+                newest_records(cluster, source.name, limit),
+                TopicReader(cli.client(), source.name, topics_info),
+            )
         steps.append(reader.convert)
         if source.kind == "topic" and reader.spec and reader.spec.schema:
             steps.append(partial(with_schema_types, schema=reader.spec.schema))
@@ -190,7 +193,7 @@ def _launch(cli: CliContext, name: str) -> tuple[UnitSpec, Launch]:
     return unit, expand_unit(unit, facts)
 
 
-def _transformed(
+def _run_transform(
     stage: StageSpec, transform: Transform, inputs: list[Record], env: Mapping[str, str]
 ) -> tuple[list[Record], list[str], str]:
     """The results, the reasons for dead letters, and any warning."""

@@ -29,19 +29,21 @@ def _ranges(
 
 
 def count_records(
-    cluster: KafkaClient, places: Sequence[TopicPartition]
+    cluster: KafkaClient, partitions: Sequence[TopicPartition]
 ) -> tuple[dict[TopicPartition, int], dict[TopicPartition, Error]]:
     """Count the records of partitions.
 
     An external cluster exposes only offsets, so its counts include transaction markers and compacted records.
     """
     if cluster.home is not None:
-        return cluster.offsets_and_damage(places, COUNT)
-    ranges, damaged = _ranges(cluster, places)
+        return cluster.offsets_and_damage(partitions, COUNT)
+    ranges, damaged = _ranges(cluster, partitions)
     return {partition: end - start for partition, (start, end) in ranges.items()}, damaged
 
 
-def _faults(about: Topics, name: str, damaged: Mapping[TopicPartition, Error], troubles: Mapping[str, str]) -> str:
+def _faults(
+    topics_info: Topics, name: str, damaged: Mapping[TopicPartition, Error], damage_reports: Mapping[str, str]
+) -> str:
     """Describe a topic's known faults; empty if there are none."""
     corrupt = {
         f"{topic}-{number}": error.message
@@ -49,29 +51,31 @@ def _faults(about: Topics, name: str, damaged: Mapping[TopicPartition, Error], t
         if topic == name and isinstance(error, Corrupt)
     }
     corrupt |= {
-        partition: text for partition, text in troubles.items() if name in (partition, partition.rpartition("-")[0])
+        partition: text
+        for partition, text in damage_reports.items()
+        if name in (partition, partition.rpartition("-")[0])
     }
     unavailable = [
         error.message for partition, error in damaged.items() if partition[0] == name and not isinstance(error, Corrupt)
     ]
-    faults = [about["faults"].get(name, "") if name not in corrupt else "", *unavailable]
+    faults = [topics_info["faults"].get(name, "") if name not in corrupt else "", *unavailable]
     faults += [f"corrupt: {text}" for text in corrupt.values()]
     return "; ".join(filter(None, faults))
 
 
-def list_topics(cluster: KafkaClient, about: Topics, all_of_them: bool) -> Answer:
+def list_topics(cluster: KafkaClient, topics_info: Topics, all_of_them: bool) -> Answer:
     """`hw.topic.list/1`"""
     existing = cluster.topics()
     listed = {name: topic for name, topic in existing.items() if all_of_them or not name.startswith("__")}
     partitions = [(name, part.number) for name, topic in listed.items() for part in topic.partitions]
-    (counts, damaged), troubles = count_records(cluster, partitions), reported_damage(cluster)
+    (counts, damaged), damage_reports = count_records(cluster, partitions), reported_damage(cluster)
     shown = [
         {
             "name": name,
             "partitions": len(topic.partitions),
             "records": sum(count for partition, count in counts.items() if partition[0] == name),
-            "declared": name in about["topics"],
-            "fault": _faults(about, name, damaged, troubles),
+            "declared": name in topics_info["topics"],
+            "fault": _faults(topics_info, name, damaged, damage_reports),
         }
         for name, topic in listed.items()
     ]
@@ -80,15 +84,18 @@ def list_topics(cluster: KafkaClient, about: Topics, all_of_them: bool) -> Answe
             "name": name,
             "partitions": 0,
             "records": 0,
-            "declared": name in about["topics"],
-            "fault": _faults(about, name, {}, troubles) or "not created yet",
+            "declared": name in topics_info["topics"],
+            "fault": _faults(topics_info, name, {}, damage_reports) or "not created yet",
         }
         for name in sorted(
-            {*about["topics"], *(partition for partition in troubles if partition.rpartition("-")[0] not in existing)}
+            {
+                *topics_info["topics"],
+                *(partition for partition in damage_reports if partition.rpartition("-")[0] not in existing),
+            }
         )
         if name not in listed
     ]
-    return {"schema": "hw.topic.list/1", "bootstrap": about["bootstrap"], "topics": [*shown, *missing]}
+    return {"schema": "hw.topic.list/1", "bootstrap": topics_info["bootstrap"], "topics": [*shown, *missing]}
 
 
 def list_view(response: Answer, display: Display, all_of_them: bool = True) -> list[str]:
@@ -112,7 +119,7 @@ def list_view(response: Answer, display: Display, all_of_them: bool = True) -> l
     return [*(columns(["TOPIC", "PARTITIONS", "RECORDS", "INFO"], rows, display) if rows else ["no topics"]), *more]
 
 
-def describe_topic(cluster: KafkaClient, about: Topics, name: str) -> Answer:
+def describe_topic(cluster: KafkaClient, topics_info: Topics, name: str) -> Answer:
     """`hw.topic/1`"""
     partitions = partitions_of(cluster, name)
     ranges, damaged = _ranges(cluster, partitions)
@@ -128,12 +135,12 @@ def describe_topic(cluster: KafkaClient, about: Topics, name: str) -> Answer:
             for start, end in [ranges.get(partition, (None, None))]
         ],
         "replicas": copies_of(cluster.topics([name])[name]),
-        "settings": _settings(cluster, name, about["topics"].get(name)),
+        "settings": _settings(cluster, name, topics_info["topics"].get(name)),
         "groups": [
             {"group": group, "lag": count, "members": cluster.count_members(group)} for group, count in readers.items()
         ],
-        "declared": about["topics"].get(name),
-        "fault": _faults(about, name, damaged, reported_damage(cluster)),
+        "declared": topics_info["topics"].get(name),
+        "fault": _faults(topics_info, name, damaged, reported_damage(cluster)),
     }
 
 
@@ -171,12 +178,12 @@ def lag_of_groups(cluster: KafkaClient, selected: Sequence[str], name: str | Non
         raise NotFound(f"cannot find the group {unknown[0]}", hint=f"available groups: {', '.join(existing) or 'none'}")
     chosen = list(selected) or group_offsets.readers(cluster)
     first = group_offsets.lags(cluster, chosen, name)
-    began, speeds = time.monotonic(), {}
+    started_at, speeds = time.monotonic(), {}
     if over_s and any(lag.records for lag in first):
         time.sleep(over_s)
         before = {lag[:3]: lag.records for lag in first}
         first = group_offsets.lags(cluster, chosen, name)
-        passed_s = time.monotonic() - began
+        passed_s = time.monotonic() - started_at
         speeds = {lag[:3]: (before.get(lag[:3], lag.records) - lag.records) / passed_s for lag in first}
     rows = []
     for lag in first:

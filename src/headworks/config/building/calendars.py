@@ -67,15 +67,15 @@ class _Calendars:
                     path, f"the name `{name}` is reserved for weekdays", "choose another name", key=True
                 )
             self.open.append(name)
-            self.known[name] = self._made(path, self.sections[name])
+            self.known[name] = self._build_calendar(path, self.sections[name])
             self.open.pop()
         return self.known[name]
 
-    def _made(self, path: Path, settings: CalendarSection) -> Calendar:
+    def _build_calendar(self, path: Path, settings: CalendarSection) -> Calendar:
         parts = [
             *_read_all(self.declared, (*path, "weekdays"), settings.weekdays, weekdays),
             *_read_all(self.declared, (*path, "dates"), settings.dates, dates),
-            *self._others((*path, "with"), settings.with_),
+            *self._resolve_references((*path, "with"), settings.with_),
         ]
         if settings.file is not None:
             from_file = _file(self.declared, (*path, "file"), settings.file, dates)
@@ -91,11 +91,11 @@ class _Calendars:
                 )
             parts.append(from_file or Calendar())
         days = combined(or_, parts) or EVERY_DAY
-        only = combined(and_, self._others((*path, "only"), settings.only)) or EVERY_DAY
-        without = combined(or_, self._others((*path, "without"), settings.without)) or NO_DAY
-        return (days & only) - without
+        only = combined(and_, self._resolve_references((*path, "only"), settings.only)) or EVERY_DAY
+        excluded = combined(or_, self._resolve_references((*path, "without"), settings.without)) or NO_DAY
+        return (days & only) - excluded
 
-    def _others(self, path: Path, names: Sequence[str]) -> Iterator[Calendar]:
+    def _resolve_references(self, path: Path, names: Sequence[str]) -> Iterator[Calendar]:
         for index, name in enumerate(names):
             if name in self.open:
                 cycle = " → ".join([*self.open[self.open.index(name) :], name])

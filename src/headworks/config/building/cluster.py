@@ -122,8 +122,8 @@ def server_problem(text: str) -> tuple[str, str] | None:
         )
     host, _, port = text.rpartition(":")
     if text.count(":") > 1 and not text.startswith("["):
-        likely = f"[{host}]:{port}" if is_host(f"[{host}]") else f"[{text}]:9092"
-        return f"invalid address `{text}`", f'enclose an IPv6 address in brackets and quotes: "{likely}"'
+        suggestion = f"[{host}]:{port}" if is_host(f"[{host}]") else f"[{text}]:9092"
+        return f"invalid address `{text}`", f'enclose an IPv6 address in brackets and quotes: "{suggestion}"'
     if not host or text.endswith("]"):
         return f"`{text}` has no port", f"write HOST:PORT, such as {text}:9092"
     if not is_host(host):

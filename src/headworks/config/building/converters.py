@@ -32,7 +32,7 @@ def build_converters(
         path = ("topics", topic, "schema", "convert", version)
         if not _is_older(declared, path, schema):
             continue
-        old = _applied(history, version)
+        old = _applied_schema(history, version)
         required = json.loads(schema.text).get("required", []) if ordered(version) == newest else []
         if _is_valid_query(declared, path, sql, old) and _is_one_to_one(
             declared, path, sql, old=old, required=required
@@ -114,7 +114,7 @@ def _is_one_to_one(
     return True
 
 
-def _applied(history: Path | None, version: str) -> dict[str, Any]:
+def _applied_schema(history: Path | None, version: str) -> dict[str, Any]:
     """The schema of an older version; empty if it was never applied here."""
     try:
         schema = json.loads((history / f"{version}.json").read_bytes()) if history is not None else {}

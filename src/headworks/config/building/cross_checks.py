@@ -30,7 +30,7 @@ def check_units(units: Mapping[str, Pair], names: set[str], more_bytes: int) -> 
     configuration without its units.
     """
     for declared, spec in units.values():
-        for path, name, condition in _waits(spec):
+        for path, name, condition in _dependencies(spec):
             if name not in names:
                 short = {other.removeprefix(f"{declared.app}/") for other in names}
                 written = name.removeprefix(f"{declared.app}/")
@@ -55,7 +55,7 @@ def check_pools(units: Iterable[Pair], names: Collection[str]) -> None:
             declared.refuse(("pool",), f"unknown pool `{spec.pool}`", hint)
 
 
-def _waits(spec: UnitSpec, *, always: bool = False) -> Iterator[tuple[tuple[str | int, ...], str, Condition]]:
+def _dependencies(spec: UnitSpec, *, always: bool = False) -> Iterator[tuple[tuple[str | int, ...], str, Condition]]:
     """Yield the key path, full name and condition of each unit that this one waits for.
 
     `always` skips `after:` triggers when another trigger could also start the unit.
@@ -124,7 +124,7 @@ def _check_cycles(units: Mapping[str, Pair]) -> None:
                 path.append(name)
                 on_path.add(name)
                 stack.append((name, True))
-                stack.extend((other, False) for _, other, _ in _waits(units[name][1], always=True))
+                stack.extend((other, False) for _, other, _ in _dependencies(units[name][1], always=True))
 
 
 def _report_cycle(units: Mapping[str, Pair], cycle: list[str]) -> None:
@@ -132,7 +132,7 @@ def _report_cycle(units: Mapping[str, Pair], cycle: list[str]) -> None:
     shown = " → ".join(name.removeprefix(f"{declared.app}/") for name in cycle)
     key_path = next(
         (*path, name.removeprefix(f"{declared.app}/"))
-        for path, name, _ in _waits(spec, always=True)
+        for path, name, _ in _dependencies(spec, always=True)
         if name == cycle[1]
     )
     message = f"`{declared.name}` depends on itself" if len(cycle) == 2 else f"dependency cycle: {shown}"

@@ -25,7 +25,7 @@ from headworks.model.stages import SHARED
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.model.triggers import any_case
 
-_OF_A_SHELL = re.compile(r"^~|\$[A-Za-z]|\{[^{}]*,[^{}]*\}")  # syntax that a shell would expand
+_SHELL_SYNTAX = re.compile(r"^~|\$[A-Za-z]|\{[^{}]*,[^{}]*\}")  # syntax that a shell would expand
 _OTHER_SIGNS = re.compile(r"\\|, ")  # a Windows path, or several paths in one string
 _WILD = re.compile(r"[*?\[]")
 
@@ -80,7 +80,7 @@ def folder_and_pattern(declared: Declared, text: str, path: Path) -> tuple[str, 
     """Split a path into its fixed directory, with a trailing `/`, and a glob pattern."""
     if not text:
         declared.refuse(path, "no files are specified", "add a pattern, such as `inbox/*.csv`")
-    if _OF_A_SHELL.search(text):
+    if _SHELL_SYNTAX.search(text):
         message = "`~`, `$NAME` and `{a,b}` are matched literally, not expanded"
         declared.warn(path, message, "use an absolute path, `${env:HOME}`, or separate patterns")
     elif _OTHER_SIGNS.search(text):
@@ -102,9 +102,9 @@ def _check_unit(declared: Declared, path: Path) -> None:
 
 def _check_input(declared: Declared, settings: InputTrigger, path: Path) -> None:
     """Refuse keys that have no effect together."""
-    given = settings.model_fields_set
+    explicit_keys = settings.model_fields_set
     if settings.absent is not None:
-        for key in sorted(given & {"mode", "count", "within"}):
+        for key in sorted(explicit_keys & {"mode", "count", "within"}):
             declared.refuse(
                 (*path, key),
                 f"`{key}` cannot be combined with `absent`",

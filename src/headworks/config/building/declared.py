@@ -26,7 +26,7 @@ from headworks.model.proxy import PORT_VARIABLE
 from headworks.model.specs import Kind
 from headworks.schedules.calendar import Blackout, Calendar, begins_with_date, blackouts, dates, weekdays
 
-_FOR_A_SHELL = regex(r"\$[A-Z_]+|~/.*|&&|\|\|?|;|>>?|<|2>&1|\$\(.+\)|`\w+`?", re.ASCII)
+_SHELL_SYNTAX = regex(r"\$[A-Z_]+|~/.*|&&|\|\|?|;|>>?|<|2>&1|\$\(.+\)|`\w+`?", re.ASCII)
 _DASH = regex(r"[–—][\w–—].*", re.DOTALL)
 _INVISIBLE = regex("[\u200b\u2060\ufeff]")
 _QUOTED = regex(r"""'[^']*'|"(?:[^"\\]|\\.)*\"""")
@@ -160,7 +160,7 @@ def _argument_warning(words: Sequence[str], index: int) -> tuple[str, str] | Non
     """A warning and hint for an argument that looks like shell syntax or was mangled by pasting; otherwise None."""
     word = words[index]
     literal_message = f"`{word}` is passed to the program literally"
-    if _FOR_A_SHELL.fullmatch(word):
+    if _SHELL_SYNTAX.fullmatch(word):
         return literal_message, (
             "commands do not run in a shell; write `${env:NAME}` for a variable, or use [sh, -c, 'the whole line']"
         )

@@ -32,7 +32,7 @@ PROBE_KINDS = ("http", "tcp", "exec")
 HTTP_KEYS = ("status", "headers")
 QUERY_KINDS = ("sql", "jmx")
 SMOKE_KINDS = (*PROBE_KINDS, "log", *QUERY_KINDS)
-QUERY_S = 15.0  # a JVM takes a while to start
+QUERY_TIMEOUT_S = 15.0  # a JVM takes a while to start
 TASK_WAITS = Restart(backoff_s=60.0, backoff_max_s=600.0)  # `retries: 3` outlasts an outage of several minutes
 
 
@@ -322,5 +322,5 @@ def _query(declared: Declared, test: SmokeTest, path: tuple[str | int, ...], kin
         hint = "write NAME#ATTRIBUTE, such as `java.lang:type=Runtime#Uptime`"
         declared.refuse((*path, kind), "no attribute or operation is specified", hint)
     expect = declared.text(test.expect, *path, "expect") if test.expect is not None else ""
-    timeout_s = test.timeout if "timeout" in test.model_fields_set else QUERY_S
+    timeout_s = test.timeout if "timeout" in test.model_fields_set else QUERY_TIMEOUT_S
     return Probe(kind, target, test.every, timeout_s, test.failures, address=address, expect=expect)

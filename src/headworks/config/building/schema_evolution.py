@@ -25,9 +25,9 @@ Schema = Mapping[str, Any]
 DEPTH_MAX = 32
 _ANYTHING: Schema = {}
 _NOTHING: Schema = {"not": {}}
-_LEAST = ("minLength", "minItems", "minProperties", "minContains")
-_MOST = ("maxLength", "maxItems", "maxProperties", "maxContains")
-_SAME = (
+_MIN_KEYWORDS = ("minLength", "minItems", "minProperties", "minContains")
+_MAX_KEYWORDS = ("maxLength", "maxItems", "maxProperties", "maxContains")
+_EXACT_KEYWORDS = (
     "anyOf", "oneOf", "allOf", "not", "if", "then", "else", "pattern", "format", "patternProperties", "propertyNames",
     "contains", "dependencies", "dependentRequired", "dependentSchemas", "uniqueItems", "additionalItems",
     "prefixItems", "unevaluatedItems", "unevaluatedProperties", "contentEncoding", "contentMediaType",
@@ -61,7 +61,7 @@ class _Pair:
 
     def compare(self, reader: Any, writer: Any, at: str, depth: int) -> Iterator[str]:
         """Yield the reasons why the reader's subschema is stricter than the writer's. `at` is the field's path."""
-        reader, writer = _resolved(reader, self._reader), _resolved(writer, self._writer)
+        reader, writer = _resolve_refs(reader, self._reader), _resolve_refs(writer, self._writer)
         if (id(reader), id(writer)) in self._compared or writer == _NOTHING:
             return
         self._compared.add((id(reader), id(writer)))
@@ -76,13 +76,13 @@ class _Pair:
         yield from _types(reader, writer, where)
         yield from _choices(reader, writer, where)
         yield from _ranges(reader, writer, where)
-        for keyword in _SAME:
+        for keyword in _EXACT_KEYWORDS:
             if keyword not in reader or reader[keyword] is _HARMLESS.get(keyword):
                 continue
             if keyword not in writer or not self._is_same(reader[keyword], writer[keyword]):
                 yield f"{where} has a different `{keyword}`"
         yield from self._fields(reader, writer, at, depth + 1)
-        yield from self._unnamed(reader, writer, at, depth + 1)
+        yield from self._compare_undeclared(reader, writer, at, depth + 1)
         if isinstance(reader.get("items"), list):
             if not self._is_same(reader["items"], writer.get("items")):
                 yield f"{where} has different `items`"
@@ -98,21 +98,21 @@ class _Pair:
             if name not in _list(writer, "required"):
                 yield f"`{_join(path, name)}` is required in only one version"
         for name, schema in _table(reader, "properties").items():
-            candidates = [*([written[name]] if name in written else []), *_matching(writer, name)]
+            candidates = [*([written[name]] if name in written else []), *_pattern_schemas(writer, name)]
             rest = writer.get("additionalProperties", True)
-            if not candidates and (rest not in (True, _ANYTHING) or _resolved(schema, self._reader) == _NOTHING):
+            if not candidates and (rest not in (True, _ANYTHING) or _resolve_refs(schema, self._reader) == _NOTHING):
                 candidates = [rest]
             for candidate in candidates[:1]:  # a written value satisfies all of them, so one suffices
                 yield from self.compare(schema, candidate, _join(path, name), depth)
 
-    def _unnamed(self, reader: Schema, writer: Schema, path: str, depth: int) -> Iterator[str]:
+    def _compare_undeclared(self, reader: Schema, writer: Schema, path: str, depth: int) -> Iterator[str]:
         """Compare the properties that the reader does not declare."""
         allowed = reader.get("additionalProperties", True)
         if allowed in (True, _ANYTHING):
             return
         known = _table(reader, "properties")
         for name, schema in _table(writer, "properties").items():
-            if name in known or _matching(reader, name) or _resolved(schema, self._writer) == _NOTHING:
+            if name in known or _pattern_schemas(reader, name) or _resolve_refs(schema, self._writer) == _NOTHING:
                 continue
             if allowed is False:
                 yield f"`{_join(path, name)}` is undefined in a version that forbids additional properties"
@@ -121,7 +121,7 @@ class _Pair:
         patterns = _table(writer, "patternProperties")
         rest = [schema for pattern, schema in patterns.items() if pattern not in _table(reader, "patternProperties")]
         for schema in [*rest, writer.get("additionalProperties", True)]:
-            if _resolved(schema, self._writer) == _NOTHING:
+            if _resolve_refs(schema, self._writer) == _NOTHING:
                 continue
             if allowed is False:
                 yield f"{f'`{path}`' if path else 'the record'} allows additional properties in only one version"
@@ -131,7 +131,7 @@ class _Pair:
     def _is_same(self, reader: Any, writer: Any) -> bool:
         """Whether two subschemas are equal after resolving references."""
         if isinstance(reader, dict) and isinstance(writer, dict):
-            reader, writer = _resolved(reader, self._reader), _resolved(writer, self._writer)
+            reader, writer = _resolve_refs(reader, self._reader), _resolve_refs(writer, self._writer)
             if (id(reader), id(writer)) in self._equal:
                 return True
             self._equal.add((id(reader), id(writer)))
@@ -141,7 +141,7 @@ class _Pair:
         return _equal(reader, writer)
 
 
-def _resolved(schema: Any, root: Schema) -> Schema:
+def _resolve_refs(schema: Any, root: Schema) -> Schema:
     """Resolve local `$ref`s, and convert boolean schemas to objects."""
     for _ in range(DEPTH_MAX):
         if not isinstance(schema, dict):
@@ -157,14 +157,14 @@ def _resolved(schema: Any, root: Schema) -> Schema:
 
 
 def _types(reader: Schema, writer: Schema, where: str) -> Iterator[str]:
-    allowed = _words(reader.get("type"))
+    allowed = _string_set(reader.get("type"))
     if not allowed:
         return
     if "number" in allowed:
         allowed.add("integer")
-    written = _words(writer.get("type"))
+    written = _string_set(writer.get("type"))
     if not written or not written <= allowed:
-        read_as = " or ".join(sorted(_words(reader["type"])))
+        read_as = " or ".join(sorted(_string_set(reader["type"])))
         yield f"{where} is written as {' or '.join(sorted(written)) or 'any type'} but read as {read_as}"
 
 
@@ -192,7 +192,7 @@ def _ranges(reader: Schema, writer: Schema, where: str) -> Iterator[str]:
     for keyword, sign in (("minimum", 1), ("maximum", -1)):
         if _limit(writer, keyword, sign) < _limit(reader, keyword, sign):
             yield f"{where} has a stricter `{keyword}`"
-    for keywords, sign in ((_LEAST, 1), (_MOST, -1)):
+    for keywords, sign in ((_MIN_KEYWORDS, 1), (_MAX_KEYWORDS, -1)):
         for keyword in keywords:
             limit, written = reader.get(keyword), writer.get(keyword)
             if isinstance(limit, (int, float)) and not (
@@ -220,12 +220,12 @@ def _equal(value: Any, other: Any) -> bool:
     return isinstance(value, bool) == isinstance(other, bool) and bool(value == other)
 
 
-def _matching(schema: Schema, name: str) -> list[Any]:
+def _pattern_schemas(schema: Schema, name: str) -> list[Any]:
     """The `patternProperties` subschemas that apply to a property."""
     return [subschema for pattern, subschema in _table(schema, "patternProperties").items() if re.search(pattern, name)]
 
 
-def _words(value: Any) -> set[str]:
+def _string_set(value: Any) -> set[str]:
     return set(value) if isinstance(value, list) else {value} if isinstance(value, str) else set()
 
 

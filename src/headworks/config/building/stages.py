@@ -127,8 +127,8 @@ def _check_distinct(declared: Declared, source: str, targets: Sequence[str]) -> 
         has_urls = sum(name.startswith(("http:", "https:")) for name in names) > 1
         hint = "use a separate stage for each URL of a server" if has_urls else "list each target once"
         declared.refuse(("to",), "duplicate target", hint)
-    elif twice := next((name for name in names if f"{SHARED}:{name}" in names), None):
-        message = f"`{twice}` and `{SHARED}:{twice}` are the same topic unless the node has its own topics"
+    elif duplicate := next((name for name in names if f"{SHARED}:{name}" in names), None):
+        message = f"`{duplicate}` and `{SHARED}:{duplicate}` are the same topic unless the node has its own topics"
         declared.warn(("to",), message, "use different names to avoid writing each record twice")
 
 

@@ -20,7 +20,7 @@ from headworks.foundation.durations import duration
 from headworks.streams.log.topic_settings import FIXED, IGNORED, KEPT, SETTINGS, settings_of
 
 SETTINGS_MAX = 100
-OURS = {  # setting → the equivalent topic key
+EQUIVALENT_KEYS = {  # setting → the equivalent topic key
     "cleanup.policy": "compact", "retention.ms": "retention", "retention.bytes": "retention",
     "durability": "durability", "record.schema": "schema",
 }  # fmt: skip
@@ -43,7 +43,7 @@ def build_settings(declared: Declared, name: str, topic: Topic, *, external: boo
     for key, text in topic.settings.items():
         if problem := _problem(key, text, topic, external):
             declared.refuse((*path, key), *problem)
-        elif key in OURS:
+        elif key in EQUIVALENT_KEYS:
             fields |= _as_fields(key, text)
         else:
             settings[key] = text
@@ -56,7 +56,7 @@ def build_settings(declared: Declared, name: str, topic: Topic, *, external: boo
 
 def _problem(key: str, text: str, topic: Topic, external: bool) -> tuple[str, str] | None:
     """The message and hint for an invalid setting, or None."""
-    topic_key = OURS.get(key, "")
+    topic_key = EQUIVALENT_KEYS.get(key, "")
     if topic_key in ("durability", "schema"):
         return f"`{key}` is not a Kafka setting", f"set `{topic_key}:` on the topic, outside `settings:`"
     if topic_key and topic_key in topic.model_fields_set:

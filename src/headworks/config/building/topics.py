@@ -37,7 +37,7 @@ RESERVED = ("events", "logs", "store.changes")
 _WITH_CONVERTERS: dict[str, Literal["backward", "forward", "full", "none"]] = {  # what remains to be checked
     "backward": "none", "forward": "forward", "full": "forward", "none": "none",
 }  # fmt: skip
-UNKNOWN_WORDS = (  # keywords of later drafts; ignoring them silently would admit invalid records
+UNKNOWN_KEYWORDS = (  # keywords of later drafts; ignoring them silently would admit invalid records
     "prefixItems", "unevaluatedProperties", "unevaluatedItems", "dependentRequired", "dependentSchemas", "minContains",
     "maxContains", "$dynamicRef", "$recursiveRef",
 )  # fmt: skip
@@ -139,7 +139,7 @@ def _schema(declared: Declared, name: str, settings: RecordSchema, home: str | N
     if fault:
         declared.refuse(path, f"invalid schema `{settings.file}`: {fault}", "provide a JSON Schema (draft 7)")
         return None
-    if names_old_draft(schema) and (keyword := next(_ignored_words(schema), "")):
+    if names_old_draft(schema) and (keyword := next(_ignored_keywords(schema), "")):
         hint = 'the declared draft ignores keywords next to `$ref`; remove `$schema`, or write "allOf": [{"$ref": …}]'
         declared.warn(path, f"`{keyword}` in `{settings.file}` is ignored because it is next to a `$ref`", hint)
     text = json.dumps(schema, separators=(",", ":"), ensure_ascii=False)
@@ -170,7 +170,7 @@ def _read(data: bytes) -> tuple[str, dict[str, Any]]:
         return "the top-level value is not an object", {}
     if not VERSION.fullmatch(str(schema.get("version", "1.0"))):
         return f"version `{schema['version']}` is not of the form 1.0", {}
-    if word := next((word for part in _parts(schema) for word in part if word in UNKNOWN_WORDS), None):
+    if word := next((word for part in _parts(schema) for word in part if word in UNKNOWN_KEYWORDS), None):
         return f"`{word}` belongs to a later draft and would be ignored", {}
     return schema_fault(schema), schema
 
@@ -195,7 +195,7 @@ def _json_fault(text: str, offset: int, message: str) -> str:
     return next((cause for applies, cause in causes if applies), message.lower())
 
 
-def _ignored_words(schema: dict[str, Any]) -> Iterator[str]:
+def _ignored_keywords(schema: dict[str, Any]) -> Iterator[str]:
     """Yield the constraint keywords next to a `$ref`, which older drafts ignore."""
     for part in _parts(schema):
         if isinstance(part.get("$ref"), str):
@@ -234,18 +234,18 @@ def _check_history(
 ) -> None:
     """Check that an applied version is unchanged, and that a new one is compatible within its major version."""
     versions = _applied_schemas(declared, path, directory)
-    own = ordered(spec.version) or (0, 0)
-    if own in versions:
-        if versions[own] != schema:
-            hint = f'increase the version: "version": "{own[0]}.{max(versions)[1] + 1}"'
+    current = ordered(spec.version) or (0, 0)
+    if current in versions:
+        if versions[current] != schema:
+            hint = f'increase the version: "version": "{current[0]}.{max(versions)[1] + 1}"'
             declared.refuse(path, f"the schema has changed, but its version is still {spec.version}", hint)
-        elif (newest := max(versions)) > own:
-            _warn_of_downgrade(declared, path, schema, own=own, newest=newest, newest_schema=versions[newest])
+        elif (newest := max(versions)) > current:
+            _warn_of_downgrade(declared, path, schema, current=current, newest=newest, newest_schema=versions[newest])
         return
-    previous = max((version for version in versions if version[0] == own[0]), default=None)
+    previous = max((version for version in versions if version[0] == current[0]), default=None)
     if previous is None:
         return
-    if previous > own:
+    if previous > current:
         declared.refuse(
             path,
             f"schema version {spec.version} is lower than the applied version {previous[0]}.{previous[1]}",
@@ -257,7 +257,7 @@ def _check_history(
         kind = _WITH_CONVERTERS[kind]
     problems = incompatible_changes(kind, versions[previous], schema)
     if problems:
-        remedies = f'revert the change, or start a new major version: "version": "{own[0] + 1}.0"'
+        remedies = f'revert the change, or start a new major version: "version": "{current[0] + 1}.0"'
         if kind == "backward":
             remedies += f'\nor convert old records: `convert: {{{name}: "select *, … from records"}}`'
         hint = "\n".join([*problems[1:], remedies])
@@ -269,17 +269,17 @@ def _warn_of_downgrade(
     path: tuple[str, ...],
     schema: dict[str, Any],
     *,
-    own: tuple[int, int],
+    current: tuple[int, int],
     newest: tuple[int, int],
     newest_schema: dict[str, Any],
 ) -> None:
     """Warn that the schema version is older than the newest applied one, and how that affects newer records."""
     name = f"{newest[0]}.{newest[1]}"
-    if newest[0] != own[0]:
+    if newest[0] != current[0]:
         effect = f"records of version {name} are kept; their compatibility is not checked"
     elif problems := unreadable_records(schema, newest_schema):
         effect = f"records of version {name} are kept, but consumers dead-letter those that are invalid: {problems[0]}"
     else:
         effect = f"records of version {name} are kept and remain valid"
-    message = f"schema version {own[0]}.{own[1]} is older than the previously applied version {name}"
+    message = f"schema version {current[0]}.{current[1]} is older than the previously applied version {name}"
     declared.warn(path, message, f"{effect}\nif the downgrade is unintended, give the schema a new version")

@@ -47,7 +47,7 @@ _KEYS: dict[str, tuple[str, ...]] = {  # the options of each kind
     "data": (),
     "file": (),
 }
-_CHOSEN = re.compile(r"~|(?<![A-Za-z])H(?![A-Za-z])", re.IGNORECASE)  # cron's hashed values, which need a seed
+_HASHED_VALUE = re.compile(r"~|(?<![A-Za-z])H(?![A-Za-z])", re.IGNORECASE)  # cron's hashed values, which need a seed
 
 
 def build_triggers(declared: Declared, zone: str) -> tuple[triggers.Trigger, ...]:
@@ -57,7 +57,7 @@ def build_triggers(declared: Declared, zone: str) -> tuple[triggers.Trigger, ...
     built: list[triggers.Trigger] = []
     extra: list[triggers.Trigger] = []  # appended last, so that the others keep their indexes in the file
     for index, trigger in enumerate(settings.trigger or ()):
-        first, *others = _made(declared, trigger, zone, index) or (triggers.Manual(),)
+        first, *others = _build_trigger(declared, trigger, zone, index) or (triggers.Manual(),)
         built.append(first)
         extra += others
     if hours is not None:
@@ -72,7 +72,7 @@ def build_triggers(declared: Declared, zone: str) -> tuple[triggers.Trigger, ...
     return (*built, *extra)
 
 
-def _made(declared: Declared, settings: Trigger, zone: str, index: int) -> Sequence[triggers.Trigger]:
+def _build_trigger(declared: Declared, settings: Trigger, zone: str, index: int) -> Sequence[triggers.Trigger]:
     """Build one trigger, or several for a calendar with several times. Empty if it is invalid."""
     path = ("trigger", index)
     kind = one_kind(declared, settings, tuple(_KEYS), path)
@@ -112,7 +112,7 @@ def _reject_unused_keys(declared: Declared, settings: Trigger, kind: str, path: 
 # --- builders by kind
 
 
-def _timed(declared: Declared, settings: Trigger, unit_s: float) -> dict[str, Any]:
+def _timing_fields(declared: Declared, settings: Trigger, unit_s: float) -> dict[str, Any]:
     """The fields common to repeating triggers. The offset is a multiple of `unit_s`, and equal on every machine."""
     choices = round(settings.spread / unit_s)
     digest = blake2b(f"{declared.full_name}:spread".encode(), digest_size=8).digest()
@@ -162,11 +162,11 @@ def _cron(declared: Declared, settings: Trigger, zone: str, path: Path) -> Seque
     trigger = triggers.Cron(
         expression=settings.cron,
         zone=zone,
-        seed=declared.full_name if _CHOSEN.search(settings.cron) else "",
+        seed=declared.full_name if _HASHED_VALUE.search(settings.cron) else "",
         clock=ClockChange(settings.clock.gap, settings.clock.fold),
         days=_day_rule(declared, settings, path, _days_ahead(declared, settings.days, (*path, "days"))),
         blackouts=_blackouts(declared, settings, path),
-        **_timed(declared, settings, 1.0),
+        **_timing_fields(declared, settings, 1.0),
     )
     return (trigger,)
 
@@ -230,7 +230,7 @@ def _every(declared: Declared, settings: Trigger, zone: str, path: Path) -> Sequ
         allowed = f"allowed: at least {int(EVERY_S_MIN * 1000)}ms"
         declared.refuse((*path, "every"), "the interval is too short", allowed)
         return ()
-    trigger = triggers.Every(every_s=settings.every, **_timed(declared, settings, 0.001))
+    trigger = triggers.Every(every_s=settings.every, **_timing_fields(declared, settings, 0.001))
     return (msgspec.structs.replace(trigger, pause=settings.from_ == "end"),)
 
 
@@ -278,7 +278,7 @@ def _calendar(declared: Declared, settings: Trigger, zone: str, path: Path) -> S
         zone=time_zone(declared, hours.zone, *path, "zone") if hours.zone is not None else zone,
         days=_day_rule(declared, settings, trigger_path, _days_ahead(declared, hours.days, (*path, "days"))),
         blackouts=_blackouts(declared, settings, trigger_path),
-        **_timed(declared, settings, 1.0),
+        **_timing_fields(declared, settings, 1.0),
     )
     return [
         msgspec.structs.replace(template, expression=_daily_at(time))

@@ -70,12 +70,12 @@ def convert(
     *paths: str | os.PathLike[str],
     zone: str = "UTC",
     platform: str = "",
-    folder: str | os.PathLike[str] = "",
+    directory: str | os.PathLike[str] = "",
     environment: str = "",
 ) -> Converted:
     """Convert the files at `paths`. Raises NotFound, ConfigError, or Refused if the format is unknown."""
     files = [read_file(os.fspath(path)) for path in paths]
-    return convert_files(files, zone=zone, platform=platform, folder=folder, environment=environment)
+    return convert_files(files, zone=zone, platform=platform, directory=directory, environment=environment)
 
 
 def convert_files(
@@ -83,24 +83,24 @@ def convert_files(
     *,
     zone: str,
     platform: str = "",
-    folder: str | os.PathLike[str] = "",
+    directory: str | os.PathLike[str] = "",
     environment: str = "",
 ) -> Converted:
     """Like `convert`, for files that are already loaded.
 
-    `zone` is the time zone of the source machine, and `platform` the fallback platform name. `folder` is the output
+    `zone` is the time zone of the source machine, and `platform` the fallback platform name. `directory` is the output
     directory (default: that of the first input). `environment` selects one if an input defines several.
     """
     if not files:
         raise Refused("cannot import from this system: no crontab found", hint="specify systemd units or files")
-    folder = os.path.abspath(folder or os.path.dirname(files[0].path))
+    directory = os.path.abspath(directory or os.path.dirname(files[0].path))
     report = Report()
     drafts: dict[str, Draft] = {}
     grouped: dict[str, list[ForeignFile]] = {}
     for file in files:
         file_format = format_of(file)
         report.lines[file.path] = file.text.splitlines()
-        drafts.setdefault(file_format.name, Draft(file_format, report, folder, environment))
+        drafts.setdefault(file_format.name, Draft(file_format, report, directory, environment))
         grouped.setdefault(file_format.name, []).append(file)
     for name, draft in drafts.items():
         draft.format.read(grouped[name], draft)

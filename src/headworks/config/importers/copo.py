@@ -112,7 +112,7 @@ def _literal(text: str) -> str:
     return escape(text)
 
 
-def _looks(file: ForeignFile) -> bool:
+def _matches_format(file: ForeignFile) -> bool:
     return file.name.lower().endswith(SUFFIXES) and bool(re.search(r"\[\[[ \t]*processes[ \t]*\]\]", file.text))
 
 
@@ -120,7 +120,7 @@ FORMAT = Format(
     name="Copo",
     files="`copo.toml`, or TOML with `[[processes]]`",
     named=("copo.toml",),
-    looks=_looks,
+    looks=_matches_format,
     read=read,
     keys=KEYS,
 )

@@ -45,7 +45,7 @@ KEYS = (
 )
 SYSTEM_PATH = "/usr/bin:/bin"  # cron's default PATH
 _MAIL = {"MAILTO", "MAILFROM", "CONTENT_TYPE", "CONTENT_TRANSFER_ENCODING"}
-_OF_CRON = {*_MAIL, "CRON_TZ", "RANDOM_DELAY", "LOGNAME"}  # not passed to jobs
+_CRON_VARIABLES = {*_MAIL, "CRON_TZ", "RANDOM_DELAY", "LOGNAME"}  # not passed to jobs
 _SHELLS = ("sh", "bash", "dash", "zsh", "ksh", "ash", "mksh")  # any other SHELL runs every command, however simple
 _FIELD = r"(?:[\d*~]|(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec|mon|tue|wed|thu|fri|sat|sun))[\w*,/~-]*"
 _JOB = re.compile(rf"-?(?P<times>@\w+|{_FIELD}(?:\s+{_FIELD}){{4}})\s+(?P<rest>\S.*)")
@@ -55,8 +55,8 @@ _NO_DESCRIPTION = re.compile(
 )
 _VARIABLE = re.compile(r"""(?P<name>"[^"]+"|'[^']+'|[A-Za-z_][^\s=]*)\s*=\s*(?P<value>.*)""")
 # Another user's crontab, as a spool path or a `crontab -l` command.
-_OF_USER = re.compile(r"(?:/var/spool/cron/(?:crontabs/|tabs/)?|crontab -l -u )([^/ ]+)")
-_OF_MACHINE = re.compile(r"run-parts.*/etc/cron\.|/etc/cron\.(?:hourly|daily|weekly|monthly)")
+_USER_CRONTAB = re.compile(r"(?:/var/spool/cron/(?:crontabs/|tabs/)?|crontab -l -u )([^/ ]+)")
+_SYSTEM_JOB = re.compile(r"run-parts.*/etc/cron\.|/etc/cron\.(?:hourly|daily|weekly|monthly)")
 # Common accounts, which may not exist on this machine.
 _ACCOUNTS = (
     "root",
@@ -94,7 +94,7 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
     _add(jobs, draft)
     for file in files:
         if lines := [job.location.line for job in jobs if job.location.file == file.path]:
-            owner = f" -u {match[1]}" if (match := _OF_USER.fullmatch(file.path)) else ""
+            owner = f" -u {match[1]}" if (match := _USER_CRONTAB.fullmatch(file.path)) else ""
             where = f"from {file.path}" if _is_system_crontab(file) else f"with `crontab -e{owner}`"
             rows = f"line{'s' if len(lines) > 1 else ''} {', '.join(map(str, lines))}"
             draft.runs_twice(Location(file.path, lines[0]), file.name, f"remove {rows} {where}")
@@ -106,7 +106,7 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
 def _jobs_of_users(file: ForeignFile, draft: Draft) -> list[_Job]:
     """The jobs in a file, with their users if it specifies any."""
     jobs = list(_jobs(file, draft))
-    if match := _OF_USER.fullmatch(file.path):
+    if match := _USER_CRONTAB.fullmatch(file.path):
         return [replace(job, user=match[1]) for job in jobs]
     if not _has_users(file, jobs):
         return jobs
@@ -126,7 +126,7 @@ def _jobs_of_users(file: ForeignFile, draft: Draft) -> list[_Job]:
 
 def _should_import(job: _Job, draft: Draft) -> bool:
     """Whether to import an installed job: never system maintenance, and the jobs of other users only as root."""
-    if _OF_MACHINE.search(job.rest):
+    if _SYSTEM_JOB.search(job.rest):
         draft.left_out(job.location, "run-parts", "the operating system's jobs remain in cron")
     elif os.geteuid() and home_of(job.user) != os.path.expanduser("~"):
         draft.left_out(job.location, job.user, "jobs of other users are skipped; import as root to include them")
@@ -198,7 +198,7 @@ def _context(job: _Job) -> dict[str, Any]:
     env = {
         name: escape(value)
         for name, value in job.variables.items()
-        if name not in _OF_CRON or f"${name}" in job.rest.replace("{", "")
+        if name not in _CRON_VARIABLES or f"${name}" in job.rest.replace("{", "")
     }
     home = env.get("HOME") or (home_of(job.user) or f"/home/{job.user}" if job.user else "${env:HOME}")
     return {"directory": home, "env": {"PATH": SYSTEM_PATH, **env}, **({"user": job.user} if job.user else {})}
@@ -285,7 +285,7 @@ def _trigger(job: _Job, draft: Draft) -> Any:
     return trigger
 
 
-def _looks(file: ForeignFile) -> bool:
+def _matches_format(file: ForeignFile) -> bool:
     """Whether every line is valid crontab syntax and at least one is a job."""
     lines = [line.strip() for line in file.text.splitlines()]
     lines = [line for line in lines if line and not line.startswith("#")]
@@ -298,7 +298,7 @@ FORMAT = Format(
     name="crontab",
     files="the output of `crontab -l`, `/etc/crontab`, or a file in `/etc/cron.d`",
     named=("crontab", "crontab -l*", "crontab.*", "*.cron", "*.crontab"),
-    looks=_looks,
+    looks=_matches_format,
     read=read,
     keys=KEYS,
 )

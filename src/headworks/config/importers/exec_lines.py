@@ -109,11 +109,11 @@ def _quoted(word: str) -> str:
     for match in _VARIABLE.finditer(word):
         next_char = word[match.end() : match.end() + 1]
         name = f"${{{match[1]}}}" if re.match(r"\w", next_char) else f"${match[1]}"
-        text += _inside(word[offset : match.start()]) + (name if match[1] else r"\$")
+        text += _escape_double_quoted(word[offset : match.start()]) + (name if match[1] else r"\$")
         offset = match.end()
-    return f'"{text}{_inside(word[offset:])}"'
+    return f'"{text}{_escape_double_quoted(word[offset:])}"'
 
 
-def _inside(text: str) -> str:
+def _escape_double_quoted(text: str) -> str:
     """Escape text for use inside double quotes."""
     return re.sub(r'(["\\$`])', r"\\\1", text)

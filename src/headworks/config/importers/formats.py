@@ -38,7 +38,7 @@ _CONTAINERS = re.compile(r"^services:(?:\n(?:[ \t#].*)?)*\n[ \t]+.*\b(?:image|bu
 
 def format_of(file: ForeignFile) -> Format:
     """Detect a file's format. Raises Refused if it is unknown or ambiguous."""
-    if by_keys := _by_keys(file):
+    if by_keys := _detect_by_keys(file):
         return by_keys
     if fnmatchcase(file.name, "docker-compose*.y*ml") or _CONTAINERS.search(file.text):
         raise Refused(
@@ -56,11 +56,13 @@ def format_of(file: ForeignFile) -> Format:
         return matches[0]
     if matches:
         names = " and ".join(candidate.name for candidate in matches)
-        raise Refused(f"cannot import {file.path}: it matches several formats ({names})", hint=_known())
-    raise Refused(f"cannot import {file.path}: unrecognized format", hint=_known())
+        raise Refused(
+            f"cannot import {file.path}: it matches several formats ({names})", hint=_supported_formats_hint()
+        )
+    raise Refused(f"cannot import {file.path}: unrecognized format", hint=_supported_formats_hint())
 
 
-def _by_keys(file: ForeignFile) -> Format | None:
+def _detect_by_keys(file: ForeignFile) -> Format | None:
     """The format whose parser accepts the file and finds one of its top-level keys."""
     for candidate, suffixes, parse, keys in (
         (copo.FORMAT, copo.SUFFIXES, toml.read, copo.TOP),
@@ -72,5 +74,5 @@ def _by_keys(file: ForeignFile) -> Format | None:
     return None
 
 
-def _known() -> str:
+def _supported_formats_hint() -> str:
     return "\n".join(["supported formats:", *(f"  {supported.name}: {supported.files}" for supported in FORMATS)])

@@ -22,7 +22,7 @@ _SPACE = re.compile(r"(?:[ \t\r\f\v\u00a0\ufeff]|//[^\n]*|#[^\n]*)*")
 _WIDE_SPACE = re.compile(r"(?:[\s\u00a0\ufeff,]|//[^\n]*|#[^\n]*)*")  # between entries, where a newline acts as a comma
 _THREE_QUOTES = re.compile(r'"""(.*?)("{3,})', re.DOTALL)
 _QUOTED = re.compile(r'"(?:[^"\\\n]|\\.)*"')
-_MORE = re.compile(r"[ \t]+(?=[^\s,}\]#:=/]|/(?!/))")  # spaces within an unquoted string
+_INNER_SPACE = re.compile(r"[ \t]+(?=[^\s,}\]#:=/]|/(?!/))")  # spaces within an unquoted string
 _REFERENCE = re.compile(r"\$\{\??([^}\n]*)\}")
 _INCLUDE = re.compile(r"include\s+(?:\"|\w+\()")
 _WORD = re.compile(r"(?:(?!//)[^\s$\"{}\[\]:=,+#`^?!@*&\\])+")
@@ -139,7 +139,7 @@ class _Reader:
         self.depth -= 1
         self._skip(_SPACE)
         if self._next() not in {"", "\n", ",", "}", "]"}:
-            self._unexpected(node)
+            self._report_trailing_text(node)
         return node
 
     def _items(self, location: Location) -> SequenceNode:
@@ -171,9 +171,9 @@ class _Reader:
                 self.at = part.end()
             else:
                 break
-            if more := _MORE.match(self.text, self.at):
-                text += more[0]
-                self.at = more.end()
+            if space := _INNER_SPACE.match(self.text, self.at):
+                text += space[0]
+                self.at = space.end()
         if not text and not quoted:
             if self._next() == '"':
                 self._stop("unterminated string", 'add the closing `"` on the same line')
@@ -186,7 +186,7 @@ class _Reader:
         except ValueError:
             self._stop("invalid escape sequence", "write \\\\ for a backslash")
 
-    def _unexpected(self, node: Node) -> NoReturn:
+    def _report_trailing_text(self, node: Node) -> NoReturn:
         """Report text that follows a value, usually caused by missing quotes or a map in square brackets."""
         line = self.text[self.at :].partition("\n")[0]
         if isinstance(node, ScalarNode) and self._next() in ":=":

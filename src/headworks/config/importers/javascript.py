@@ -31,7 +31,7 @@ _MEMBER = re.compile(r"\.([A-Za-z_$][\w$]*)")
 _ENVIRONMENT = re.compile(r"""process\.env(?:\.([A-Za-z_]\w*)|\[\s*['"]([A-Za-z_]\w*)['"]\s*\])""")
 _PROCESSORS = re.compile(r"(?:os|require\(['\"](?:node:)?os['\"]\))\.(?:cpus\(\)\.length|availableParallelism\(\))")
 _JOIN = re.compile(r"(?:path\.|require\(['\"](?:node:)?path['\"]\)\.)?(?:join|resolve)\s*\(")
-_FOLDER = re.compile(r"__dirname\b|import\.meta\.dirname\b|process\.cwd\(\)")
+_DIRECTORY = re.compile(r"__dirname\b|import\.meta\.dirname\b|process\.cwd\(\)")
 _CAST = re.compile(r"(?:Number\.)?(?:parseInt|parseFloat|Number|String)\s*\(")
 _CONSTANT = re.compile(r"(?:export\s+)?(?:const|let|var)\s+([A-Za-z_$][\w$]*)\s*=(?!=)")
 _RESULT = re.compile(r"module\.exports\s*=(?!=)|export\s+default\b|exports\.default\s*=(?!=)")
@@ -85,13 +85,13 @@ class _Reader:
         if self._next() in ("{", "[", "("):
             return self._value()  # JSON
         while self._next():
-            if self._take(_RESULT):
+            if self._consume(_RESULT):
                 result = self._value()
-            elif part := self._take(_PART):
+            elif part := self._consume(_PART):
                 if not isinstance(result, MappingNode):
                     result = MappingNode(self.lines.at(part.start()))
                 result.put(part[1], self.lines.at(part.start(1)), self._value())
-            elif constant := self._take(_CONSTANT):
+            elif constant := self._consume(_CONSTANT):
                 self.constants[constant[1]] = self._value()
             else:
                 self._skip_statement()
@@ -104,8 +104,8 @@ class _Reader:
         self._next()
         start, depth = self.at, self.depth
         try:
-            node = self._operators(self._single())
-            if not self._ends():
+            node = self._operators(self._operand())
+            if not self._at_value_end():
                 raise _Unknown
         except _Unknown:
             self.at, self.depth = start, depth
@@ -114,7 +114,7 @@ class _Reader:
             node = ExpressionNode(self.lines.at(start), source, source)
         return node
 
-    def _ends(self) -> bool:
+    def _at_value_end(self) -> bool:
         """Whether the value ends here, at a delimiter or at a newline before the next statement."""
         before = self.at
         char = self._next()
@@ -130,7 +130,7 @@ class _Reader:
                 self.at = before
                 return left
             self.at += len(operator)
-            right = self._single()
+            right = self._operand()
             if not isinstance(left, ScalarNode) or not isinstance(right, ScalarNode):
                 raise _Unknown
             if operator == "+":
@@ -142,44 +142,44 @@ class _Reader:
             else:
                 raise _Unknown
 
-    def _single(self) -> Node:
+    def _operand(self) -> Node:
         """Parse a single operand."""
         char, location = self._next(), self.lines.at(self.at)
         if char == "{":
-            return self._inside(self._object)
+            return self._parse_nested(self._object)
         if char == "[":
-            return self._inside(self._list)
-        if char == "(" or self._take(_CAST):
-            return self._inside(self._brackets)
-        if string := self._take(_STRING):
+            return self._parse_nested(self._list)
+        if char == "(" or self._consume(_CAST):
+            return self._parse_nested(self._brackets)
+        if string := self._consume(_STRING):
             return self._string(string[0], location)
-        if match := self._take(_ENVIRONMENT):
+        if match := self._consume(_ENVIRONMENT):
             return _text(location, f"${{env:{match[1] or match[2]}}}")
-        if self._take(_FOLDER):
+        if self._consume(_DIRECTORY):
             return _text(location, "${root_dir}")
-        if self._take(_PROCESSORS):
+        if self._consume(_PROCESSORS):
             return _text(location, "max")
-        if self._take(_JOIN):
+        if self._consume(_JOIN):
             self.at -= 1
-            parts = self._inside(self._list)
+            parts = self._parse_nested(self._list)
             assert isinstance(parts, SequenceNode)
             texts = [part.text for part in parts.items if type(part) is ScalarNode]
             if len(texts) < len(parts.items):
                 raise _Unknown
             return _text(location, "/".join(text.removeprefix("./").rstrip("/") for text in texts))
-        if number := self._take(_NUMBER):
+        if number := self._consume(_NUMBER):
             return self._number(number[0].replace("_", ""), location)
-        if name := self._take(_NAME):
+        if name := self._consume(_NAME):
             if name[0] in _WORDS:
                 return ScalarNode(location, name[0], _WORDS[name[0]])
             node = self.constants.get(name[0])
-            while isinstance(node, MappingNode) and (member := self._take(_MEMBER)):
+            while isinstance(node, MappingNode) and (member := self._consume(_MEMBER)):
                 node = node.get(member[1])
             if node is not None and self._next() not in (".", "(", "["):
                 return node
         raise _Unknown
 
-    def _inside(self, parse: Callable[[], Node]) -> Node:
+    def _parse_nested(self, parse: Callable[[], Node]) -> Node:
         self.depth += 1
         if self.depth > DEPTH_MAX:
             raise _Unreadable(self.at, f"the value is nested deeper than {DEPTH_MAX} levels")
@@ -193,9 +193,9 @@ class _Reader:
         node = self._value()
         if self._next() == ",":
             self._skip(lambda _: False)
-        return self._closed(node, ")")
+        return self._expect_closing(node, ")")
 
-    def _closed(self, node: Node, end: str) -> Node:
+    def _expect_closing(self, node: Node, end: str) -> Node:
         if self._next() != end:
             raise _Unreadable(self.at, f"expected `{end}`")
         self.at += 1
@@ -214,7 +214,7 @@ class _Reader:
             else:
                 node.items.append(value)
             self._comma(end)
-        return self._closed(node, end)
+        return self._expect_closing(node, end)
 
     def _object(self) -> Node:
         node = MappingNode(self.lines.at(self.at))
@@ -231,13 +231,13 @@ class _Reader:
             else:
                 self._entry(node, location)
             self._comma("}")
-        return self._closed(node, "}")
+        return self._expect_closing(node, "}")
 
     def _entry(self, node: MappingNode, location: Location) -> None:
         start = self.at
-        if string := self._take(_STRING):
-            key = self._plain(string[0][1:-1])
-        elif name := self._take(_NAME) or self._take(_NUMBER):
+        if string := self._consume(_STRING):
+            key = self._unescape(string[0][1:-1])
+        elif name := self._consume(_NAME) or self._consume(_NUMBER):
             key = name[0]
         else:
             raise _Unreadable(self.at, "expected a key")
@@ -264,19 +264,19 @@ class _Reader:
 
     def _string(self, literal: str, location: Location) -> ScalarNode:
         if literal[0] != "`" or "${" not in literal:
-            return _text(location, escape(self._plain(literal[1:-1])))
+            return _text(location, escape(self._unescape(literal[1:-1])))
         parts: list[str] = []
         inner = _Reader(literal[1:-1], "")
         inner.constants = self.constants
         while (begin := inner.text.find("${", inner.at)) >= 0:
-            parts.append(escape(self._plain(inner.text[inner.at : begin])))
+            parts.append(escape(self._unescape(inner.text[inner.at : begin])))
             inner.at = begin + 2
-            value = inner._operators(inner._single())
+            value = inner._operators(inner._operand())
             if type(value) is not ScalarNode or inner._next() != "}":
                 raise _Unknown
             parts.append(value.text)
             inner.at += 1
-        return _text(location, joined([*parts, escape(self._plain(inner.text[inner.at :]))]))
+        return _text(location, joined([*parts, escape(self._unescape(inner.text[inner.at :]))]))
 
     def _number(self, literal: str, location: Location) -> ScalarNode:
         value = int(literal, 16) if "x" in literal.lower() else float(literal)
@@ -284,7 +284,7 @@ class _Reader:
         return ScalarNode(location, str(number), number)
 
     @staticmethod
-    def _plain(inside: str) -> str:
+    def _unescape(body: str) -> str:
         """Decode the escape sequences in the body of a string literal."""
 
         def decode(match: re.Match[str]) -> str:
@@ -292,7 +292,7 @@ class _Reader:
                 return chr(min(int(code, 16), 0x10FFFF))
             return _ESCAPES.get(match[4], match[4])
 
-        text = _ESCAPE.sub(decode, inside)
+        text = _ESCAPE.sub(decode, body)
         return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")  # \ud83d\udea8 is one character
 
     # -- scanning
@@ -303,7 +303,7 @@ class _Reader:
         self.at = match.end() if match else self.at
         return self.text[self.at : self.at + 1]
 
-    def _take(self, pattern: re.Pattern[str]) -> re.Match[str] | None:
+    def _consume(self, pattern: re.Pattern[str]) -> re.Match[str] | None:
         match = pattern.match(self.text, self.at)
         self.at = match.end() if match else self.at
         return match

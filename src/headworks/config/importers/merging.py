@@ -83,7 +83,7 @@ class _NewNames:
         if "class" in settings:
             settings["class"] = self.classes.get(settings["class"], settings["class"])
         if "depends_on" in settings:
-            settings["depends_on"] = self._renamed(settings["depends_on"], file)
+            settings["depends_on"] = self._rename_references(settings["depends_on"], file)
         if isinstance(trigger := settings.get("trigger"), list):
             settings["trigger"] = [self._trigger(item, file) for item in trigger]
         elif trigger:
@@ -92,10 +92,10 @@ class _NewNames:
 
     def _trigger(self, trigger: Any, file: str) -> Any:
         if isinstance(trigger, dict) and "after" in trigger:
-            return trigger | {"after": self._renamed(trigger["after"], file)}
+            return trigger | {"after": self._rename_references(trigger["after"], file)}
         return trigger
 
-    def _renamed(self, conditions: Mapping[str, Any], file: str) -> dict[str, Any]:
+    def _rename_references(self, conditions: Mapping[str, Any], file: str) -> dict[str, Any]:
         """Rename references, preferring a unit from the same file."""
         return {
             self.by_file.get((file, name)) or self.by_file.get(("", name), name): condition

@@ -166,7 +166,7 @@ def _mapping(node: Node | None) -> MappingNode:
     return node if isinstance(node, MappingNode) else MappingNode(Location("", 0))
 
 
-def _looks(file: ForeignFile) -> bool:
+def _matches_format(file: ForeignFile) -> bool:
     begins = rf'^\s*[{{"]*(?:{"|".join(TOP)})"?\s*[:={{]'
     return file.name.lower().endswith(SUFFIXES) and bool(re.search(begins, file.text, re.MULTILINE))
 
@@ -175,7 +175,7 @@ FORMAT = Format(
     name="murmur",
     files="a model in JSON or HOCON, with `processes` and `classes`",
     named=("murmur.conf", "murmur.json", "*.hocon"),
-    looks=_looks,
+    looks=_matches_format,
     read=read,
     keys=KEYS,
 )

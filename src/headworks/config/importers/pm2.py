@@ -33,7 +33,7 @@ from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, S
 from headworks.foundation.durations import duration_text
 
 _OUTPUT = "output goes to `hw logs NAME` instead; update any program that reads this file"
-_OWN = "applies only to PM2 itself"
+_PM2_ONLY = "applies only to PM2 itself"
 _TIMES = "use `hw logs --time` to show timestamps"
 KEYS = (
     Key("apps.name", "services.*"),
@@ -80,7 +80,7 @@ KEYS = (
     Key("apps.disable_logs", "", "use `logs: {keep: 1MiB}` to keep less output"),
     Key("apps.post_update", "", "run these commands yourself, before `hw apply`"),
     Key("apps.filter_env", "", "units inherit only PATH from your shell"),
-    *(Key(f"apps.{name}", "", _OWN) for name in (
+    *(Key(f"apps.{name}", "", _PM2_ONLY) for name in (
         "merge_logs", "name_prefix", "append_env_to_name", "install_url", "source_map_support",
         "disable_source_map_support", "vizion", "execute_command", "force", "trace", "disable_trace", "v8",
         "event_loop_inspector", "deep_monitoring", "pmx", "automation", "username", "windowsHide", "kill_retry_time",
@@ -158,7 +158,7 @@ class _App:
 
     def __init__(self, draft: Draft, node: MappingNode, dotenv: Mapping[str, str]) -> None:
         self.draft, self.location, self.dotenv = draft, node.location, dotenv
-        self.entry = entry = SourceMapping(draft, self._known(node), "apps")
+        self.entry = entry = SourceMapping(draft, self._normalize_keys(node), "apps")
         self.numbers = entry.text("instance_var") or "NODE_APP_INSTANCE", entry.text("increment_var")
 
     def add(self) -> None:
@@ -174,8 +174,8 @@ class _App:
         if namespace := entry.text("namespace"):
             settings["labels"] = {"namespace": namespace}
         settings["stop"] = self._stop(settings["command"])
-        triggers: list[Any] = [] if self._is("autostart", "false") else ["on-start"]
-        if self._is("autorestart", "false") and cron not in ("", "0"):
+        triggers: list[Any] = [] if self._has_value("autostart", "false") else ["on-start"]
+        if self._has_value("autorestart", "false") and cron not in ("", "0"):
             entry.report_unread()
             self.draft.task(name, {**filled(settings), "trigger": [*triggers, {"cron": cron}]}, self.location)
             return
@@ -206,7 +206,7 @@ class _App:
 
     def _command(self, script: str, env: dict[str, Any], count: int) -> list[str]:
         entry = self.entry
-        args, options = self._words("args"), self._words("node_args")
+        args, options = self._arguments("args"), self._arguments("node_args")
         interpreter, mode = entry.text("interpreter"), entry.text("exec_mode")
         directory = os.path.join(os.path.dirname(self.location.file), entry.text("cwd"))
         is_shell_line = " " in script.strip() and not os.path.isfile(os.path.join(directory, script))
@@ -227,7 +227,7 @@ class _App:
             interpreter = "node"
         is_node = PurePath(interpreter).name == "node"
         is_cluster = count != 1 and not mode.startswith("fork")
-        if is_node and (is_cluster or self._is("wait_ready", "true")):
+        if is_node and (is_cluster or self._has_value("wait_ready", "true")):
             self.draft.vars["cluster"] = escape(CLUSTER)
             return [interpreter, "-e", CLUSTER_NAME, str(count if is_cluster else 1), *options, script, *args]
         return [interpreter, *options, script, *args]
@@ -242,7 +242,7 @@ class _App:
             return "none" if "/" not in script or script.startswith("/") else "node"
         return "none" if first.startswith(b"\x7fELF") or (first.startswith(b"#!") and b"node" not in first) else "node"
 
-    def _words(self, name: str) -> list[str]:
+    def _arguments(self, name: str) -> list[str]:
         """Read arguments from a list, or split a string like a shell."""
         node = self.entry.node(name)
         if isinstance(node, ScalarNode):
@@ -306,7 +306,7 @@ class _App:
         return 0
 
     def _ready(self) -> dict[str, Any]:
-        if self._is("wait_ready", "true"):
+        if self._has_value("wait_ready", "true"):
             text = (
                 "a program that does not send `ready` within a minute is restarted, whereas PM2 assumes that it "
                 "is ready"
@@ -318,7 +318,7 @@ class _App:
 
     def _restart(self) -> Any:
         entry = self.entry
-        if self._is("autorestart", "false"):
+        if self._has_value("autorestart", "false"):
             return "never"
         fixed_s, growing_s = self._seconds("restart_delay"), self._seconds("exp_backoff_restart_delay")
         wait_s, factor = growing_s or fixed_s, 1.5 if growing_s else 1
@@ -332,7 +332,7 @@ class _App:
 
     def _stop(self, command: list[str]) -> dict[str, Any]:
         """PM2 stops programs with SIGINT, which `CLUSTER` forwards to its workers."""
-        grace_s, main_only = self._seconds("kill_timeout"), self._is("treekill", "false")
+        grace_s, main_only = self._seconds("kill_timeout"), self._has_value("treekill", "false")
         grace = {"grace": duration_text(grace_s)} if grace_s else {}
         return {"signal": "INT", **grace, **({"to": "main"} if main_only or CLUSTER_NAME in command else {})}
 
@@ -384,12 +384,12 @@ class _App:
         units = {None: 0.001, "ms": 0.001, "s": 1, "m": 60, "h": 3600}
         return float(match[1]) * units[match[2]] if match else 0
 
-    def _is(self, name: str, word: str) -> bool:
+    def _has_value(self, name: str, word: str) -> bool:
         return self.entry.text(name).lower() == word
 
     # -- input normalization
 
-    def _known(self, node: MappingNode) -> MappingNode:
+    def _normalize_keys(self, node: MappingNode) -> MappingNode:
         """Replace key aliases with canonical names, and report and drop expressions."""
         names = {folded(alias): name for name, aliases in ALIASES.items() for alias in aliases}
         normalized = MappingNode(node.location)
@@ -415,7 +415,7 @@ def _plain(node: Node) -> Any:
 _EXPORTS = re.compile(r"""^\s*(?:module\.exports|export default|exports\.apps|["']?apps["']?\s*:)""", re.MULTILINE)
 
 
-def _looks(file: ForeignFile) -> bool:
+def _matches_format(file: ForeignFile) -> bool:
     data = file.name.endswith((".js", ".cjs", ".mjs", ".json", ".yml", ".yaml"))
     return data and "script" in file.text and bool(_EXPORTS.search(file.text) or re.search(r'"apps"\s*:', file.text))
 
@@ -424,7 +424,7 @@ FORMAT = Format(
     name="PM2",
     files="an ecosystem file such as `ecosystem.config.js`, also as `.json` or `.yml`",
     named=("ecosystem.*", "pm2.*", "*.config.cjs", "process.json"),
-    looks=_looks,
+    looks=_matches_format,
     read=read,
     keys=KEYS,
 )

@@ -29,7 +29,7 @@ from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, S
 from headworks.errors import Error
 from headworks.foundation.durations import duration_text
 
-_OWN = "applies only to process-compose itself"
+_COMPOSE_ONLY = "applies only to process-compose itself"
 _OUTPUT = "output goes to `hw logs NAME` instead; update any program that reads this file"
 _ENDS = "use `hw up --exit-with NAME` to stop the platform when a unit exits"
 _AGENTS = "units cannot be exposed as MCP tools"
@@ -91,7 +91,7 @@ KEYS = (
     Key("env_cmds", "", "use command substitution in the command: `NAME=$(…) program`"),
     Key("log_location", "", _OUTPUT),
     Key("mcp_server", "", _AGENTS),
-    *(Key(name, "", _OWN) for name in (
+    *(Key(name, "", _COMPOSE_ONLY) for name in (
         "version", "log_level", "log_length", "log_configuration", "log_format", "is_strict", "disable_env_expansion",
         "is_tui_disabled", "ordered_shutdown", "shell.elevated_shell_command", "shell.elevated_shell_argument")),
 )  # fmt: skip
@@ -134,7 +134,7 @@ def _project(file: ForeignFile, draft: Draft, ancestors: tuple[str, ...] = ()) -
         except Error as error:
             draft.report.add(node.keys["extends"], error.message)
             return node
-        for process in _below(base_project, "processes").entries.values():
+        for process in _child_map(base_project, "processes").entries.values():
             if isinstance(process, MappingNode):  # it runs relative to the base file
                 directory = os.path.join(os.path.dirname(base), _child_text(process, "working_dir")) or "."
                 process.put("working_dir", process.location, ScalarNode(process.location, directory, directory))
@@ -168,11 +168,11 @@ class _File:
 
     def __init__(self, file: ForeignFile, node: MappingNode, draft: Draft) -> None:
         self.draft, self.path, self.top = draft, file.path, SourceMapping(draft, node)
-        entries = _below(node, "processes").entries.items()
+        entries = _child_map(node, "processes").entries.items()
         self.processes = {name: child for name, child in entries if isinstance(child, MappingNode)}
-        names = {name for child in (node, *self.processes.values()) for name in _below(child, "vars").entries}
+        names = {name for child in (node, *self.processes.values()) for name in _child_map(child, "vars").entries}
         self.texts = Texts(draft, variables_beside(file, draft), {*names, REPLICA})
-        dependencies = [_below(child, "depends_on").entries.items() for child in self.processes.values()]
+        dependencies = [_child_map(child, "depends_on").entries.items() for child in self.processes.values()]
         self.ends = {
             name for pairs in dependencies for name, child in pairs if "completed" in _child_text(child, "condition")
         }
@@ -192,7 +192,7 @@ class _File:
         draft.vars |= self.texts.variables(top.node("vars"))
         if env := self.texts.variables(top.node("environment")):
             draft.shared.setdefault(self.path, {})["env"] = env
-        shell = SourceMapping(draft, _below(top.mapping, "shell"), "shell")
+        shell = SourceMapping(draft, _child_map(top.mapping, "shell"), "shell")
         for name in ("shell_command", "shell_argument"):
             shell.node(name)
         shell.report_unread()
@@ -247,7 +247,7 @@ class _Process:
                 )
                 draft.to_check(self.location, "processes.availability.restart", text)
             unit |= self._watch()
-            probes = self._probes(again=restart["policy"] != "never")
+            probes = self._probes(can_restart=restart["policy"] != "never")
             unit |= filled({"restart": restart["policy"] if len(restart) == 1 else restart, **probes})
             if count > 1 and self.name in self.file.numbered:
                 draft.classes[self.name] = unit
@@ -268,7 +268,7 @@ class _Process:
             settings["vars"] |= {REPLICA: "0"}
         settings["env_file"] = texts.text(entry.node("env_file"))
         settings["description"] = " ".join(texts.text(entry.node("description")).split())
-        settings["depends_on"] = self._waits()
+        settings["depends_on"] = self._dependencies()
         settings["success_exit"] = [
             int(code.text) for code in entry.texts("success_exit_codes") if code.text.isdecimal()
         ]
@@ -314,7 +314,7 @@ class _Process:
         names = [node.text for node in self.entry.texts("namespace")]
         return {"namespace": names[0]} if len(names) == 1 else dict.fromkeys(names, "namespace")
 
-    def _waits(self) -> dict[str, str]:
+    def _dependencies(self) -> dict[str, str]:
         conditions: dict[str, str] = {}
         node = self.entry.node("depends_on")
         for name, dependency in node.entries.items() if isinstance(node, MappingNode) else ():
@@ -407,8 +407,8 @@ class _Process:
         section.report_unread()
         return stop
 
-    def _probes(self, *, again: bool) -> dict[str, Any]:
-        """Convert the probes. If the unit restarts (`again`), `readiness_probe` is also the fallback health check."""
+    def _probes(self, *, can_restart: bool) -> dict[str, Any]:
+        """Convert the probes. With `can_restart`, `readiness_probe` is also the fallback health check."""
         ready, ready_times = self._probe("readiness_probe")
         health, health_times = self._probe("liveness_probe")
         limit_s = ready_times["delay"] + ready_times["every"] * ready_times["failures"]
@@ -416,7 +416,7 @@ class _Process:
         if pattern := self.entry.text("ready_log_line"):
             probes["ready"] = {"log": escape(pattern)}
         times = health_times if health else ready_times
-        if probe := health or (ready if again else {}):
+        if probe := health or (ready if can_restart else {}):
             probes["health"] = {**probe, "every": duration_text(times["every"]), "failures": times["failures"]}
         return probes if ready or health or pattern else {}
 
@@ -468,7 +468,7 @@ class _Process:
         return int(text) if text.isdecimal() else default
 
 
-def _below(node: Node | None, name: str) -> MappingNode:
+def _child_map(node: Node | None, name: str) -> MappingNode:
     """The map under a key, or an empty map."""
     child = node.get(name) if isinstance(node, MappingNode) else None
     return child if isinstance(child, MappingNode) else MappingNode(Location("", 0))

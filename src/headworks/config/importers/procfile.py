@@ -62,7 +62,7 @@ def _settings(draft: Draft, location: Location, line: str, known: Collection[str
     return {"command": command, "directory": draft.directory("", location.file), "env": env}
 
 
-def _looks(file: ForeignFile) -> bool:
+def _matches_format(file: ForeignFile) -> bool:
     lines = [line for line in file.text.splitlines() if line.strip() and not line.lstrip().startswith("#")]
     return file.name.startswith("Procfile") and bool(lines) and all(map(_LINE.match, lines))
 
@@ -71,7 +71,7 @@ FORMAT = Format(
     name="Procfile",
     files="`Procfile`, and the `.env` next to it",
     named=("Procfile", "Procfile.*"),
-    looks=_looks,
+    looks=_matches_format,
     read=read,
     keys=KEYS,
 )

@@ -23,11 +23,26 @@ _REDIRECTION = re.compile(r"\d?[<>]+&?|&>+")
 _FLAG = re.compile(r"--(?!quiet|silent|verbose|yes|force)[a-z][a-z-]+")  # may describe the job
 _ASSIGNMENT = re.compile(r"\w+=")
 _SCRIPT_END = re.compile(r"\.(?:sh|bash|py|pl|rb|js|mjs|ts|php|jar|exe|r|R)$")
-_PREPARING = {"cd", "test", "[", "[[", "source", ".", "export", "set", "umask", "sleep", "mkdir", "exit", "true", ":"}
-_PREPARING |= {"command", "type", "which"}
+_SETUP_COMMANDS = {
+    "cd",
+    "test",
+    "[",
+    "[[",
+    "source",
+    ".",
+    "export",
+    "set",
+    "umask",
+    "sleep",
+    "mkdir",
+    "exit",
+    "true",
+    ":",
+}
+_SETUP_COMMANDS |= {"command", "type", "which"}
 
 # Wrappers, with their options that take a value and the number of positional arguments before the wrapped command.
-_RUNNING: dict[str, tuple[str, int]] = {
+_WRAPPERS: dict[str, tuple[str, int]] = {
     "env": ("uCS", 0),
     "exec": ("a", 0),
     "nice": ("n", 0),
@@ -54,7 +69,7 @@ _SUBCOMMAND = {"artisan", "manage", "console", "npm", "yarn", "pnpm", "rake", "m
 
 def program_names(lines: Sequence[str]) -> list[str]:
     """Name each shell command. Commands that run the same program are distinguished by their arguments."""
-    words = [_words(line) or ["job"] for line in lines]
+    words = [_name_parts(line) or ["job"] for line in lines]
     used = [1] * len(words)
     for _ in range(ARGUMENTS_MAX):
         names = ["-".join(parts[:count]) for parts, count in zip(words, used, strict=True)]
@@ -63,20 +78,20 @@ def program_names(lines: Sequence[str]) -> list[str]:
     return ["-".join(parts[:count]) for parts, count in zip(words, used, strict=True)]
 
 
-def _words(line: str) -> list[str]:
+def _name_parts(line: str) -> list[str]:
     """The name parts of a line: its main program and that program's arguments."""
     for command in _commands(line):
         if argv := _unwrap(command):
             program, *rest = argv
-            name = _plain(program)
-            arguments = [_plain(arg) for arg in rest if not arg.startswith("-") and _plain(arg)]
-            arguments += [_plain(arg) for arg in rest if _FLAG.fullmatch(arg)]
+            name = _name_part(program)
+            arguments = [_name_part(arg) for arg in rest if not arg.startswith("-") and _name_part(arg)]
+            arguments += [_name_part(arg) for arg in rest if _FLAG.fullmatch(arg)]
             if name in ("artisan", "manage", "console", "rake") and arguments:
                 return arguments
             if name in _SUBCOMMAND and arguments:
                 return [f"{name}-{arguments[0]}", *arguments[1:]]
             return [name, *arguments] if name else arguments
-    return [name for word in line.split() if (name := _plain(word))][:1]
+    return [name for word in line.split() if (name := _name_part(word))][:1]
 
 
 def _commands(line: str) -> Iterator[list[str]]:
@@ -105,18 +120,18 @@ def _unwrap(words: list[str]) -> list[str]:
     """Strip wrappers from a command. Returns an empty list for a setup command."""
     while words and _ASSIGNMENT.match(words[0]):
         words = words[1:]
-    if not words or words[0] in _PREPARING:
+    if not words or words[0] in _SETUP_COMMANDS:
         return []
     program, rest = PurePath(words[0]).name, words[1:]
-    if program in _RUNNING:
-        with_value, skipped = _RUNNING[program]
+    if program in _WRAPPERS:
+        with_value, skipped = _WRAPPERS[program]
         rest = _options(rest, with_value)[1][skipped:]
         line = next((rest[at + 1] for at, word in enumerate(rest[:-1]) if word in ("-c", "--command")), "")
-        return _words(line) if line else _unwrap(rest) or [program]
+        return _name_parts(line) if line else _unwrap(rest) or [program]
     if _INTERPRETER.fullmatch(program):
         options, rest = _options(rest, "")
         if options and options[-1][-1] in "ce":  # inline code
-            return _words(rest[0]) if rest and program.endswith("sh") else []
+            return _name_parts(rest[0]) if rest and program.endswith("sh") else []
         return rest or [program]
     return words
 
@@ -129,6 +144,6 @@ def _options(words: list[str], with_value: str) -> tuple[list[str], list[str]]:
     return words[:at], words[at:]
 
 
-def _plain(word: str) -> str:
+def _name_part(word: str) -> str:
     """Reduce a path or argument to a name part."""
     return _SCRIPT_END.sub("", PurePath(word).name).strip("$\"'./-_{}()[]")

@@ -16,11 +16,12 @@ from headworks.config.reading.variables import escape
 from headworks.config.schema.yaml_snippets import needs_shell
 
 _QUOTED = re.compile(r"""'[^']*'|"(?:[^"\\]|\\.)*\"""")
-_SEVERAL = re.compile(r"[|&;<>()`\n]")
+_SHELL_OPERATOR = re.compile(r"[|&;<>()`\n]")
 _NO_PROGRAM = re.compile(r"\w+=|(?:cd|source|\.|export|set|eval|if|for|while|until|case|!|\[|\{)(?:\s|$)")
 _BRACES = re.compile(r"\$\{(\w+)\}(?!\w)")  # redundant braces
 _USED = re.compile(r"\$\$\{(\w+)|\$([A-Z_][A-Z0-9_]*)")  # expanded by the shell; Headworks expands `${NAME}` earlier
-_GIVEN = {"PATH", "HOME", "USER", "LANG", "TZ", "PWD", "HOSTNAME", "RANDOM", "SHELL", "IFS"}  # by Headworks or a shell
+# Set by Headworks or a shell.
+_PREDEFINED = {"PATH", "HOME", "USER", "LANG", "TZ", "PWD", "HOSTNAME", "RANDOM", "SHELL", "IFS"}
 
 
 def outer_variables(command: Sequence[str], known: Collection[str]) -> list[str]:
@@ -28,13 +29,15 @@ def outer_variables(command: Sequence[str], known: Collection[str]) -> list[str]
     line = command[-1] if command[1:2] == ["-c"] else ""
     names = dict.fromkeys(match[1] or match[2] for match in _USED.finditer(line))
     assignment = r"(?:\b{0}=|\b(?:for|read|export) +{0}\b)"
-    return [name for name in names if name not in {*known, *_GIVEN} and not re.search(assignment.format(name), line)]
+    return [
+        name for name in names if name not in {*known, *_PREDEFINED} and not re.search(assignment.format(name), line)
+    ]
 
 
 def command_of(line: str, shell: str = "sh") -> list[str]:
     """Split the line into arguments, or wrap it in a shell if necessary. Any `${` is left to the shell."""
     line = line.strip()
-    is_simple = not _SEVERAL.search(_QUOTED.sub("_", line)) and not _NO_PROGRAM.match(line)
+    is_simple = not _SHELL_OPERATOR.search(_QUOTED.sub("_", line)) and not _NO_PROGRAM.match(line)
     if is_simple:
         line = line.removeprefix("exec ").lstrip()
     if "'" not in line:

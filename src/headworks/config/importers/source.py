@@ -34,7 +34,7 @@ class SourceMapping:
         if key is None:
             return None
         self.asked.add(key)
-        documented = self.draft.documented(self._full(key))
+        documented = self.draft.documented(self._key_path(key))
         if documented:
             self.draft.taken.add(documented.path)
         return self.mapping.entries[key]
@@ -72,8 +72,8 @@ class SourceMapping:
         """Read a list of string nodes. A single string counts as a list of one."""
         node = self.node(name)
         items = node.items if isinstance(node, SequenceNode) else [] if node is None else [node]
-        wrong = [item for item in items if not isinstance(item, ScalarNode)]
-        for item in wrong:
+        invalid = [item for item in items if not isinstance(item, ScalarNode)]
+        for item in invalid:
             self.draft.report.add(item.location, f"`{name}` must be a list of strings", 'example: ["one", "two"]')
         return [item for item in items if isinstance(item, ScalarNode) and item.text]
 
@@ -93,7 +93,7 @@ class SourceMapping:
         for key, node in self.mapping.entries.items():
             if key in self.asked or (isinstance(node, ScalarNode) and node.text.lower() in ("", "false")):
                 continue  # a disabled setting needs no equivalent
-            self.draft.left_out(self.mapping.keys[key], self._full(key))
+            self.draft.left_out(self.mapping.keys[key], self._key_path(key))
 
-    def _full(self, key: str) -> str:
+    def _key_path(self, key: str) -> str:
         return f"{self.path}.{key}" if self.path else key

@@ -31,7 +31,7 @@ from headworks.errors import Error
 from headworks.foundation.durations import duration_text
 
 _OUTPUT = "output goes to `hw logs NAME` instead; update any program that reads this file"
-_OWN = "applies only to supervisord itself"
+_SUPERVISORD_ONLY = "applies only to supervisord itself"
 _EVENTS = "supervisord events are not supported; use `hw events`, or a task with `trigger: {after: {NAME: failed}}`"
 _ORDER = "units start in parallel; order them with `depends_on: {NAME: ready}`"
 _FAILED = "use a task with `trigger: {after: {NAME: failed}}`"
@@ -82,7 +82,7 @@ KEYS = (
     Key("supervisord.user", "services.*.user", "unless it is root"),
     Key("supervisord.umask", "services.*.umask", "if supervisord runs as a daemon"),
     Key("supervisord.minfds", "services.*.limits", "`nofile`, if it is more than 1024"),
-    *(Key(f"supervisord.{name}", "", _OWN) for name in (
+    *(Key(f"supervisord.{name}", "", _SUPERVISORD_ONLY) for name in (
         "logfile", "logfile_maxbytes", "logfile_backups", "loglevel", "pidfile", "silent", "minprocs",
         "nocleanup", "childlogdir", "identifier")),
     Key("supervisord.nodaemon", "", "`hw up` runs in the foreground, and `hw up -d` in the background"),
@@ -165,14 +165,14 @@ def _sections(files: Sequence[ForeignFile], draft: Draft) -> dict[str, MappingNo
         for name, section in ini.read(file.text, file.path, draft.report).entries.items():
             assert isinstance(section, MappingNode)
             if name == "include" and may_include:
-                pending[:0] = [(included, False) for included in _included(section, file, draft)]
+                pending[:0] = [(included, False) for included in _included_files(section, file, draft)]
             merged = sections.setdefault(name, MappingNode(section.location))
             for key, node in section.entries.items():
                 merged.put(key, section.keys[key], node)
     return sections
 
 
-def _included(section: MappingNode, file: ForeignFile, draft: Draft) -> Iterator[ForeignFile]:
+def _included_files(section: MappingNode, file: ForeignFile, draft: Draft) -> Iterator[ForeignFile]:
     """Yield the files that match the patterns in `files`."""
     here = os.path.dirname(os.path.abspath(file.path))
     entry = SourceMapping(draft, section, "include")
@@ -355,7 +355,7 @@ class _Program:
             settings["trigger"] = "manual"
         settings |= self._restart()
         settings |= self._stop()
-        settings["depends_on"] = dict.fromkeys(self._waits(), "ready")
+        settings["depends_on"] = dict.fromkeys(self._dependencies(), "ready")
         if _switch(section, "redirect_stderr", "false") in TRUE:
             settings["stderr"] = "merge"
         if address := texts.text(section.node("socket")):
@@ -363,7 +363,7 @@ class _Program:
         settings |= self._logs()
         return {key: value for key, value in settings.items() if value}
 
-    def _waits(self) -> Iterator[str]:
+    def _dependencies(self) -> Iterator[str]:
         """Yield the programs that this one depends on."""
         for name in filter(None, map(str.strip, self.section.text("depends_on").split(","))):
             if name in self.known:
@@ -465,7 +465,7 @@ def _size(section: SourceMapping, name: str) -> int:
     return int(number) * unit if number.strip().isdecimal() else 0
 
 
-def _looks(file: ForeignFile) -> bool:
+def _matches_format(file: ForeignFile) -> bool:
     return bool(re.search(r"^\[(?:supervisord|(?:fcgi-)?program:.+|eventlistener:.+)\]", file.text, re.MULTILINE))
 
 
@@ -473,7 +473,7 @@ FORMAT = Format(
     name="supervisord",
     files="`supervisord.conf` and the files that it includes",
     named=("supervisord.conf",),
-    looks=_looks,
+    looks=_matches_format,
     read=read,
     keys=KEYS,
 )

@@ -101,7 +101,7 @@ def listen(sockets: Sequence[UnitFile], draft: Draft, *, is_task: bool) -> dict[
                 )
                 draft.left_out(directive.location, directive.name, f"`{directive.value}`: {text}")
                 continue
-            addresses[next(_free(name, addresses))] = escape(address)
+            addresses[next(_unused_names(name, addresses))] = escape(address)
     return addresses
 
 
@@ -114,7 +114,7 @@ def _address(directive: Directive) -> str:
     return f"tcp://{directive.value}" if re.fullmatch(r"(?:\[[0-9A-Fa-f:.]+\]|[\d.]+):\d+", directive.value) else ""
 
 
-def _free(name: str, taken: Collection[str]) -> Iterator[str]:
+def _unused_names(name: str, taken: Collection[str]) -> Iterator[str]:
     """Yield the name and its numbered variants, skipping those that are taken."""
     yield from (
         candidate for candidate in (name, *(f"{name}-{number}" for number in range(2, 99))) if candidate not in taken

@@ -49,7 +49,7 @@ def chain(
         for other in (services[member] for member in others):
             if not comes_first(unit, other):
                 triggers[name].append(
-                    {"after": {other.stem: _end(unit, other) if comes_first(other, unit) else "started"}}
+                    {"after": {other.stem: _required_outcome(unit, other) if comes_first(other, unit) else "started"}}
                 )
             elif len(others) == 1 and not triggers[name]:
                 first.setdefault(other.name, []).append(name)
@@ -61,11 +61,11 @@ def chain(
         for member in before:
             triggers[member] = list(triggers[name])
         triggers[name] = [
-            {"after": {services[member].stem: _end(services[name], services[member]) for member in before}}
+            {"after": {services[member].stem: _required_outcome(services[name], services[member]) for member in before}}
         ]
 
 
-def _end(unit: UnitFile, before: UnitFile) -> str:
+def _required_outcome(unit: UnitFile, before: UnitFile) -> str:
     """The outcome that `unit` requires of the preceding task."""
     return "succeeded" if _names(unit, before, *_REQUIRES) or _names(before, unit, "RequiredBy") else "completed"
 

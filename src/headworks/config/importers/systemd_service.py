@@ -22,7 +22,7 @@ from headworks.config.reading.variables import escape
 from headworks.foundation.durations import duration_text
 
 FOREVER = "365d"  # for `infinity`
-FOLDERS = {  # directories that systemd creates for a service: (parent, environment variable)
+DIRECTORIES = {  # directories that systemd creates for a service: (parent, environment variable)
     "RuntimeDirectory": ("/run", "RUNTIME_DIRECTORY"),
     "StateDirectory": ("/var/lib", "STATE_DIRECTORY"),
     "CacheDirectory": ("/var/cache", "CACHE_DIRECTORY"),
@@ -123,7 +123,7 @@ class _Service:
                     env[name] = escape(value)
         for directive in self.unit.all("PassEnvironment"):
             env |= {name: f"${{env:{name}:-}}" for name in directive.value.split()}
-        for name, (parent, variable) in FOLDERS.items():
+        for name, (parent, variable) in DIRECTORIES.items():
             if directories := [word for directive in self.unit.all(name) for word in directive.value.split()]:
                 env[variable] = ":".join(f"{parent}/{directory.partition(':')[0]}" for directory in directories)
         files: list[Any] = []
@@ -215,7 +215,7 @@ class _Service:
         restart: dict[str, Any] = {"policy": "never" if policy == "no" else policy}
         unit = self.unit
         if (wait := unit.last("RestartSec")) and policy != "no":
-            restart |= self._waits(wait)
+            restart |= self._backoff(wait)
         burst = unit.text("StartLimitBurst")
         span = unit.last("StartLimitIntervalSec") or unit.last("StartLimitInterval")
         if burst.isdigit() and int(burst) and (span is None or span.value != "0"):
@@ -236,10 +236,10 @@ class _Service:
             result["retries"] = 5
             self.draft.to_check(policy.location, "Restart", "a failed task run is retried 5 times; see `retries:`")
             if wait := self.unit.last("RestartSec"):
-                result["restart"] = self._waits(wait)
+                result["restart"] = self._backoff(wait)
         return result
 
-    def _waits(self, first: Directive) -> dict[str, Any]:
+    def _backoff(self, first: Directive) -> dict[str, Any]:
         """The restart backoff, which is constant unless the unit sets `RestartMaxDelaySec`."""
         longest = self.unit.last("RestartMaxDelaySec")
         self.unit.asked.add("RestartSteps")
@@ -290,7 +290,7 @@ def preparations(unit: UnitFile, draft: Draft) -> list[ExecLine]:
     owner = [*(["-o", user] if user else []), *(["-g", group] if group else [])]
     directories = [
         f"{parent}/{word.partition(':')[0]}"
-        for key, (parent, _) in FOLDERS.items()
+        for key, (parent, _) in DIRECTORIES.items()
         for directive in unit.all(key)
         for word in directive.value.split()
     ]

@@ -125,7 +125,7 @@ _QUIET = re.compile(
 _NOT_WAITED_FOR = re.compile(
     r".*\.(target|slice|mount|automount|swap|device|scope)|(systemd-|NetworkManager|network|connman|dbus|ifup).*"
 )
-_WORDS = {  # systemd ignores a line with any other value, or with a trailing comment
+_ALLOWED_VALUES = {  # systemd ignores a line with any other value, or with a trailing comment
     "Type": ("simple", "exec", "forking", "oneshot", "dbus", "notify", "notify-reload", "idle"),
     "Restart": ("no", "always", "on-success", "on-failure", "on-abnormal", "on-abort", "on-watchdog"),
     "KillMode": ("control-group", "mixed", "process", "none"),
@@ -248,13 +248,15 @@ def _units(files: Sequence[ForeignFile], draft: Draft) -> list[UnitFile]:
             draft.report.add(Location(file.path, 1), "cannot determine the unit from the file name", hint)
             continue
         unit = units.setdefault(name, UnitFile(name, file.path))
-        unit.settings += [item for item in read_settings(file.text, file.path, draft.report) if _counts(item, draft)]
+        unit.settings += [
+            item for item in read_settings(file.text, file.path, draft.report) if _is_accepted(item, draft)
+        ]
     for unit in units.values():
         unit.is_of_user = _is_user_unit(unit)
     return list(units.values())
 
 
-def _counts(directive: Directive, draft: Draft) -> bool:
+def _is_accepted(directive: Directive, draft: Draft) -> bool:
     """Whether systemd accepts the directive. Those that it ignores are reported."""
     if directive.name in _SWITCHES:
         return (
@@ -262,8 +264,8 @@ def _counts(directive: Directive, draft: Draft) -> bool:
             or is_false(directive.value)
             or draft.knows(directive.location, directive.name, directive.value, ("yes", "no"))
         )
-    return directive.name not in _WORDS or draft.knows(
-        directive.location, directive.name, directive.value, _WORDS[directive.name]
+    return directive.name not in _ALLOWED_VALUES or draft.knows(
+        directive.location, directive.name, directive.value, _ALLOWED_VALUES[directive.name]
     )
 
 
@@ -407,7 +409,7 @@ def _report_unread(unit: UnitFile, draft: Draft) -> None:
         draft.left_out(directive.location, directive.name, text if documented else "no equivalent")
 
 
-def _looks(file: ForeignFile) -> bool:
+def _matches_format(file: ForeignFile) -> bool:
     return bool(re.search(r"^\[(Service|Timer|Path|Socket)\]\s*$", file.text, re.MULTILINE))
 
 
@@ -415,7 +417,7 @@ FORMAT = Format(
     name="systemd",
     files="`NAME.service`, and the `.timer`, `.path` and `.socket` that start it",
     named=tuple(f"*{suffix}" for suffix in SUFFIXES),
-    looks=_looks,
+    looks=_matches_format,
     read=read,
     keys=KEYS,
 )

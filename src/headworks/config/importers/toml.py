@@ -17,9 +17,9 @@ from headworks.config.importers.line_index import LineIndex
 from headworks.config.reading.diagnostics import Location, Report
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode
 
-_ONE = r"""(?:"(?:[^"\\]|\\.)*"|'[^']*'|[A-Za-z0-9_-]+)"""
-_KEY = re.compile(rf"[ \t]*({_ONE}(?:[ \t]*\.[ \t]*{_ONE})*)[ \t]*=[ \t]*")
-_HEADER = re.compile(rf"[ \t]*(\[\[?)[ \t]*({_ONE}(?:[ \t]*\.[ \t]*{_ONE})*)[ \t]*\]\]?")
+_KEY_PART = r"""(?:"(?:[^"\\]|\\.)*"|'[^']*'|[A-Za-z0-9_-]+)"""
+_KEY = re.compile(rf"[ \t]*({_KEY_PART}(?:[ \t]*\.[ \t]*{_KEY_PART})*)[ \t]*=[ \t]*")
+_HEADER = re.compile(rf"[ \t]*(\[\[?)[ \t]*({_KEY_PART}(?:[ \t]*\.[ \t]*{_KEY_PART})*)[ \t]*\]\]?")
 _AT = re.compile(r"(.*) \(at (?:line (\d+), column (\d+)|end of document)\)", re.DOTALL)
 # The tokens needed to find the end of a value: strings, comments and single characters, including brackets.
 _PIECE = re.compile(r'"""(?:[^\\]|\\.)*?"{3,5}|\'\'\'.*?\'{3,5}|"(?:[^"\\\n]|\\.)*"|\'[^\'\n]*\'|#[^\n]*|.', re.DOTALL)
@@ -75,7 +75,7 @@ def _statements(text: str) -> Iterator[tuple[Path, int]]:
     at = 0
     while at < len(text):
         if header := _HEADER.match(text, at):
-            names = _resolved(_names(header[2]), counts)
+            names = _resolve_indexes(_names(header[2]), counts)
             if header[1] == "[[":
                 counts[names] = counts.get(names, -1) + 1
                 yield names, header.start(2)
@@ -93,11 +93,11 @@ def _statements(text: str) -> Iterator[tuple[Path, int]]:
 
 def _names(dotted: str) -> Path:
     return tuple(
-        tomllib.loads(f"key = {part}")["key"] if part[0] in "\"'" else part for part in re.findall(_ONE, dotted)
+        tomllib.loads(f"key = {part}")["key"] if part[0] in "\"'" else part for part in re.findall(_KEY_PART, dotted)
     )
 
 
-def _resolved(names: Path, counts: Mapping[Path, int]) -> Path:
+def _resolve_indexes(names: Path, counts: Mapping[Path, int]) -> Path:
     """Resolve array indexes in a header: `a.b` after `[[a]]` refers to the last `a`."""
     path: Path = ()
     for at, name in enumerate(names):

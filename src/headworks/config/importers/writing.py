@@ -25,13 +25,13 @@ TITLES = {
 
 def text_of(content: Mapping[str, Any], comments: Sequence[str], remarks: Sequence[Remark]) -> str:
     """Render the file, preserving the key order of `content`."""
-    several = len({remark.location.file for remark in remarks}) > 1
+    show_files = len({remark.location.file for remark in remarks}) > 1
     head = [line for comment in comments for line in wrap(comment, WIDTH, break_on_hyphens=False)]
     for kind, title in TITLES.items():
         if of_kind := [remark for remark in remarks if remark.kind == kind]:
             head += [
                 title,
-                *(line for text in _grouped(of_kind, several) for line in _wrapped(text)),
+                *(line for text in _group_remarks(of_kind, show_files) for line in _wrapped(text)),
             ]
     settings = {key: value for key, value in content.items() if not isinstance(value, dict)}
     head = ["".join(char if char.isprintable() else "?" for char in line) for line in head]
@@ -44,11 +44,11 @@ def _wrapped(text: str) -> list[str]:
     return wrap(text, WIDTH, subsequent_indent="  ", break_on_hyphens=False, break_long_words=False)
 
 
-def _grouped(remarks: Sequence[Remark], several: bool) -> Iterator[str]:
+def _group_remarks(remarks: Sequence[Remark], show_files: bool) -> Iterator[str]:
     """Yield one line per distinct remark, listing its keys. File names are included if there are several files."""
     for text in dict.fromkeys(remark.text for remark in remarks):
         keys = [
-            f"{item.key} ({os.path.basename(item.location.file) + ':' if several else ''}{item.location.line})"
+            f"{item.key} ({os.path.basename(item.location.file) + ':' if show_files else ''}{item.location.line})"
             for item in remarks
             if item.text == text
         ]

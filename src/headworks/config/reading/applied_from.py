@@ -55,11 +55,11 @@ class AppliedFrom(NamedTuple):
         """Whether the first configuration file still exists."""
         return bool(self.layers) and os.path.exists(self.layers[0])
 
-    def release_in(self, folder: str) -> str:
+    def release_in(self, directory: str) -> str:
         """The value of `UnitSpec.release` for a configuration read from this directory now."""
-        if folder != self.folder:
+        if directory != self.folder:
             return ""
-        real_path = os.path.realpath(folder)
+        real_path = os.path.realpath(directory)
         return self.release if self.led_to in ("", real_path) else real_path
 
 

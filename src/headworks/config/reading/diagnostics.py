@@ -17,7 +17,7 @@ from msgspec.structs import asdict
 from headworks.errors import Error, Refused
 
 ERRORS_MAX = 200  # further errors are dropped
-HINT_COLUMNS, ROOM_MIN = 110, 20
+HINT_COLUMNS, WIDTH_MIN = 110, 20
 SOURCE_CHARS_MAX, SOURCE_BEFORE = 400, 100  # characters shown of a line, and of the part before the error
 
 
@@ -53,7 +53,7 @@ class Diagnostic(Struct, frozen=True, order=True):
         if self.source_line:
             number = f"{self.line:>5} | "
             source, offset = self.source_line, self.col - self.source_col
-            room = max(ROOM_MIN, (columns or SOURCE_CHARS_MAX + len(number)) - len(number))
+            room = max(WIDTH_MIN, (columns or SOURCE_CHARS_MAX + len(number)) - len(number))
             start = max(0, min(offset - room // 3, len(source) - room))
             source, offset = source[start : start + room], offset - start
             # Tabs are kept in the indent of the caret line, so that it lines up whatever a tab's width is.
@@ -69,9 +69,9 @@ class Diagnostic(Struct, frozen=True, order=True):
 def _wrapped(text: str, width: int, indents: tuple[int, int]) -> list[str]:
     from textwrap import wrap
 
-    first, more = (" " * indent for indent in indents)
+    first, subsequent = (" " * indent for indent in indents)
     return wrap(
-        text, width, initial_indent=first, subsequent_indent=more, break_long_words=False, break_on_hyphens=False
+        text, width, initial_indent=first, subsequent_indent=subsequent, break_long_words=False, break_on_hyphens=False
     )
 
 
@@ -129,15 +129,15 @@ class Report(Struct):
     def add(self, location: Location, message: str, hint: str = "", *, width: int = 1) -> None:
         """Record an error. Duplicates count once, such as an error in a class that ten units use."""
         if len(self.errors) < ERRORS_MAX and location not in self.unreadable:
-            self.errors[self._made(location, message, hint, width)] = None
+            self.errors[self._make_diagnostic(location, message, hint, width)] = None
 
     def warn(self, location: Location, message: str, hint: str = "", *, width: int = 1) -> None:
         """Record a warning about something that is valid but probably unintended."""
-        self.warnings[self._made(location, message, hint, width)] = None
+        self.warnings[self._make_diagnostic(location, message, hint, width)] = None
 
     def deprecate(self, location: Location, message: str, hint: str, *, width: int = 1) -> None:
         """Record the use of a deprecated spelling, which only `hw validate` reports."""
-        self.deprecations[self._made(location, message, hint, width)] = None
+        self.deprecations[self._make_diagnostic(location, message, hint, width)] = None
 
     def raise_errors(self) -> None:
         """Raise ConfigError with all errors in source order, if there are any."""
@@ -145,9 +145,9 @@ class Report(Struct):
             order = {name: number for number, name in enumerate(self.lines)}
             raise ConfigError(sorted(self.errors, key=lambda error: (order.get(error.file, -1), error.line, error.col)))
 
-    def _made(self, location: Location, message: str, hint: str, width: int) -> Diagnostic:
+    def _make_diagnostic(self, location: Location, message: str, hint: str, width: int) -> Diagnostic:
         rows = self.lines.get(location.file, [])
         source = rows[location.line - 1] if 0 < location.line <= len(rows) else ""
         start = location.col - SOURCE_BEFORE if location.col > SOURCE_CHARS_MAX - SOURCE_BEFORE else 1
-        shown = source[start - 1 : start - 1 + SOURCE_CHARS_MAX]
-        return Diagnostic(location.file, location.line, location.col, message, hint, shown, width, start)
+        excerpt = source[start - 1 : start - 1 + SOURCE_CHARS_MAX]
+        return Diagnostic(location.file, location.line, location.col, message, hint, excerpt, width, start)

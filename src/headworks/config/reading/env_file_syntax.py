@@ -35,9 +35,9 @@ _SPECIAL = regex(r"\\(.)|\$\{([^}\n]*)(\}?)", re.DOTALL)  # in double quotes
 _REFERENCE = regex(r"(?!)()|\$\{([^}\n]*)(\}?)")  # unquoted, where a backslash is literal
 _INSIDE = regex(r"([A-Za-z_][A-Za-z0-9_]*)(?::-(.*))?", re.ASCII | re.DOTALL)
 _COMMAND = regex(r"(?<!\\)\$\(.+\)", re.DOTALL)
-_UNSEEN = r"[\u00a0\u2000-\u200f\u202f\u205f\u2060\u3000\ufeff]"  # from web pages and word processors
-_ODD_LINE = regex(rf"[^=\n]*(?:{_UNSEEN}|\x1b)")  # also ANSI colour codes
-_ODD_VALUE = regex(rf"^{_UNSEEN}|{_UNSEEN}(?:#|$)")
+_INVISIBLE = r"[\u00a0\u2000-\u200f\u202f\u205f\u2060\u3000\ufeff]"  # from web pages and word processors
+_ODD_LINE = regex(rf"[^=\n]*(?:{_INVISIBLE}|\x1b)")  # also ANSI colour codes
+_ODD_VALUE = regex(rf"^{_INVISIBLE}|{_INVISIBLE}(?:#|$)")
 _CURLY = regex("[“„”‘‚’].*[“”‘’]")
 _RETYPE = "retype it, as it may have been pasted from a web page"
 _ESCAPES = {"\n": "", "n": "\n", "r": "\r", "t": "\t", '"': '"', "\\": "\\", "$": "$"}
@@ -85,7 +85,7 @@ class _Reader:
             end = _SKIPPED.match(self.text, quoted.end())
             if end is None:
                 raise self._error("unexpected text after the closing quote", "quote the whole value")
-            return quoted[1] if quoted[1] is not None else self._expanded(_SPECIAL, quoted[2]), end.end()
+            return quoted[1] if quoted[1] is not None else self._expand(_SPECIAL, quoted[2]), end.end()
         if _QUOTE.match(self.text, offset):
             raise self._error("unterminated quote")
         line = _LINE.match(self.text, offset)
@@ -96,17 +96,17 @@ class _Reader:
         if _ODD_VALUE.search(value):
             message = "a non-ASCII space or an invisible character would become part of the value"
             raise self._error(message, f"{_RETYPE}; {literal_hint}")
-        return self._expanded(_REFERENCE, value), line.end() + 1
+        return self._expand(_REFERENCE, value), line.end() + 1
 
-    def _expanded(self, special: re.Pattern[str], text: str) -> str:
+    def _expand(self, special: re.Pattern[str], text: str) -> str:
         if _COMMAND.search(text):
             hint = (
                 "write the command's output instead, or run it from your program; use single quotes for a literal value"
             )
             raise self._error("command substitution with `$(…)` is not supported", hint)
-        return special.sub(self._replaced, text) if "$" in text or "\\" in text else text
+        return special.sub(self._substitute, text) if "$" in text or "\\" in text else text
 
-    def _replaced(self, match: re.Match[str]) -> str:
+    def _substitute(self, match: re.Match[str]) -> str:
         if match[1]:
             return _ESCAPES.get(match[1], match[0])
         inside = _INSIDE.fullmatch(match[2])

@@ -181,7 +181,7 @@ def _layer(visit: _Visit, file: str, named_at: Location, ancestors: tuple[str, .
     app = node.get("app")
     if isinstance(app, ScalarNode) and app.text and ancestors:
         visit = _Visit(sources, report, app.text)
-    for item, name in _included(node, file, visit):
+    for item, name in _included_files(node, file, visit):
         included = os.path.normpath(os.path.join(os.path.dirname(file), name))
         directory = os.path.normpath(os.path.join(report.folder_of(file), os.path.dirname(name)))
         report.folders.setdefault(included, directory)
@@ -191,7 +191,7 @@ def _layer(visit: _Visit, file: str, named_at: Location, ancestors: tuple[str, .
     sources.apps[visit.app] = merged
 
 
-def _included(node: MappingNode, file: str, visit: _Visit) -> Iterator[tuple[ScalarNode, str]]:
+def _included_files(node: MappingNode, file: str, visit: _Visit) -> Iterator[tuple[ScalarNode, str]]:
     """Yield each `include:` entry with the file that it names. The matches of a pattern are sorted by name."""
     include = node.get("include")
     items = include.items if isinstance(include, SequenceNode) else [include]

@@ -10,9 +10,9 @@ FILE_NAME = "platform.yaml"
 FILE_NAMES = (FILE_NAME, "platform.yml")  # in order of precedence
 
 
-def file_in(folder: str | os.PathLike[str]) -> str | None:
+def file_in(directory: str | os.PathLike[str]) -> str | None:
     """The platform file in a directory, or None."""
-    files = (os.path.join(folder, name) for name in FILE_NAMES)
+    files = (os.path.join(directory, name) for name in FILE_NAMES)
     return next((file for file in files if os.path.isfile(file)), None)
 
 

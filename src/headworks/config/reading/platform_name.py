@@ -30,8 +30,8 @@ def name_of_platform(paths: Sequence[str | os.PathLike[str]]) -> str:
     files = [file_of(path) for path in paths]
     for file in reversed(files):
         if name := _name_in_head(file) or _name_without_includes(file):
-            return _checked(name, file)
-    return _checked(_read(files), files[0])
+            return _validate_name(name, file)
+    return _validate_name(_read(files), files[0])
 
 
 def platform_name(path: str | os.PathLike[str]) -> str:
@@ -42,7 +42,7 @@ def platform_name(path: str | os.PathLike[str]) -> str:
         return ""
 
 
-def _checked(name: str, file: str) -> str:
+def _validate_name(name: str, file: str) -> str:
     if not NAME.fullmatch(name):
         hint = "use up to 64 letters, digits, `-` and `_`, beginning and ending with a letter or digit"
         raise Refused(f"cannot use {file}: invalid platform name `{name}`", hint=hint)

@@ -76,19 +76,19 @@ def explain(error: yaml.MarkedYAMLError, rows: Sequence[str]) -> Explained:
         return Explained(0, 0, problem, "")
     line, col = mark.line, mark.column
     opened = (error.context_mark.line, error.context_mark.column) if error.context_mark else (line, col)
-    if explained := _foreign_syntax(rows, line, col) or _in_value(
+    if explained := _foreign_syntax(rows, line, col) or _diagnose_value(
         f"{error.context}: {problem}", rows, opened, (line, col)
     ):
         return explained
     if "expected ',' or" in problem:
-        return _unclosed(rows, opened, (line, col))
+        return _diagnose_unclosed(rows, opened, (line, col))
     if "mapping values are not allowed" in problem:
         return _second_colon(rows, line, col)
     if "could not find expected ':'" in problem and (explained := _glued_key(rows, opened[0])):
         return explained
     if "expected <document start>" in problem and _row(rows, line)[col : col + 1] in ("]", "}"):
         return _trailing_text(rows, line, col)
-    if "did not find expected key" in problem and (explained := _no_key(rows, line, col)):
+    if "did not find expected key" in problem and (explained := _diagnose_missing_key(rows, line, col)):
         return explained
     for fragment, message, hint in _MESSAGES:
         if fragment in problem:
@@ -96,7 +96,7 @@ def explain(error: yaml.MarkedYAMLError, rows: Sequence[str]) -> Explained:
     return Explained(line, col, problem, "")
 
 
-def _in_value(
+def _diagnose_value(
     problem: str, rows: Sequence[str], opened: tuple[int, int], position: tuple[int, int]
 ) -> Explained | None:
     """Diagnose a tab, a bad escape, or an unquoted string that starts with a YAML indicator."""
@@ -118,7 +118,7 @@ def _in_value(
     return None
 
 
-def _no_key(rows: Sequence[str], line: int, col: int) -> Explained | None:
+def _diagnose_missing_key(rows: Sequence[str], line: int, col: int) -> Explained | None:
     """Diagnose a token that appears where a map expects a key."""
     row = _row(rows, line)
     if row[:col].rstrip()[-1:] in ("'", '"', "]", "}") and row[col:].strip():
@@ -223,7 +223,7 @@ def _value_start(row: str, col: int) -> int:
     return offset + len(row[offset:]) - len(row[offset:].lstrip())
 
 
-def _unclosed(rows: Sequence[str], opened: tuple[int, int], position: tuple[int, int]) -> Explained:
+def _diagnose_unclosed(rows: Sequence[str], opened: tuple[int, int], position: tuple[int, int]) -> Explained:
     """Diagnose an error in `[…]` or `{…}`: a hidden or missing bracket, a missing comma, or an unquoted string."""
     line, col = position
     row = _row(rows, line)

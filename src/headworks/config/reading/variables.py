@@ -65,14 +65,14 @@ def parse(text: str) -> tuple[str | Reference, ...]:
         literal += text[offset : match.start()] + "$" * (dollars // 2)
         offset = match.end()
         if dollars % 2:
-            end = _closing(text, offset - 1)
+            end = _find_closing_brace(text, offset - 1)
             parts += [literal, _ref(text[offset + 1 : end], offset - 1)]
             literal, offset = "", end + 1
     parts.append(literal + text[offset:])
     return tuple(part for part in parts if part != "")
 
 
-def _closing(text: str, start: int) -> int:
+def _find_closing_brace(text: str, start: int) -> int:
     """Index of the `}` that closes the `${` at `start`."""
     depth, offset = 0, start
     while offset < len(text):
@@ -89,14 +89,14 @@ def _closing(text: str, start: int) -> int:
     raise VariableError("unterminated `${`", "write `${name}`, or `$${` for a literal `${`", at=start)
 
 
-def _ref(inside: str, at: int) -> Reference:
-    match = _HEAD.fullmatch(inside)
+def _ref(body: str, at: int) -> Reference:
+    match = _HEAD.fullmatch(body)
     assert match is not None
     kind, name, default = match[1] or "var", match[2], match[4]
     if kind in ("var", "env") and not _NAME.fullmatch(name):
         known = "`${name}`, `${env:NAME}`, `${secret:name}`, `${file:path}`, each with `:-text` for a default"
-        hint = f"allowed: {known}\nescape a shell variable as `$${{{inside}}}`"
-        raise VariableError(f"invalid variable reference `${{{inside}}}`", hint, at=at)
+        hint = f"allowed: {known}\nescape a shell variable as `$${{{body}}}`"
+        raise VariableError(f"invalid variable reference `${{{body}}}`", hint, at=at)
     if kind == "secret" and not SECRET_NAME.fullmatch(name):
         raise VariableError(f"invalid secret name `{name}`", "use letters, digits, `.`, `-` and `_`", at=at)
     if kind == "label" and (not name or "${" in name):
@@ -169,9 +169,9 @@ class Scope(Struct):
     known: dict[str, str] = field(default_factory=dict)
     volumes: Mapping[str, str] = field(default_factory=dict)  # paths by name
 
-    def resolve(self, text: str, folder: str = "") -> str:
+    def resolve(self, text: str, directory: str = "") -> str:
         """Substitute everything that is known at load time. Raises VariableError."""
-        return text if "$" not in text else self._resolve(text, (), folder)
+        return text if "$" not in text else self._resolve(text, (), directory)
 
     def constant(self, text: str) -> str:
         """Resolve a value that must be fully known at load time, rejecting late references."""
@@ -188,7 +188,8 @@ class Scope(Struct):
         owner = chain[-1] if chain else None
         try:
             parts = [
-                escape(part) if isinstance(part, str) else self._one(part, chain, directory) for part in parse(text)
+                escape(part) if isinstance(part, str) else self._resolve_reference(part, chain, directory)
+                for part in parse(text)
             ]
         except VariableError as error:
             if error.owner is None:
@@ -199,7 +200,7 @@ class Scope(Struct):
             raise VariableError(f"the value expands to more than {TEXT_MAX // 1024} KiB", owner=owner)
         return resolved
 
-    def _one(self, ref: Reference, chain: tuple[str, ...], directory: str) -> str:
+    def _resolve_reference(self, ref: Reference, chain: tuple[str, ...], directory: str) -> str:
         value: str | None = None
         if ref.kind in ("secret", "file", "label") or (ref.kind == "var" and ref.name in LATE):
             default = None if ref.default is None else self._resolve(ref.default, chain, directory)

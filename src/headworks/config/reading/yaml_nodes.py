@@ -128,7 +128,7 @@ def plain(node: Node) -> Any:
 _SURROGATES = re.compile(r"\\u([dD][89abAB][0-9a-fA-F]{2})\\u([dD][c-fC-F][0-9a-fA-F]{2})")
 
 
-def _joined(pair: re.Match[str]) -> str:
+def _join_surrogates(pair: re.Match[str]) -> str:
     high, low = int(pair[1], 16), int(pair[2], 16)
     return f"\\U{0x10000 + ((high - 0xD800) << 10) + (low - 0xDC00):08x}"
 
@@ -161,7 +161,9 @@ def read(text: str | bytes, file: str, report: Report, *, merge_keys: bool = Fal
     except _Stop:
         return None
     except yaml.MarkedYAMLError as error:
-        joined = _SURROGATES.sub(_joined, source) if "Unicode character escape" in str(error.problem) else source
+        joined = (
+            _SURROGATES.sub(_join_surrogates, source) if "Unicode character escape" in str(error.problem) else source
+        )
         if joined != source:
             return read(joined, file, report, merge_keys=merge_keys)
         line, col, message, hint, width = explain(error, report.lines[file])
@@ -289,10 +291,10 @@ class _Builder:
     def _alias(self, anchor: str, location: Location) -> None:
         node = self.anchors.get(anchor)
         if node is None:
-            inside = any(open_.anchor == anchor for open_ in self.stack)
+            is_recursive = any(open_.anchor == anchor for open_ in self.stack)
             self.report.add(
                 location,
-                f"alias `*{anchor}` is recursive" if inside else f"undefined anchor `&{anchor}`",
+                f"alias `*{anchor}` is recursive" if is_recursive else f"undefined anchor `&{anchor}`",
             )
             self.report.unreadable.add(location)
             node = ScalarNode(location, "", None)

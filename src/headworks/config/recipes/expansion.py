@@ -139,7 +139,7 @@ def expand_all(uses: list[Use], checks: Checks, definitions: Mapping[str, Defini
     expansions, owners = {}, dict[int, str]()
     for use in uses:
         try:
-            use = _checked(use)  # noqa: PLW2901
+            use = _validate_use(use)  # noqa: PLW2901
             if checks.replica is not None:
                 expansion = _expand_member(use, pins.get(use.name), checks, *checks.replica)
             elif "nodes" in use.node.entries:
@@ -162,7 +162,7 @@ def expand_all(uses: list[Use], checks: Checks, definitions: Mapping[str, Defini
     return expansions
 
 
-def _checked(use: Use) -> Use:
+def _validate_use(use: Use) -> Use:
     if text_of(use.node.get("instances")):
         raise Refused("a unit with `use:` has one instance", hint="declare several units with the same recipe")
     if not isinstance(use.node.entries.get("vars", use.node), MappingNode):
@@ -199,12 +199,12 @@ def _define(use: Use, old: Definition | None, reserved: set[int], checks: Checks
         recipe = find_recipe(Pin(name), use.context.report.folder_of(use.location.file), None)
     if (parsed := _parse(use, recipe, replicated=True)) is None:
         return None
-    settings, elsewhere = parsed.settings, replace(checks, machine=False, root=False)
+    settings, remote_checks = parsed.settings, replace(checks, machine=False, root=False)
     if settings.replication is None or use.section != "services":
         raise Refused(f"the recipe `{name}` does not support `nodes`", hint="it needs a `replication:` section")
     if old.members and list(old.members[0].ports) != list(settings.ports):
         raise Refused("the `ports` of a replicated recipe cannot change", hint="declare a new service")
-    first_ports = _ports(use, settings, Pin(name, ports=settings.ports), set(), elsewhere)
+    first_ports = _ports(use, settings, Pin(name, ports=settings.ports), set(), remote_checks)
 
     def allocate() -> dict[str, int]:
         ports = {}
@@ -227,7 +227,7 @@ def _define(use: Use, old: Definition | None, reserved: set[int], checks: Checks
         with suppress(*(() if old.members else (NotFound,))):
             programs = _programs(use, settings, programs, checks)
     pin = Pin(name, programs=programs, member=definition.member_key(definition.members[0]))
-    expansion = _build(use, parsed, pin, elsewhere, (definition, definition.members[0]))
+    expansion = _build(use, parsed, pin, remote_checks, (definition, definition.members[0]))
     declaration = use.node.only(tuple(use.node.entries.keys() - {"nodes", "class"}))
     own_variables = _child(expansion.units[0][2], "vars").entries
     definition = replace(
@@ -252,9 +252,9 @@ def _expand_member(
     programs = pin.programs if is_current else PinnedPrograms(version=definition.version)
     check_extra(parsed.settings.programs, checks)
     choose = partial(resolve_programs, pinned=programs, checks=checks)
-    stays = bool(is_current and programs.directories and not programs.packages)
+    keep_server = bool(is_current and programs.directories and not programs.packages)
     extensions = _extensions(use, parsed.settings.programs, programs)
-    programs = choose_extensions(parsed.settings.programs, extensions, choose, stays=stays)
+    programs = choose_extensions(parsed.settings.programs, extensions, choose, keep_server=keep_server)
     pin = replace(pin, recipe=definition.recipe, ports=member.ports, programs=programs, member=key)
     return _build(use, parsed, pin, checks, (definition, member))
 
@@ -282,7 +282,7 @@ def _programs(use: Use, settings: RecipeFile, pinned: PinnedPrograms, checks: Ch
         use.context.report.warn(use.location, message, f"run `hw service upgrade {use.name}` to switch to {version}")
     current = pinned if pinned.version else replace(pinned, version=use.version)
     choose = partial(resolve_programs, pinned=current, checks=checks)
-    return choose_extensions(programs, extensions, choose, stays=bool(pinned.version and not pinned.packages))
+    return choose_extensions(programs, extensions, choose, keep_server=bool(pinned.version and not pinned.packages))
 
 
 def _build(
@@ -291,10 +291,10 @@ def _build(
     (recipe, tree, settings), (definition, member) = parsed, membership
     ports, programs = member.ports, pin.programs
     pin = replace(pin, digest=recipe.digest, user=_user(use, [pin.user, *settings.users], checks))
-    main = _layered(_defaults(use, tree, pin), _child(tree, use.section.removesuffix("s")), use.node)
+    main = _merge_layers(_defaults(use, tree, pin), _child(tree, use.section.removesuffix("s")), use.node)
     if settings.replication is not None:
         peers = replication.member_settings(definition, member, settings.replication)
-        main = _layered(main, _node(peers, use.location))
+        main = _merge_layers(main, _node(peers, use.location))
     hooks = [name for name, runs in (("join", member not in definition.founders), ("leave", definition.former)) if runs]
     if checks.machine and "${" not in (path := text_of(_child(main, "env").get("PATH"))):
         check_external(settings.programs, ":".join((*programs.directories, path, checks.path)))
@@ -317,7 +317,7 @@ def _build(
         read_only=settings.read_only,
     )
     if pin.member:
-        scope = _layered(main, _node({"vars": {"data_dir": _data_dir(use)}}, use.location))
+        scope = _merge_layers(main, _node({"vars": {"data_dir": _data_dir(use)}}, use.location))
         synced, recover, leader = (
             tuple(_template(use, scope, word) for word in _items(_child(tree, "replication").get(key)))
             for key in ("synced", "recover", "leader")
@@ -357,7 +357,7 @@ def _parse(use: Use, recipe: Recipe, *, replicated: bool = False) -> _Parsed | N
         hint = "a recipe with `service:` belongs under `services:`, and one with `task:` under `tasks:`"
         raise Refused(f"{file} does not define a `{kind}:`", hint=hint)
     if replicated:
-        tree = _layered(tree, _child(_child(tree, "when"), "nodes"))
+        tree = _merge_layers(tree, _child(_child(tree, "when"), "nodes"))
     options = _child(tree, "when")
     for name in (name for name in options.entries if name != "nodes"):
         default = core_value(text_of(_child(tree, "vars").get(name)))
@@ -365,14 +365,14 @@ def _parse(use: Use, recipe: Recipe, *, replicated: bool = False) -> _Parsed | N
         if not isinstance(enabled, bool):
             raise Refused(f"the variable `{name}` must be `true` or `false`", hint="set it in `vars:`")
         if enabled:
-            tree = _layered(tree, _child(options, name))
+            tree = _merge_layers(tree, _child(options, name))
     declared = {**_child(tree, "vars").entries, **_child(tree, "ports").entries}
     for name in use.overrides.keys() - declared:
         location, hint = _child(use.node, "vars").keys[name], did_you_mean(name, declared, "variables")
         if name in service_keys.VARIABLES:
             hint = f"only `postgresql` has it; if it is from an earlier version, run `hw service upgrade {use.name}`"
         report.add(location, f"the recipe has no variable `{name}`", hint, width=len(name))
-    scope = _scope(use, _layered(_child(tree, "vars"), _child(use.node, "vars")))
+    scope = _scope(use, _merge_layers(_child(tree, "vars"), _child(use.node, "vars")))
     settings, invalid = validate_section(RecipeFile, tree, replace(use.context, scope=scope))
     return None if invalid else _Parsed(recipe, tree, settings)
 
@@ -428,7 +428,7 @@ def _defaults(use: Use, tree: MappingNode, pin: Pin) -> MappingNode:
         "admin_password": f"${{secret:{admin_secret(use.name)}}}",
     }
     settings = {"vars": variables, "directory": "${recipe_dir}", **({"user": pin.user} if pin.user else {})}
-    return _layered(tree.only(("vars", "description")), _node(settings | {"uses_topics": False}, use.location))
+    return _merge_layers(tree.only(("vars", "description")), _node(settings | {"uses_topics": False}, use.location))
 
 
 def _companions(
@@ -454,9 +454,9 @@ def _companions(
         declared.append(("tasks", hook, _node(task, tree.keys.get(hook, command.location))))
     shared_data = _node({"vars": {"data_dir": _data_dir(use)}}, use.location)
     for section, suffix, node in declared:
-        unit = _layered(main.only(_INHERITED), node)
+        unit = _merge_layers(main.only(_INHERITED), node)
         if declares_data(main) and not declares_data(unit):
-            unit = _layered(unit, shared_data)
+            unit = _merge_layers(unit, shared_data)
         yield section, f"{use.name}-{suffix}", unit
 
 
@@ -478,7 +478,7 @@ def _with_service_name(unit: MappingNode, service: str) -> MappingNode:
 
 
 def _template(use: Use, main: MappingNode, node: Node) -> str:
-    scope = _scope(use, _layered(_child(main, "vars"), _node(PLACEHOLDERS, use.location)))
+    scope = _scope(use, _merge_layers(_child(main, "vars"), _node(PLACEHOLDERS, use.location)))
     try:
         return scope.resolve(text_of(node))
     except VariableError as error:
@@ -500,7 +500,7 @@ def _items(node: Node | None) -> list[Node]:
     return node.items if isinstance(node, SequenceNode) else []
 
 
-def _layered(lowest: Node, *layers: Node) -> MappingNode:
+def _merge_layers(lowest: Node, *layers: Node) -> MappingNode:
     for layer in layers:
         lowest = merge(lowest, layer)
     assert isinstance(lowest, MappingNode)

@@ -11,11 +11,15 @@ from headworks.errors import NotFound
 
 
 def choose_extensions(
-    programs: Programs, extensions: Sequence[str], choose: Callable[[Programs], PinnedPrograms], *, stays: bool = False
+    programs: Programs,
+    extensions: Sequence[str],
+    choose: Callable[[Programs], PinnedPrograms],
+    *,
+    keep_server: bool = False,
 ) -> PinnedPrograms:
     """Call `choose`, and switch to downloaded packages if the machine's server lacks an extension. Raises NotFound.
 
-    With `stays`, existing data keeps the machine's server, because another build may sort its indexes differently.
+    With `keep_server`, existing data keeps the machine's server, as another build may sort its indexes differently.
     """
     packages = {name: programs.extensions[name] for name in sorted(set(extensions)) if name in programs.extensions}
     programs = programs.model_copy(update={"conda": " ".join([programs.conda, *packages.values()])})
@@ -25,7 +29,7 @@ def choose_extensions(
     missing = [name for name in extensions if not _is_installed(programs, chosen, name)]
     if not missing:
         return chosen
-    if stays or not packages.keys() >= set(missing):
+    if keep_server or not packages.keys() >= set(missing):
         name = next((name for name in missing if name not in packages), missing[0])
         package = programs.extension_apt.replace("VERSION", chosen.version).replace("NAME", packages.get(name, name))
         raise NotFound(f"cannot find the extension `{name}`", hint=f"check its name, or run `apt install {package}`")

@@ -142,8 +142,8 @@ def explain(path: str = "") -> str:
     for start in _STARTS:
         target = _walk(start, keys)
         if target is not None:
-            return _explained(".".join(keys) or "platform.yaml", *target)
-    raise NotFound(f"cannot explain `{path}`: unknown key", hint=_nearest(keys))
+            return _explain_field(".".join(keys) or "platform.yaml", *target)
+    raise NotFound(f"cannot explain `{path}`: unknown key", hint=_unknown_key_hint(keys))
 
 
 def fields_below(path: str) -> list[str]:
@@ -160,7 +160,7 @@ def fields_below(path: str) -> list[str]:
     return list(names)
 
 
-def _nearest(keys: list[str]) -> str:
+def _unknown_key_hint(keys: list[str]) -> str:
     """A hint for the first unknown key, listing its valid siblings in the models that match the longest prefix."""
     depths = [next(index for index in range(len(keys)) if _walk(start, keys[: index + 1]) is None) for start in _STARTS]
     depth = max(depths)
@@ -178,7 +178,7 @@ def settings(loaded: Loaded) -> Iterator[Setting]:
     """Yield every effective value with its origin, including the defaults of units and topics."""
     explicit = dict(loaded.leaves())
     for path, node in explicit.items():
-        yield Setting(path, _written(node), str(node.location))
+        yield Setting(path, _node_text(node), str(node.location))
     for app, tree in loaded.trees.items():
         for key, model in (("services", Service), ("tasks", Task), ("stages", Stage), ("topics", Topic)):
             units = tree.get(key)
@@ -191,7 +191,7 @@ def settings(loaded: Loaded) -> Iterator[Setting]:
                             yield Setting(full, default, "default")
 
 
-def _written(node: ScalarNode | SequenceNode) -> str:
+def _node_text(node: ScalarNode | SequenceNode) -> str:
     if isinstance(node, ScalarNode):
         return node.text
     return "[" + ", ".join(item.text if isinstance(item, ScalarNode) else "…" for item in node.items) + "]"
@@ -332,7 +332,7 @@ def description(field: FieldInfo) -> str:
     return f"{field.description}{added}"
 
 
-def _explained(path: str, annotation: Any, field: FieldInfo | None) -> str:
+def _explain_field(path: str, annotation: Any, field: FieldInfo | None) -> str:
     rows = [path]
     if field is not None:
         rows += [f"  {description(field)}", f"  type: {takes(field)}"]
@@ -499,10 +499,10 @@ def generated() -> dict[str, str]:
     }
 
 
-def write(folder: Path) -> None:
+def write(directory: Path) -> None:
     """Write the generated files into a checkout."""
     for name, text in generated().items():
-        path = folder / name
+        path = directory / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text, encoding="utf-8")
 

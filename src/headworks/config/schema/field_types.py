@@ -29,7 +29,7 @@ class Constants(Protocol):
         """Expand every `${…}`, or raise ValueError."""
 
 
-def _resolved(value: Any, info: ValidationInfo) -> Any:
+def _resolve_scalar(value: Any, info: ValidationInfo) -> Any:
     """Resolve the variables in a scalar. Other values pass through."""
     if isinstance(value, TypedText) and "$" in value and info.context is not None:
         text = info.context.constant(str(value))
@@ -45,24 +45,24 @@ def _text(value: Any) -> Any:
 
 def constant(value: Any, info: ValidationInfo) -> Any:
     """The text of a scalar, with its variables replaced."""
-    return _text(_resolved(value, info))
+    return _text(_resolve_scalar(value, info))
 
 
-def _typed(value: Any, info: ValidationInfo) -> Any:
-    value = _resolved(value, info)
+def _unwrap_typed(value: Any, info: ValidationInfo) -> Any:
+    value = _resolve_scalar(value, info)
     return value.value if isinstance(value, TypedText) else value
 
 
-def _real(value: Any, info: ValidationInfo) -> Any:
-    value = _typed(value, info)
+def _coerce_float(value: Any, info: ValidationInfo) -> Any:
+    value = _unwrap_typed(value, info)
     return float(value) if type(value) is int and abs(value) < 2**53 else value
 
 
-def _parsed(parse: Callable[[str], Any]) -> BeforeValidator:
+def _validator_for(parse: Callable[[str], Any]) -> BeforeValidator:
     """Wrap a parser from `reading/value_parsers.py` as a validator."""
 
     def convert(value: Any, info: ValidationInfo) -> Any:
-        value = _resolved(value, info)
+        value = _resolve_scalar(value, info)
         return parse(str(value)) if isinstance(value, str) else value
 
     return BeforeValidator(convert)
@@ -71,7 +71,7 @@ def _parsed(parse: Callable[[str], Any]) -> BeforeValidator:
 def _cpus(value: Any, info: ValidationInfo) -> Any:
     if isinstance(value, list) and all(isinstance(item, str) for item in value):
         value = typed_text(",".join(value), None)
-    value = _resolved(value, info)
+    value = _resolve_scalar(value, info)
     return value_parsers.cpus(str(value)) if isinstance(value, str) else value
 
 
@@ -80,7 +80,7 @@ def _limit(value: Any, info: ValidationInfo) -> Any:
     pair = value if isinstance(value, list) else [value, value]
     if len(pair) != 2:
         raise ValueError("expected one value or a pair: write [soft, hard]")
-    soft, hard = (_one_limit(_resolved(item, info)) for item in pair)
+    soft, hard = (_one_limit(_resolve_scalar(item, info)) for item in pair)
     if hard != -1 and (soft == -1 or soft > hard):
         raise ValueError(f"the soft limit exceeds the hard limit: write [{pair[1]}, {pair[0]}]")
     return soft, hard
@@ -139,26 +139,28 @@ _VARIABLE = {"type": "string", "pattern": r"\$\{.+\}"}
 Text = Annotated[str, BeforeValidator(_text), _schema(type=["string", "number", "boolean"])]
 Constant = Annotated[str, BeforeValidator(constant), _schema(type=["string", "number"])]
 Name = Annotated[str, BeforeValidator(_name), _schema(type="string", pattern=f"^{NAME.pattern}$")]
-Integer = Annotated[int, BeforeValidator(_typed), _schema(anyOf=[{"type": "integer"}, _VARIABLE])]
-Number = Annotated[float, BeforeValidator(_real), _schema(anyOf=[{"type": "number"}, _VARIABLE])]
-Boolean = Annotated[bool, BeforeValidator(_typed), _schema(anyOf=[{"type": "boolean"}, _VARIABLE])]
+Integer = Annotated[int, BeforeValidator(_unwrap_typed), _schema(anyOf=[{"type": "integer"}, _VARIABLE])]
+Number = Annotated[float, BeforeValidator(_coerce_float), _schema(anyOf=[{"type": "number"}, _VARIABLE])]
+Boolean = Annotated[bool, BeforeValidator(_unwrap_typed), _schema(anyOf=[{"type": "boolean"}, _VARIABLE])]
 Duration = Annotated[
-    float, _parsed(duration), _schema(type=["string", "integer"], description="such as 100ms, 5m or 7d")
+    float, _validator_for(duration), _schema(type=["string", "integer"], description="such as 100ms, 5m or 7d")
 ]
 Lifetime = Annotated[
     float,
-    _parsed(value_parsers.lifetime),
+    _validator_for(value_parsers.lifetime),
     _schema(type=["string", "integer"], description="such as 12h, 7d or forever"),
 ]
 Size = Annotated[
-    int, _parsed(value_parsers.size), _schema(type=["string", "integer"], description="such as 256MB or 64MiB")
+    int, _validator_for(value_parsers.size), _schema(type=["string", "integer"], description="such as 256MB or 64MiB")
 ]
-Percentage = Annotated[float, _parsed(value_parsers.percentage), _schema(type="string", description="such as 90%")]
+Percentage = Annotated[
+    float, _validator_for(value_parsers.percentage), _schema(type="string", description="such as 90%")
+]
 Intensity = Annotated[
-    tuple[int, float], _parsed(value_parsers.intensity), _schema(type="string", description="such as 10 in 5m")
+    tuple[int, float], _validator_for(value_parsers.intensity), _schema(type="string", description="such as 10 in 5m")
 ]
-Signal = Annotated[str, _parsed(value_parsers.signal_name), _schema(type=["string", "integer"])]
-Umask = Annotated[int, _parsed(value_parsers.umask), _schema(type=["string", "integer"])]
+Signal = Annotated[str, _validator_for(value_parsers.signal_name), _schema(type=["string", "integer"])]
+Umask = Annotated[int, _validator_for(value_parsers.umask), _schema(type=["string", "integer"])]
 Cpus = Annotated[tuple[int, ...], BeforeValidator(_cpus), _schema(type=["string", "integer", "array"])]
 Limit = Annotated[tuple[int, int], BeforeValidator(_limit), _schema(type=["string", "integer", "number", "array"])]
 Command = Annotated[
@@ -168,5 +170,5 @@ Command = Annotated[
     _schema(type="array", items={"type": ["string", "number", "boolean"]}),
 ]
 Commands = Annotated[list[Command], BeforeValidator(_commands, json_schema_input_type=list[Command] | Command)]
-typed = BeforeValidator(_typed)
+typed = BeforeValidator(_unwrap_typed)
 one_of = BeforeValidator(constant)  # for a Literal: the scalar's text, with variables resolved

@@ -22,7 +22,7 @@ from headworks.schedules.cron_expression import parse as parse_cron
 SHOWN_MAX = 160  # characters in a suggestion; a longer value is omitted
 
 # Other tools' enum values, as in `restart: unless-stopped`.
-WORDS = {
+VALUE_ALIASES = {
     "no": "never", "false": "never", "off": "never", "none": "never", "unless-stopped": "always", "true": "always",
     "yes": "always", "unexpected": "on-failure", "onfailure": "on-failure",
     "healthy": "ready", "service_healthy": "ready", "process_healthy": "ready", "service_started": "started",
@@ -44,7 +44,7 @@ _Table = Mapping[str, _Key | str]  # normalized name → the equivalent key, or 
 
 def translated(section: str, known: Iterable[str], key: str, node: Node) -> str:
     """The hint for an unknown key; empty unless another tool uses it. `known` lists the section's valid keys."""
-    equivalent = _TABLES.get(section, {}).get(_folded(key))
+    equivalent = _TABLES.get(section, {}).get(_normalize_key(key))
     if isinstance(equivalent, str):
         return equivalent
     if equivalent is None or equivalent.path.partition(".")[0] not in known:
@@ -55,7 +55,7 @@ def translated(section: str, known: Iterable[str], key: str, node: Node) -> str:
 
 def stands_for(section: str, key: str, ours: str) -> bool:
     """Whether `key` is another tool's name for the key `ours`."""
-    equivalent = _TABLES.get(section, {}).get(_folded(key))
+    equivalent = _TABLES.get(section, {}).get(_normalize_key(key))
     return isinstance(equivalent, _Key) and equivalent.path == ours
 
 
@@ -66,11 +66,11 @@ def translate_choice(value: Node, known: Iterable[str]) -> str:
     if not isinstance(value, ScalarNode):
         return ""
     word = value.text.lower()
-    word = WORDS.get(word, word.partition(":")[0])  # `on-failure:5`
+    word = VALUE_ALIASES.get(word, word.partition(":")[0])  # `on-failure:5`
     return word if word in known else ""
 
 
-def _folded(key: str) -> str:
+def _normalize_key(key: str) -> str:
     return key.lower().replace("_", "").replace("-", "")
 
 
@@ -190,16 +190,16 @@ def as_map(key: str, node: Node) -> str:
     return ""
 
 
-def _by_hand(node: Node) -> str:
+def _autostart(node: Node) -> str:
     """For `autostart: false` and `enabled: false`."""
     return "manual" if as_written(node).strip('"').lower() in ("false", "no", "off", "0") else "on-start"
 
 
 def _disabled(node: Node) -> str:
-    return "on-start" if _by_hand(node) == "manual" else "manual"
+    return "on-start" if _autostart(node) == "manual" else "manual"
 
 
-def _inner(section: str) -> Callable[[Node], str]:
+def _nested_converter(section: str) -> Callable[[Node], str]:
     """Return a converter for a nested map, which translates its keys and drops those without an equivalent."""
 
     def write(node: Node) -> str:
@@ -207,7 +207,7 @@ def _inner(section: str) -> Callable[[Node], str]:
             return as_written(node)
         entries = []
         for name, value in node.entries.items():
-            equivalent = _TABLES[section].get(_folded(name), _Key(name))
+            equivalent = _TABLES[section].get(_normalize_key(name), _Key(name))
             if isinstance(equivalent, _Key):
                 entries.append(_entry(equivalent, value))
         return f"{{{', '.join(entries)}}}"
@@ -228,7 +228,7 @@ def _login_module(node: Node) -> str:
 
 
 def _table(words: Mapping[str, _Key | str]) -> _Table:
-    return {_folded(word): equivalent for names, equivalent in words.items() for word in names.split()}
+    return {_normalize_key(word): equivalent for names, equivalent in words.items() for word in names.split()}
 
 
 _NO_CONTAINERS = "use a prebuilt `image` with `mounts`; containers are rootless and share the host's network"
@@ -252,8 +252,8 @@ _UNIT = _table(
         "args arguments": "put the arguments after the program: `command: [python, main.py, --fast]`",
         "schedule cron crontab on_calendar every interval": _Key("trigger", _schedule),
         "timezone time_zone tz": _Key("zone"),
-        "healthcheck health_check liveness_probe": _Key("health", _inner("Health")),
-        "readiness_probe startup_probe": _Key("ready", _inner("Ready")),
+        "healthcheck health_check liveness_probe": _Key("health", _nested_converter("Health")),
+        "readiness_probe startup_probe": _Key("ready", _nested_converter("Ready")),
         "replicas numprocs scale processes workers": _Key("instances"),
         "ports expose": "with `image`, write `port: 80`; other programs bind their own ports, so pass the port in "
         "`command` or `env`, and wait for it with `ready: {tcp: 8080}`",
@@ -274,7 +274,7 @@ _UNIT = _table(
         "restart_delay": _Key("restart.backoff", _milliseconds),
         "startsecs": _Key("ready.alive", _seconds),
         "pre_start exec_start_pre": "declare a task and depend on it: `depends_on: {prepare: succeeded}`",
-        "autostart enabled": _Key("trigger", _by_hand),
+        "autostart enabled": _Key("trigger", _autostart),
         "disabled": _Key("trigger", _disabled),
         "stop_signal kill_signal": _Key("stop.signal"),
         "stop_grace_period stop_wait_secs timeout_stop_sec stop_timeout termination_grace_period_seconds": _Key(
@@ -346,7 +346,7 @@ _FILE = _table(
     }
 )
 _PASSWORD = 'write `sasl: {password: "${file:kafka.password}"}` and store the password in that file'
-_OF_PROGRAMS = "configure producers and consumers in your own programs"
+_CLIENT_HINT = "configure producers and consumers in your own programs"
 _STREAMS = _table(
     {
         "bootstrap.servers metadata.broker.list bootstrap brokers broker hosts host address addresses": _Key("servers"),
@@ -370,7 +370,7 @@ _STREAMS = _table(
         "sasl.username username user": _Key("sasl.username"),
         "sasl.password password": _PASSWORD,
         "sasl.jaas.config": _Key("sasl", _login_module),
-        "acks group.id client.id auto.offset.reset enable.auto.commit compression.type linger.ms": _OF_PROGRAMS,
+        "acks group.id client.id auto.offset.reset enable.auto.commit compression.type linger.ms": _CLIENT_HINT,
     }
 )
 _TABLES: dict[str, _Table] = {

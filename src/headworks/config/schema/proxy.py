@@ -13,7 +13,7 @@ from headworks.model.proxy import BODY_BYTES_MAX
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 
 
-def _listed(value: Any) -> Any:
+def _as_list(value: Any) -> Any:
     return value if isinstance(value, list) else [value]
 
 
@@ -33,7 +33,7 @@ class HttpProxy(Section):
         description="Public address: a port on 127.0.0.1, or `IP:PORT` such as `0.0.0.0:8000`. Default: port 443 with "
         "`tls` and port 80 without, on all interfaces.",
     )
-    name: Annotated[list[Constant], BeforeValidator(_listed, json_schema_input_type=str | float | list[str])] = Field(
+    name: Annotated[list[Constant], BeforeValidator(_as_list, json_schema_input_type=str | float | list[str])] = Field(
         default=[], description="Host names, such as `shop.example.com` or `*.example.com`."
     )
     path: Constant = Field(default="", description="Serve only this path prefix, such as `/api`. It is not stripped.")

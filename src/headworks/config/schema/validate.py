@@ -37,7 +37,7 @@ from headworks.config.schema.yaml_snippets import as_text
 
 Model = TypeVar("Model", bound=Section)
 
-_WANTED = {
+_EXPECTED_TYPES = {
     "string_type": "a string", "int_type": "an integer", "bool_type": "`true` or `false`", "float_type": "a number",
     "list_type": "a list such as `[a, b]`", "dict_type": "a map of `key: value` pairs",
     "model_type": "a map of `key: value` pairs",
@@ -46,7 +46,7 @@ _WANTED = {
 
 
 _PASSWORD = re.compile(r"\$\{env:(\w*(?:PASSW|SECRET|TOKEN|API_?KEY|CREDENTIAL)\w*)", re.ASCII | re.IGNORECASE)
-_CALLED = {
+_SECTION_NAMES = {
     "Platform": "this file",
     "Application": "an app file",
     "Class": "a class",
@@ -101,7 +101,7 @@ def validate_section(model: type[Model], node: MappingNode, context: ValidationC
             section = model.model_validate(data, context=context.scope)
         except ValidationError as error:
             for detail in error.errors(include_url=False):
-                _note(model, node, detail, context)
+                _report_error(model, node, detail, context)
                 dropped.add(str(detail["loc"][0]))
                 _remove_entry(data, detail["loc"])
         else:
@@ -141,7 +141,7 @@ def _remove_entry(data: dict[str, Any], loc: Sequence[str | int]) -> None:
     parent.pop(last, None)
 
 
-def _note(model: type[Section], root: MappingNode, error: Any, context: ValidationContext) -> None:
+def _report_error(model: type[Section], root: MappingNode, error: Any, context: ValidationContext) -> None:
     report = context.report
     loc = tuple(part for part in error["loc"] if part != "[key]")
     node, key_location, key_width = find_node(root, loc)
@@ -175,7 +175,7 @@ def _note(model: type[Section], root: MappingNode, error: Any, context: Validati
 
 def _unknown_key(section: type[Section], loc: Sequence[str | int], node: Node) -> tuple[str, str]:
     key, parents = str(loc[-1]), [name for name in loc[:-1] if isinstance(name, str)]
-    where = _CALLED.get(section.__name__) or f"`{parents[-1]}`"
+    where = _SECTION_NAMES.get(section.__name__) or f"`{parents[-1]}`"
     suggestion = did_you_mean(key, fields_of(section))
     if is_later(section, key):
         return f"`{key}` is not available in this version", suggestion.splitlines()[-1]
@@ -215,12 +215,12 @@ def _wrong_value(error: Any, node: Node, annotation: Any) -> tuple[str, str]:
     if kind in ("dict_type", "model_type", "model_attributes_type") and (
         suggestion := as_map(str(error["loc"][-1]), node)
     ):
-        return f"expected {_WANTED[kind]}, got {_actual_value(node, error)}", f"write `{suggestion}`"
-    if kind in _WANTED:
+        return f"expected {_EXPECTED_TYPES[kind]}, got {_actual_value(node, error)}", f"write `{suggestion}`"
+    if kind in _EXPECTED_TYPES:
         typed = core_value(text) if isinstance(node, ScalarNode) and node.quoted else text
         if isinstance(typed, (bool, int, float)) and kind in ("bool_type", "int_type", "float_type"):
-            return f"expected {_WANTED[kind]}, got the string `{text}`", "remove the quotes"
-        return f"expected {_WANTED[kind]}, got {_actual_value(node, error)}", ""
+            return f"expected {_EXPECTED_TYPES[kind]}, got the string `{text}`", "remove the quotes"
+        return f"expected {_EXPECTED_TYPES[kind]}, got {_actual_value(node, error)}", ""
     if kind in ("greater_than_equal", "less_than_equal"):
         bound = f"at least {details['ge']}" if "ge" in details else f"at most {details['le']}"
         return f"`{text}` is out of range", f"allowed: {bound}"

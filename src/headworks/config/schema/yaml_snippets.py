@@ -15,8 +15,8 @@ from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, c
 from headworks.foundation.regexes import regex
 
 _PLAIN = regex(r"[\w./=+-][\w./=+:@%-]*(?<!:)")  # needs no quotes inside `[…]` and `{…}`
-_OURS = regex(r"\$\{[\w:./-]+\}")  # a configuration variable, not a shell variable
-_FOR_A_SHELL = regex(
+_CONFIG_VARIABLE = regex(r"\$\{[\w:./-]+\}")  # a configuration variable, not a shell variable
+_SHELL_SYNTAX = regex(
     r"[|&;<>()$`*?~\\\n]|\{.*,.*\}|(?:^|\s)#"  # metacharacters
     r"|^\w+=|^(?:cd|source|\.|export|exit|ulimit|umask|set|unset|eval|exec|trap|if|for|while|until|case|!|:)(?:\s|$)"
 )
@@ -25,7 +25,7 @@ _PLAIN_QUOTES = regex(r"""'[^']*'|"[^"$`\\]*\"""")  # quoted text that a shell t
 
 def needs_shell(line: str) -> bool:
     """Whether a command line uses shell syntax beyond a program and its arguments."""
-    return bool(_FOR_A_SHELL.search(_PLAIN_QUOTES.sub("_", line)))
+    return bool(_SHELL_SYNTAX.search(_PLAIN_QUOTES.sub("_", line)))
 
 
 def command_words(line: str) -> list[str]:
@@ -39,7 +39,7 @@ def command_words(line: str) -> list[str]:
         words = []
     if words and all(len(word) > 1 and word[0] == "-" for word in words[:2]):
         return [word.removeprefix("-") for word in words]  # a YAML list with no space after its dashes
-    return words if words and not needs_shell(_OURS.sub("", line)) else ["sh", "-c", line]
+    return words if words and not needs_shell(_CONFIG_VARIABLE.sub("", line)) else ["sh", "-c", line]
 
 
 def as_text(text: str) -> str:

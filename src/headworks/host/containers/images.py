@@ -75,7 +75,7 @@ class ImageStore:
         if reference.digest:
             return image
         argv = ["skopeo", "inspect", "--raw", *self._registry_options(reference), f"docker://{reference.canonical}"]
-        with _pulling(image):
+        with _wrap_pull_errors(image):
             # Without XDG_RUNTIME_DIR, skopeo looks for credentials in a directory that only root may read.
             env = tool_environment() | _network_environment() | {"XDG_RUNTIME_DIR": str(self.podman.directory)}
             return f"{image}@sha256:{hashlib.sha256(run_tool(argv, env)).hexdigest()}"
@@ -94,7 +94,7 @@ class ImageStore:
                     pins[image] = pinned
                 if self.find(pinned) is None:
                     progress(f"pulling {pinned}")
-                    with _pulling(image):
+                    with _wrap_pull_errors(image):
                         self._pull(pinned)
                 os.utime(self._record(pinned))
             write_pins(self._pins, pins)
@@ -220,7 +220,7 @@ def _network_environment() -> dict[str, str]:
 
 
 @contextmanager
-def _pulling(image: str) -> Iterator[None]:
+def _wrap_pull_errors(image: str) -> Iterator[None]:
     try:
         yield
     except (Refused, Unavailable) as error:

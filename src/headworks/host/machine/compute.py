@@ -23,7 +23,7 @@ _AMOUNT = re.compile(r"^(\w+): *(\d+) kB", re.MULTILINE)
 _CACHE = re.compile(r"^(size|c_min) +\d+ +(\d+)", re.MULTILINE)
 _ARCSTATS = Path("/proc/spl/kstat/zfs/arcstats")
 RESOURCES = ("cpu", "memory", "io")
-_ENDLESS = 1 << 62  # a huge value means that open files are unlimited
+_UNLIMITED = 1 << 62  # a huge value means that open files are unlimited
 
 
 def processors() -> Processors:
@@ -88,7 +88,7 @@ def pressure() -> dict[str, Pressure]:
 def files(pids: Iterable[tuple[str, int]]) -> tuple[LimitedResource, ...]:
     """Open files and their limits, for the machine and for each named process."""
     used, free, maximum = map(int, Path("/proc/sys/fs/file-nr").read_text().split())
-    usage = [LimitedResource(used - free, maximum)] if maximum < _ENDLESS else []
+    usage = [LimitedResource(used - free, maximum)] if maximum < _UNLIMITED else []
     for name, pid in pids:
         try:
             limit = resource.prlimit(pid, resource.RLIMIT_NOFILE)[0]

@@ -86,18 +86,18 @@ def folders(controller: str) -> tuple[Path, ...]:
     for line in read_value(Path("/proc/self/cgroup")).splitlines():
         _, controllers, group = line.split(":", 2)
         if controller in controllers.split(","):
-            return tuple(_upwards(mounts(), controller, group))
+            return tuple(_ancestor_groups(mounts(), controller, group))
     return ()
 
 
-def _upwards(mount_table: Iterable[Mount], controller: str, group: str) -> Iterator[Path]:
+def _ancestor_groups(mount_table: Iterable[Mount], controller: str, group: str) -> Iterator[Path]:
     for mount in mount_table:
         matches = controller in mount.super_options if controller else mount.kind == "cgroup2"
         if not matches or not mount.kind.startswith("cgroup"):
             continue
         root = mount.root.rstrip("/")
-        inside = group.removeprefix(root) if f"{group}/".startswith(f"{root}/") else ""
-        directory = Path(os.path.normpath(f"{mount.path}/{inside.strip('/')}"))
+        relative = group.removeprefix(root) if f"{group}/".startswith(f"{root}/") else ""
+        directory = Path(os.path.normpath(f"{mount.path}/{relative.strip('/')}"))
         while directory.is_relative_to(mount.path):
             if directory.is_dir():
                 yield directory

@@ -20,7 +20,7 @@ class MachineReader:
     """Takes repeated samples, keeping track of hung file systems between them."""
 
     def __init__(self, own_folders: Sequence[str]) -> None:
-        self._own_folders = own_folders
+        self._own_directories = own_folders
         self._file_systems = FileSystems()
 
     def read(self, folders: Iterable[str], pids: Sequence[tuple[str, int]]) -> Machine:
@@ -31,7 +31,7 @@ class MachineReader:
             "pressure": compute.pressure,
             "files": lambda: compute.files(pids),
             "processes": compute.processes,
-            "file_systems": lambda: self._file_systems.read(self._own_folders, folders),
+            "file_systems": lambda: self._file_systems.read(self._own_directories, folders),
             "links": network.links,
         }
         metrics: dict[str, Any] = {}

@@ -63,12 +63,12 @@ def _link(body: bytes) -> NetworkInterface | None:
     attributes = _attributes(body[_LINK.size :])
     state = attributes.get(_STATE, b"\0")[0]
     numbers = _STATISTICS.unpack_from(attributes.get(_COUNTERS, b"").ljust(_STATISTICS.size, b"\0"))
-    received, sent, received_bytes, sent_bytes, bad, unsendable, ignored, unsent, *_, missed = numbers
+    received, sent, received_bytes, sent_bytes, receive_errors, send_errors, ignored, unsent, *_, missed = numbers
     return NetworkInterface(
         attributes.get(_NAME, b"?").rstrip(b"\0").decode("utf-8", "replace"),
         up=state in _UP,
-        packets=received + sent + bad + unsendable + unsent + missed,  # `received` includes `ignored`
-        errors=bad + unsendable,
+        packets=received + sent + receive_errors + send_errors + unsent + missed,  # `received` includes `ignored`
+        errors=receive_errors + send_errors,
         dropped=ignored + unsent + missed,
         received_bytes=received_bytes,
         sent_bytes=sent_bytes,

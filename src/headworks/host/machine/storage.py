@@ -35,20 +35,20 @@ class DiskCounters(NamedTuple):
 class Question(Generic[T]):
     """Runs a call that may hang in a thread, or synchronously if `at_once`."""
 
-    def __init__(self, ask: Callable[[], T], *, at_once: bool = False) -> None:
+    def __init__(self, query: Callable[[], T], *, at_once: bool = False) -> None:
         self.began_s = time.monotonic()
         self.answer: T | None = None
         self.error = ""
         self._thread: threading.Thread | None = None
         if at_once:
-            self._run(ask)
+            self._run(query)
         else:
-            self._thread = threading.Thread(target=self._run, args=(ask,), daemon=True, name="hw-health")
+            self._thread = threading.Thread(target=self._run, args=(query,), daemon=True, name="hw-health")
             self._thread.start()
 
-    def _run(self, ask: Callable[[], T]) -> None:
+    def _run(self, query: Callable[[], T]) -> None:
         try:
-            self.answer = ask()
+            self.answer = query()
         except OSError as error:
             self.error = error.strerror or str(error)
 
@@ -64,7 +64,7 @@ class FileSystems:
     """Samples the file systems that hold a set of directories."""
 
     def __init__(self) -> None:
-        self._folders: tuple[str, ...] = ()
+        self._directories: tuple[str, ...] = ()
         self._paths: Question[list[str]] | None = None
         self._open: dict[str, Question[os.statvfs_result]] = {}  # pending queries, by mount point
 
@@ -80,18 +80,22 @@ class FileSystems:
                 query = partial(os.statvfs, mount.path)
                 self._open[mount.path] = Question(query, at_once=mount.kind in LOCAL)
         counters = _operations()
-        samples = tuple(self._one(mount, until_s, counters, needed=mount.path in needed) for mount in chosen)
+        samples = tuple(
+            self._read_file_system(mount, until_s, counters, needed=mount.path in needed) for mount in chosen
+        )
         self._open = {path: question for path, question in self._open.items() if path in by_path}
         return samples
 
     def _real_paths(self, directories: tuple[str, ...], until_s: float) -> Iterable[str]:
         """The directories with symlinks resolved, or unchanged while resolution is pending."""
-        if self._paths is None or directories != self._folders:
-            self._folders = directories
+        if self._paths is None or directories != self._directories:
+            self._directories = directories
             self._paths = Question(lambda: [os.path.realpath(directory) for directory in directories])
         return (self._paths.answer or directories) if self._paths.is_over(until_s) else directories
 
-    def _one(self, mount: Mount, until_s: float, counters: Mapping[str, DiskCounters], *, needed: bool) -> FileSystem:
+    def _read_file_system(
+        self, mount: Mount, until_s: float, counters: Mapping[str, DiskCounters], *, needed: bool
+    ) -> FileSystem:
         query = self._open[mount.path]
         path = os.fsencode(mount.path).decode(errors="backslashreplace")  # responses and metrics are UTF-8
         if not query.is_over(until_s):

@@ -41,7 +41,7 @@ from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.record_batch import unpack
 
 PUNCH_BYTES = 8 * 1024 * 1024  # read bytes are punched out in pieces of this size
-RETAIN_EVERY_S = 3600.0
+RETENTION_INTERVAL_S = 3600.0
 UNFINISHED_S = 1.0  # an incomplete line is stored after this time without a new byte
 MOVE_S_MAX = 1.0  # bytes still missing this long after their order was recorded are lost, as on a full disk
 LITTLE_SHARE = 32  # a step is small if it moves at most this fraction of the backlog limit
@@ -66,8 +66,8 @@ class Step(NamedTuple):
 class Drain:
     """Moves the output of one instance. Used by one thread at a time."""
 
-    def __init__(self, folder: Path, instance: str, logs: Logs) -> None:
-        self.folder, self.instance, self.logs = folder, instance, logs
+    def __init__(self, directory: Path, instance: str, logs: Logs) -> None:
+        self.folder, self.instance, self.logs = directory, instance, logs
         self.ended: set[int] = set()  # ended runs whose raw files still exist
         self.bytes_max = self.unread_max = math.inf  # tighter limits than `logs`, imposed by the disk limit
         self.lines = self.bytes = self.dropped_bytes = self.backlog_bytes = 0
@@ -75,7 +75,7 @@ class Drain:
         self._journal: Journal | None = None
         self._next_offset = 0  # of the journal, as last seen
         self._read: dict[str, int] | None = None  # by name of the raw file
-        self._given_back: dict[str, int] = {}
+        self._punched: dict[str, int] = {}
         self._retained = (-math.inf, 0, logs, math.inf)  # the last `retain`: its time, the next `bytes`, the limits
         self._unfinished: dict[str, tuple[int, float]] = {}  # size of a file that ends mid-line, and since when
         self._orders: dict[str, Order] = {}  # by name of the stdout file
@@ -88,18 +88,18 @@ class Drain:
         if self._journal is not None and self._journal.is_removed():  # resume from what is left, like a new process
             self.close()
             self._read = None
-        files = self._listed()
+        files = self._list_raw_files()
         read = self._positions(files)
         newest = max((file.number for file in files), default=0)
         lines: list[Line] = []
-        backlog, more, waits, before = 0, False, list[float](), self.bytes + self.dropped_bytes
+        backlog, has_more, waits, before = 0, False, list[float](), self.bytes + self.dropped_bytes
         for _, group in groupby(files, attrgetter("number")):
             run = [Raw(file, os.open(file.path, os.O_RDWR | os.O_CLOEXEC)) for file in group]
             try:
                 statuses = [os.fstat(raw.fd) for raw in run]
                 lines += self._move_run(run, statuses, now, wanted)
                 for file, fd in run:
-                    self._give_back(fd, file.name)
+                    self._punch_consumed(fd, file.name)
             finally:
                 for raw in run:
                     os.close(raw.fd)
@@ -109,12 +109,12 @@ class Drain:
                 if file.name in self._unfinished:
                     waits.append(UNFINISHED_S)
                 elif unread:
-                    more = True
+                    has_more = True
                 elif file.number in self.ended and file.number < newest:
                     self._remove(file)
         self.backlog_bytes = backlog
         self.writes_little = (self.bytes + self.dropped_bytes - before + backlog) * LITTLE_SHARE <= self._unread_max
-        return Step(lines, more, min(waits, default=None))
+        return Step(lines, has_more, min(waits, default=None))
 
     def _is_untouched(self) -> bool:
         """Whether no run has written or ended yet, which is the common case during a mass start."""
@@ -158,7 +158,7 @@ class Drain:
         self.ended.discard(number)
         self._files = (0, [])  # two changes of a directory may have the same mtime
 
-    def _listed(self) -> list[RawFile]:
+    def _list_raw_files(self) -> list[RawFile]:
         """The raw files, cached until the directory's mtime changes."""
         try:
             changed_at = os.stat(f"{self.folder}/stdio").st_mtime_ns
@@ -195,7 +195,7 @@ class Drain:
             return self._drop(fd, file, line, begin)[: int(is_followed)]
         piece = cut(data)
         if not piece.values:
-            piece = self._half_line(file, data, status.st_size, now)
+            piece = self._take_partial_line(file, data, status.st_size, now)
             if not piece.values:
                 return []
         self._unfinished.pop(file.name, None)
@@ -226,7 +226,7 @@ class Drain:
         if changes == [END] or too_much or any(window.data[:1] == b"\0" for window in windows):  # perhaps a hole
             return sorted(run, key=lambda raw: os.fstat(raw.fd).st_mtime_ns), []
         arranged = arrange((windows[0], windows[1]), changes, LINES_MAX)
-        lines = self._timed(run, arranged.lines, min(now, max(status.st_mtime for status in statuses)))
+        lines = self._timestamp_lines(run, arranged.lines, min(now, max(status.st_mtime for status in statuses)))
         if lines:
             names = [raw.file.name for raw in run]
             ends = [window.start + size for window, size in zip(windows, arranged.sizes, strict=True)]
@@ -246,7 +246,7 @@ class Drain:
                 incomplete.append(raw)
         return incomplete, lines
 
-    def _timed(self, run: list[Raw], arranged: list[tuple[int, bytes, float]], last_at: float) -> list[Line]:
+    def _timestamp_lines(self, run: list[Raw], arranged: list[tuple[int, bytes, float]], last_at: float) -> list[Line]:
         """Build lines with non-decreasing timestamps."""
         lines, latest = [], 0.0
         for stream, data, at in arranged:
@@ -254,7 +254,7 @@ class Drain:
             lines.append(Line(f"{self.instance}#{run[0].file.number}", run[stream].file.stream, latest, data))
         return lines
 
-    def _half_line(self, file: RawFile, data: bytes, size: int, now: float) -> Piece:
+    def _take_partial_line(self, file: RawFile, data: bytes, size: int, now: float) -> Piece:
         """Take an incomplete line if its run has ended, or if it has been idle for a while, like a prompt."""
         if file.number in self.ended:
             return Piece([data], len(data), False)
@@ -283,11 +283,11 @@ class Drain:
         self.dropped_bytes += size
         return [marker._replace(offset=offset)]
 
-    def _give_back(self, fd: int, name: str) -> None:
+    def _punch_consumed(self, fd: int, name: str) -> None:
         """Punch out the consumed bytes. Without hole punching, the space is freed only after the next run starts."""
-        position, done = (self._read or {}).get(name, 0), self._given_back.get(name, 0)
+        position, done = (self._read or {}).get(name, 0), self._punched.get(name, 0)
         if position - done >= PUNCH_BYTES:
-            self._given_back[name] = position if punch(fd, done, position) else 2**62
+            self._punched[name] = position if punch(fd, done, position) else 2**62
 
     def _remove(self, file: RawFile) -> None:
         file.path.unlink(missing_ok=True)
@@ -295,7 +295,7 @@ class Drain:
             order_path(file.path).unlink(missing_ok=True)
             self._orders.pop(file.name, None)
         self._files = (0, [])
-        for known in (self._read or {}, self._given_back, self._unfinished):
+        for known in (self._read or {}, self._punched, self._unfinished):
             known.pop(file.name, None)
 
     # --- the journal -----------------------------------------------------------------------------------------------
@@ -312,7 +312,7 @@ class Drain:
 
     def _open(self) -> Journal:
         if self._journal is None:
-            journal = Journal.open(self.folder / "log", self._keep())
+            journal = Journal.open(self.folder / "log", self._retention())
             if journal.next_offset != self._next_offset:  # the previous system process wrote after we read
                 journal.close(durable=False)
                 self._read = None
@@ -330,7 +330,7 @@ class Drain:
     def _keep_bytes(self) -> int:
         return int(min(self.logs.keep_bytes, self.bytes_max))
 
-    def _keep(self) -> Keep:
+    def _retention(self) -> Keep:
         """The journal's retention settings."""
         return Keep(self._segment_bytes(), 24 * 3600 * 1000, self._keep_bytes(), round(self.logs.keep_s * 1000))
 
@@ -342,11 +342,11 @@ class Drain:
         """Apply retention, unless it ran recently with the same limits."""
         since, until_bytes, logs, bytes_max = self._retained
         changed = logs is not self.logs or bytes_max != self.bytes_max
-        if changed or self.bytes > until_bytes or not 0 <= now - since < RETAIN_EVERY_S:
+        if changed or self.bytes > until_bytes or not 0 <= now - since < RETENTION_INTERVAL_S:
             self._retained = (now, self.bytes + self._segment_bytes(), self.logs, self.bytes_max)
             if (self.folder / "log").exists():
                 journal = self._open()
-                journal.keep = self._keep()
+                journal.keep = self._retention()
                 journal.retain()
 
     def close(self) -> None:

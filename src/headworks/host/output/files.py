@@ -87,9 +87,9 @@ def was_unit(home: Path | str, unit: str) -> bool:
     )
 
 
-def instance_in(folder: Path) -> str:
+def instance_in(directory: Path) -> str:
     """The name of the instance that a directory belongs to."""
-    return _name(*folder.parts[-3:])
+    return _name(*directory.parts[-3:])
 
 
 def _name(app: str, unit: str, index: str) -> str:
@@ -104,16 +104,16 @@ def _names_in(directory: str) -> list[str]:
         return []
 
 
-def raw_files(folder: Path) -> list[RawFile]:
+def raw_files(directory: Path) -> list[RawFile]:
     """The raw files of an instance, oldest run first."""
-    stdio = f"{folder}/stdio"
+    stdio = f"{directory}/stdio"
     names = sorted(_raw_names(stdio))
     return [RawFile(Path(stdio, name), number, SUFFIXES[name[-4:]], name) for number, name in names]
 
 
-def run_numbers(folder: Path) -> set[int]:
+def run_numbers(directory: Path) -> set[int]:
     """The numbers of the runs that have raw files."""
-    return {number for number, _ in _raw_names(f"{folder}/stdio")}
+    return {number for number, _ in _raw_names(f"{directory}/stdio")}
 
 
 def _raw_names(stdio: str) -> list[tuple[int, str]]:
@@ -130,21 +130,21 @@ def _raw_names(stdio: str) -> list[tuple[int, str]]:
     return matches
 
 
-def remove(folder: Path) -> None:
+def remove(directory: Path) -> None:
     """Remove an instance's directory, and its parents if they become empty."""
-    shutil.rmtree(folder, ignore_errors=True)
-    for parent in folder.parents[:2]:  # of the unit and the app
+    shutil.rmtree(directory, ignore_errors=True)
+    for parent in directory.parents[:2]:  # of the unit and the app
         with suppress(OSError):
             parent.rmdir()
 
 
-def has_raw_bytes(folder: Path) -> bool:
+def has_raw_bytes(directory: Path) -> bool:
     """Whether any raw file of an instance is non-empty."""
     try:
-        with os.scandir(f"{folder}/stdio") as entries:
+        with os.scandir(f"{directory}/stdio") as entries:
             return any(file.name[-4:] in SUFFIXES and file.stat().st_size for file in entries)
     except FileNotFoundError:  # no directory, or a file was just consumed; if so, the caller must check
-        return os.path.isdir(f"{folder}/stdio")
+        return os.path.isdir(f"{directory}/stdio")
 
 
 def prepare(home: Path, run: str, *, merge: bool = False, owner: tuple[int, int] | None = None) -> Stdio:
@@ -156,8 +156,8 @@ def prepare(home: Path, run: str, *, merge: bool = False, owner: tuple[int, int]
     directory = f"{instance}/stdio"  # a string, since `Path` objects would cost as much as the system calls
     number = run_number(run)
     try:
-        is_new = _make_folder(directory)
-        paths = {} if is_new else _made(directory, number)
+        is_new = _make_directory(directory)
+        paths = {} if is_new else _existing_files(directory, number)
         prefix = f"{directory}/{number}.{time.time_ns() // 1_000_000:x}"
         for suffix, stream in SUFFIXES.items():
             path = paths.setdefault(stream, prefix + suffix)
@@ -177,13 +177,13 @@ def prepare(home: Path, run: str, *, merge: bool = False, owner: tuple[int, int]
     return Stdio(Path(f"{directory}/stdin"), Path(paths[STDOUT]), Path(paths[STDERR]))
 
 
-def _made(directory: str, number: int) -> dict[str, str]:
+def _existing_files(directory: str, number: int) -> dict[str, str]:
     """The existing files of a run, by stream."""
     names = (name for name in os.listdir(directory) if name.startswith(f"{number}.") and name[-4:] in SUFFIXES)
     return {SUFFIXES[name[-4:]]: f"{directory}/{name}" for name in names}
 
 
-def _make_folder(path: str) -> bool:
+def _make_directory(path: str) -> bool:
     """Create a directory and its parents. Returns whether it is new."""
     try:
         os.mkdir(path, 0o700)
@@ -191,5 +191,5 @@ def _make_folder(path: str) -> bool:
         return False
     except FileNotFoundError:
         os.makedirs(os.path.dirname(path), exist_ok=True)
-        return _make_folder(path)  # boot may have created it concurrently
+        return _make_directory(path)  # boot may have created it concurrently
     return True

@@ -31,7 +31,7 @@ from headworks.streams.log.record_batch import BatchHeader
 from headworks.streams.log.recovery.scan import ScannedBatch
 from headworks.streams.log.segment import base_offsets
 
-LOOK_EVERY_S = 1.0  # polling interval for instances without a log yet
+POLL_INTERVAL_S = 1.0  # polling interval for instances without a log yet
 LISTING_SHARE = 0.05  # the fraction of time spent listing instances
 READERS_OPEN = 128  # with more instances, files are closed after each read
 
@@ -44,13 +44,13 @@ class Follower:
     """
 
     def __init__(self, home: Path, names: Sequence[str] = (), wanted: LogQuery | None = None) -> None:
-        self._home, self._names, self._wanted = home, list(names), replace(wanted or LogQuery(), unread=False)
+        self._home, self._names, self._query = home, list(names), replace(wanted or LogQuery(), unread=False)
         self._inotify = Inotify()
         self._watched: dict[str, int] = {}  # watch descriptors of instances with a log
-        self._awaited: dict[str, int] = {}  # for those without a log, watches on the parent directory
+        self._parent_watches: dict[str, int] = {}  # for those without a log, watches on the parent directory
         self._pruned: set[str] = set()  # files were deleted; polled, as the directory may go too
         self._behind: set[str] = set()  # instances with more lines to read
-        self._list_again_at = 0.0
+        self._next_listing_at = 0.0
         self._known = list(names)
         self._list()
         self._cursors = {name: LogCursor(folder_of(home, name) / "log") for name in self._known}
@@ -60,7 +60,7 @@ class Follower:
     def past(self) -> Iterator[Line]:
         """The matching lines that existed when this follower was created."""
         ends = {name: cursor.offset for name, cursor in self._cursors.items()}
-        return merged_lines(self._home, self._known, self._wanted, ends)
+        return merged_lines(self._home, self._known, self._query, ends)
 
     def lines(self) -> list[Line]:
         """The lines written since the last call, oldest first."""
@@ -70,7 +70,7 @@ class Follower:
             self._unwatch(deleted_in)
         lines: list[Line] = []
         for name in self._known:
-            watch = self._watched.get(name, self._awaited.get(name))
+            watch = self._watched.get(name, self._parent_watches.get(name))
             if watch is not None and watch not in changed and -1 not in changed and name not in self._behind:
                 continue
             if name in self._pruned and not base_offsets(folder_of(self._home, name) / "log"):
@@ -80,7 +80,7 @@ class Follower:
             if name in self._pruned:
                 self._pruned.remove(name)
                 self._cursors[name].rewind_if_replaced()
-            lines += self._new(name)
+            lines += self._read_new_lines(name)
         return sorted(lines, key=attrgetter("at"))
 
     def rest(self) -> Iterator[Line]:
@@ -93,7 +93,7 @@ class Follower:
         """Return when there may be new lines, at the latest after `timeout_s` or a second."""
         if self._behind - self._pruned:
             return
-        polling.is_readable(self._inotify.fd, min(timeout_s, LOOK_EVERY_S))
+        polling.is_readable(self._inotify.fd, min(timeout_s, POLL_INTERVAL_S))
 
     def fileno(self) -> int:
         """For `select`: readable when there may be new lines."""
@@ -113,36 +113,36 @@ class Follower:
     def _list(self) -> None:
         """Discover new instances, unless all were named. Throttled, because listing many is slow."""
         started = time.monotonic()
-        if not self._names and started >= self._list_again_at:
+        if not self._names and started >= self._next_listing_at:
             self._known = instances(self._home)
             finished = time.monotonic()
-            self._list_again_at = finished + (finished - started) / LISTING_SHARE
+            self._next_listing_at = finished + (finished - started) / LISTING_SHARE
 
     def _watch(self, name: str) -> None:
         """Watch for new lines. If no watches are left, the instance is polled instead."""
         directory = folder_of(self._home, name)
         with suppress(OSError):
-            if name not in self._awaited and not (directory / "log").exists():
-                self._awaited[name] = self._inotify.watch(directory, touched=True)
+            if name not in self._parent_watches and not (directory / "log").exists():
+                self._parent_watches[name] = self._inotify.watch(directory, touched=True)
             self._watched[name] = self._inotify.watch(directory / "log", touched=True)  # it may have appeared meanwhile
-            if name in self._awaited:
-                self._inotify.unwatch(self._awaited.pop(name))
+            if name in self._parent_watches:
+                self._inotify.unwatch(self._parent_watches.pop(name))
 
     def _unwatch(self, deleted_in: set[int]) -> None:
-        for watches in (self._watched, self._awaited):
+        for watches in (self._watched, self._parent_watches):
             for name in [name for name, number in watches.items() if number in deleted_in]:
                 self._inotify.unwatch(watches.pop(name))
                 self._cursors[name].close()
                 self._pruned.add(name)
 
-    def _new(self, name: str) -> list[Line]:
+    def _read_new_lines(self, name: str) -> list[Line]:
         directory = folder_of(self._home, name)
         cursor = self._cursors.setdefault(name, LogCursor(directory / "log"))
         lines: list[Line] = []
         while True:
             offset, batches = cursor.offset, cursor.read()
             for batch in batches:
-                lines += fitting_lines(directory, batch, self._wanted, offset)
+                lines += fitting_lines(directory, batch, self._query, offset)
             if batches:
                 self._behind.add(name)
             else:
@@ -150,14 +150,14 @@ class Follower:
                 if len(self._cursors) > READERS_OPEN:
                     cursor.close()
             if lines or not batches:
-                return lines if self._wanted.grep is None else list(filter(self._wanted.matches, lines))
+                return lines if self._query.grep is None else list(filter(self._query.matches, lines))
 
 
 class LogCursor:
     """Reads a journal forward from its start. `offset` is that of the next record."""
 
-    def __init__(self, folder: Path) -> None:
-        self._reader = JournalReader(folder)
+    def __init__(self, directory: Path) -> None:
+        self._reader = JournalReader(directory)
         self._last: BatchHeader | None = None  # of the newest batch with records before `offset`
         self.offset = 0
 

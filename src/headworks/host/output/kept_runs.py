@@ -21,10 +21,10 @@ from headworks.names import instance_of, run_number
 FOLDER, ENDING = "kept", ".jsonl"
 
 
-def kept_runs(folder: Path) -> frozenset[int]:
+def kept_runs(directory: Path) -> frozenset[int]:
     """The numbers of an instance's kept runs."""
     try:
-        names = os.listdir(f"{folder}/{FOLDER}")
+        names = os.listdir(f"{directory}/{FOLDER}")
     except (FileNotFoundError, NotADirectoryError):
         return frozenset()
     return frozenset(int(name.removesuffix(ENDING)) for name in names if name.removesuffix(ENDING).isdecimal())
@@ -45,10 +45,10 @@ def let_go(home: Path, run: str) -> bool:
     return was_kept
 
 
-def lines_of_kept(folder: Path, run: str) -> list[Line] | None:
+def lines_of_kept(directory: Path, run: str) -> list[Line] | None:
     """The output of a kept run, or None for any other run."""
     try:
-        data = _path(folder, run).read_bytes()
+        data = _path(directory, run).read_bytes()
     except (FileNotFoundError, NotADirectoryError):
         return None
     return [msgspec.json.decode(line, type=Line) for line in data.splitlines()]

@@ -25,14 +25,14 @@ class LevelPattern:
     """Acts like a compiled pattern. Matches lines of at least this level that also match `inner`."""
 
     def __init__(self, level: str, inner: re.Pattern[bytes] | None) -> None:
-        self._least = LEVELS.index(level)
+        self._min_level = LEVELS.index(level)
         self.inner = inner
 
     def search(self, data: bytes) -> re.Match[bytes] | None:
         """The match of the level's name."""
         data = without_colours(data)  # otherwise the `m` of a colour code would join the word
         match = _LEVEL.search(data)
-        if match is None or level_number(match[0]) < self._least:
+        if match is None or level_number(match[0]) < self._min_level:
             return None
         return match if self.inner is None or self.inner.search(data) else None
 

@@ -41,7 +41,7 @@ from pathlib import Path
 from headworks.errors import Conflict, Error
 from headworks.host.inotify import Inotify
 from headworks.host.output import files as output_files
-from headworks.host.output.drain import RETAIN_EVERY_S, Drain
+from headworks.host.output.drain import RETENTION_INTERVAL_S, Drain
 from headworks.host.output.files import Stdio, folder_of
 from headworks.host.output.lines import Line
 from headworks.model.copy_on_write import TimerQueue
@@ -51,15 +51,15 @@ from hwboot.look_queue import LookQueue
 
 __all__ = ["Line", "Output", "Stdio"]
 
-EVERY_S = 0.02  # polling interval for a busy instance while it is followed
-QUIET_EVERY_S = 0.2  # … and while it is not
-LOOKS_PER_S, WAIT_S_MAX = 400, 2.5  # shared by all such instances
+POLL_INTERVAL_S = 0.02  # polling interval for a busy instance while it is followed
+QUIET_POLL_INTERVAL_S = 0.2  # … and while it is not
+POLLS_PER_S, WAIT_S_MAX = 400, 2.5  # shared by all such instances
 BURST_S = 0.01  # after this much continuous work, pause for as long as the work took
 PAUSE_S_MAX = 0.05
 QUIET_PAUSE = 4  # … or this many times as long if nothing is urgent
 STEADY_ROUNDS, STEADY_PAUSE_S = 8, 0.02  # after this many rounds without such a pause, batch the instances
 GATHER_S = 0.05  # … into rounds this far apart
-FIRST_LOOK_S = 0.2  # new output is detected at once; existing output can wait out a mass start
+FIRST_POLL_DELAY_S = 0.2  # new output is detected at once; existing output can wait out a mass start
 RETRY_S = 1.0  # after a failure, and between polls of directories that cannot be watched
 OPEN_MIN, OPEN_MAX = 64, 2000  # journals held open, as far as the limit of open files allows
 OPEN_SHARE = 16  # of that limit: a journal has several files
@@ -74,20 +74,20 @@ class Output:
     def __init__(self, home: Path, on_lines: OnLines | None = None, on_problem: OnProblem | None = None) -> None:
         self.home = home
         self._on_lines, self._on_problem = on_lines, on_problem
-        self._orders: deque[Callable[[], object]] = deque()  # commands from other threads
+        self._commands: deque[Callable[[], object]] = deque()  # commands from other threads
         self._wake_read, self._wake_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-        self._waking = threading.Lock()  # prevents a write to a closed and reused descriptor
+        self._wake_lock = threading.Lock()  # prevents a write to a closed and reused descriptor
         self._inotify = Inotify()
         self._drains: dict[str, Drain] = {}
         self._watched: dict[int, str] = {}  # instances by watch descriptor
         self._unwatched: set[str] = set()
         self._queue: dict[str, None] = {}  # instances to visit now, in order
-        self._later = TimerQueue()  # instances to visit later, by monotonic time
-        self._steady = LookQueue(LOOKS_PER_S, WAIT_S_MAX)
+        self._timers = TimerQueue()  # instances to visit later, by monotonic time
+        self._steady = LookQueue(POLLS_PER_S, WAIT_S_MAX)
         self._open: dict[str, None] = {}  # instances with an open journal, least recently used first
-        self._waiting: dict[str, dict[str, Future[None]]] = {}  # for the end of an instance's runs
-        self._contested: dict[str, float] = {}  # since when another process holds an instance's journal
-        self._trouble: dict[str, str] = {}  # the last error reported for each instance
+        self._end_waiters: dict[str, dict[str, Future[None]]] = {}  # for the end of an instance's runs
+        self._locked_since: dict[str, float] = {}  # since when another process holds an instance's journal
+        self._last_errors: dict[str, str] = {}  # the last error reported for each instance
         self._followed: set[str] = set()
         self._behind: set[str] = set()  # instances with more output than one step moves
         files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
@@ -101,7 +101,7 @@ class Output:
     def start(self) -> None:
         """Start the thread, beginning with the instances that already have a directory."""
         for instance in output_files.instances(self.home):
-            self._order(partial(self._add, instance))
+            self._submit(partial(self._add, instance))
         self._thread.start()
 
     def configure(self, instance: str, logs: Logs) -> None:
@@ -109,31 +109,31 @@ class Output:
 
         folder_of(self.home, instance)  # reject an invalid name here, not in the thread
 
-        def order() -> None:
+        def command() -> None:
             drain = self._add(instance)
             if drain.logs != logs:
                 drain.logs = logs
-                self._schedule(instance, time.monotonic() + FIRST_LOOK_S)  # retention may be due
+                self._schedule(instance, time.monotonic() + FIRST_POLL_DELAY_S)  # retention may be due
 
-        self._order(order)
+        self._submit(command)
 
     def shorten(self, bytes_max: float, unread_max: float) -> None:
         """Cap the retention and backlog of all instances, overriding their settings."""
 
-        def order() -> None:
+        def command() -> None:
             self._limits = (bytes_max, unread_max)
             for instance, drain in self._drains.items():
                 drain.bytes_max, drain.unread_max = self._limits
                 self._schedule(instance)
 
-        self._order(order)
+        self._submit(command)
 
     def forget(self, instance: str) -> Future[bool]:
         """Remove the directory of an instance that is no longer configured. Resolves to False if a run is active."""
         future: Future[bool] = Future()
         directory = folder_of(self.home, instance)
 
-        def order() -> None:
+        def command() -> None:
             drain = self._drains.get(instance)
             if any(drain is None or file.number not in drain.ended for file in output_files.raw_files(directory)):
                 future.set_result(False)
@@ -141,30 +141,30 @@ class Output:
             if drain is not None:
                 drain.close()
                 del self._drains[instance]
-            self._later.drop(instance)
+            self._timers.drop(instance)
             self._steady.forget(instance)
             self._unwatched.discard(instance)
-            for table in (self._queue, self._open, self._contested, self._trouble):
+            for table in (self._queue, self._open, self._locked_since, self._last_errors):
                 table.pop(instance, None)
             for number in [number for number, watched in self._watched.items() if watched == instance]:
                 del self._watched[number]
             output_files.remove(directory)
             future.set_result(True)
 
-        self._order(order)
+        self._submit(command)
         return future
 
     def prepare(self, run: str, *, merge: bool = False, owner: tuple[int, int] | None = None) -> Stdio:
         """Create a run's output files and return the paths for boot's `spawn`. `owner` is (uid, gid)."""
         stdio = output_files.prepare(self.home, run, merge=merge, owner=owner)
 
-        def order() -> None:
+        def command() -> None:
             drain = self._add(instance_of(run))
             drain.new_run(run_number(run))
             if run_number(run) > 1:  # a user may have removed the watched directory
                 self._watch(instance_of(run), drain)
 
-        self._order(order)
+        self._submit(command)
         return stdio
 
     def ended(self, run: str) -> Future[None]:
@@ -173,34 +173,34 @@ class Output:
         folder_of(self.home, instance_of(run))
         number = run_number(run)
 
-        def order() -> None:
+        def command() -> None:
             self._add(instance_of(run)).ended.add(number)
-            pending = self._waiting.setdefault(instance_of(run), {}).setdefault(run, future)
+            pending = self._end_waiters.setdefault(instance_of(run), {}).setdefault(run, future)
             if pending is not future:  # another caller is already waiting
                 pending.add_done_callback(lambda _: future.set_result(None))
             self._schedule(instance_of(run))
 
-        self._order(order)
+        self._submit(command)
         return future
 
     def living(self, runs: Iterable[str]) -> None:
         """Mark all runs except these as ended."""
         alive = {(instance_of(run), run_number(run)) for run in runs}
 
-        def order() -> None:
+        def command() -> None:
             for instance, drain in self._drains.items():
                 numbers = output_files.run_numbers(drain.folder)
                 drain.ended |= {number for number in numbers if (instance, number) not in alive}
                 self._schedule(instance)
 
-        self._order(order)
+        self._submit(command)
 
     def follow(self, instance: str) -> None:
         """Call `on_lines` for this instance's future output."""
-        self._order(lambda: self._followed.add(instance))
+        self._submit(lambda: self._followed.add(instance))
 
     def unfollow(self, instance: str) -> None:
-        self._order(lambda: self._followed.discard(instance))
+        self._submit(lambda: self._followed.discard(instance))
 
     def statistics(self) -> dict[str, dict[str, int]]:
         """Per-instance counters since this process started, and the current `backlog_bytes`."""
@@ -216,13 +216,13 @@ class Output:
 
     def close(self) -> None:
         """Stop after the current step. Unread output stays in the files for the next process."""
-        self._order(self._stop)
+        self._submit(self._stop)
         if self._thread.ident is not None:
             self._thread.join()
         for drain in self._drains.values():
             drain.close()
         self._inotify.close()
-        with self._waking:
+        with self._wake_lock:
             os.close(self._wake_read)
             os.close(self._wake_write)
             self._wake_write = -1
@@ -238,10 +238,10 @@ class Output:
         while not self._closing:
             busy_s = time.monotonic() - busy_since
             if self._queue and busy_s > BURST_S:
-                urgent = self._behind or self._waiting
+                urgent = self._behind or self._end_waiters
                 time.sleep(min(busy_s if urgent else busy_s * QUIET_PAUSE, PAUSE_S_MAX))
                 busy_since = time.monotonic()
-            if not self._queue and rounds >= STEADY_ROUNDS and not self._followed and not self._waiting:
+            if not self._queue and rounds >= STEADY_ROUNDS and not self._followed and not self._end_waiters:
                 orders.poll(GATHER_S * 1000)
             idle_since = time.monotonic()
             ready = dict(poll.poll(0 if self._queue else self._idle_ms()))
@@ -249,10 +249,10 @@ class Output:
                 busy_since = time.monotonic()
                 rounds = rounds + 1 if busy_since - idle_since < STEADY_PAUSE_S else 0
             if self._wake_read in ready:
-                self._take_orders()
+                self._run_commands()
             if self._inotify.fd in ready:
-                self._take_notices()
-            self._take_due(time.monotonic())
+                self._read_inotify()
+            self._enqueue_due(time.monotonic())
             self._visit_until(busy_since + BURST_S)
 
     def _visit_until(self, deadline: float) -> None:
@@ -261,26 +261,26 @@ class Output:
             instance = next(iter(self._queue))
             del self._queue[instance]
             self._visit(instance)
-            if self._orders or time.monotonic() > deadline:
+            if self._commands or time.monotonic() > deadline:
                 return
 
     def _idle_ms(self) -> int | None:
-        later = self._later.first()
+        later = self._timers.first()
         first = min(math.inf if later is None else later, self._steady.first())
         return None if first == math.inf else max(0, round((first - time.monotonic()) * 1000) + 1)
 
-    def _order(self, order: Callable[[], object]) -> None:
-        self._orders.append(order)
-        with self._waking, suppress(BlockingIOError):  # a wakeup is already pending
+    def _submit(self, command: Callable[[], object]) -> None:
+        self._commands.append(command)
+        with self._wake_lock, suppress(BlockingIOError):  # a wakeup is already pending
             if self._wake_write >= 0:
                 os.write(self._wake_write, b"\0")
 
-    def _take_orders(self) -> None:
+    def _run_commands(self) -> None:
         os.read(self._wake_read, 65536)
-        while self._orders:
-            self._orders.popleft()()
+        while self._commands:
+            self._commands.popleft()()
 
-    def _take_notices(self) -> None:
+    def _read_inotify(self) -> None:
         now = time.monotonic()
         for number in self._inotify.read():
             for instance in list(self._drains) if number == -1 else [self._watched.get(number, "")]:
@@ -292,19 +292,19 @@ class Output:
 
     def _schedule_next(self, instance: str, now: float) -> None:
         """Schedule a rate-limited visit to an instance that has new output."""
-        every_s = EVERY_S if instance in self._followed else QUIET_EVERY_S
+        every_s = POLL_INTERVAL_S if instance in self._followed else QUIET_POLL_INTERVAL_S
         self._schedule(instance, max(now, self._steady.looked_at(instance) + every_s))
 
-    def _take_due(self, now: float) -> None:
+    def _enqueue_due(self, now: float) -> None:
         for instance in self._steady.take(now):
             self._schedule_next(instance, now)
-        self._queue.update(dict.fromkeys(self._later.take(now)))
+        self._queue.update(dict.fromkeys(self._timers.take(now)))
 
     def _schedule(self, instance: str, at: float = 0.0) -> None:
         """Schedule a visit, unless an earlier one is planned."""
         self._add(instance)
-        if instance not in self._queue and at < self._later.at(instance):
-            self._later.put(instance, at)
+        if instance not in self._queue and at < self._timers.at(instance):
+            self._timers.put(instance, at)
 
     def _add(self, instance: str) -> Drain:
         drain = self._drains.get(instance)
@@ -327,7 +327,7 @@ class Output:
             self._unwatched.discard(instance)
         except OSError:  # out of inotify watches; poll every second instead
             self._unwatched.add(instance)
-        self._schedule(instance, time.monotonic() + FIRST_LOOK_S)
+        self._schedule(instance, time.monotonic() + FIRST_POLL_DELAY_S)
 
     def _visit(self, instance: str) -> None:
         drain, now = self._drains[instance], time.monotonic()
@@ -344,35 +344,35 @@ class Output:
             elif step.wait_s is not None:
                 self._schedule(instance, now + step.wait_s)
             self._resolve(instance, drain)
-            self._trouble.pop(instance, None)
-            self._contested.pop(instance, None)
+            self._last_errors.pop(instance, None)
+            self._locked_since.pop(instance, None)
         except Conflict as error:  # a reader holds the lock, or the previous system process is still alive
-            since = self._contested.setdefault(instance, now)
+            since = self._locked_since.setdefault(instance, now)
             if now - since > RETRY_S:
                 self._report(instance, error)
-            self._schedule(instance, now + (EVERY_S if now - since <= RETRY_S else RETRY_S))
+            self._schedule(instance, now + (POLL_INTERVAL_S if now - since <= RETRY_S else RETRY_S))
         except Error as error:
             self._report(instance, error)
             self._schedule(instance, now + RETRY_S)
         except Exception as error:  # one unit's failure must not stop the output of the others
             self._report(instance, Error(f"cannot store the output of {instance}: {error!r}", code="output"))
             self._schedule(instance, now + RETRY_S)
-        self._schedule(instance, now + (RETRY_S if instance in self._unwatched else RETAIN_EVERY_S))
+        self._schedule(instance, now + (RETRY_S if instance in self._unwatched else RETENTION_INTERVAL_S))
         self._limit_open(instance, drain)
 
     def _report(self, instance: str, error: Error) -> None:
         """Report an error, unless it repeats the previous one."""
-        if self._on_problem and self._trouble.get(instance) != error.message:
+        if self._on_problem and self._last_errors.get(instance) != error.message:
             self._on_problem(instance, error)
-        self._trouble[instance] = error.message
+        self._last_errors[instance] = error.message
 
     def _resolve(self, instance: str, drain: Drain) -> None:
         """Resolve the futures of runs whose last line is in the journal."""
-        runs = self._waiting.get(instance, {})
+        runs = self._end_waiters.get(instance, {})
         for run in [run for run in runs if drain.drained(run_number(run))]:
             runs.pop(run).set_result(None)
         if not runs:
-            self._waiting.pop(instance, None)
+            self._end_waiters.pop(instance, None)
 
     def _limit_open(self, instance: str, drain: Drain) -> None:
         self._open.pop(instance, None)

@@ -91,15 +91,15 @@ def part_query(find: str | None, stream: str | None, level: str | None, redact: 
     return LogQuery(grep=pattern, text=text, stream=stream or None, redact=redact, effort=ReadBudget(PART_BYTES_MAX))
 
 
-def read_part(home: Path, name: str, log_query: LogQuery, place: LogRange) -> LogPart:
+def read_part(home: Path, name: str, log_query: LogQuery, log_range: LogRange) -> LogPart:
     """Read a page of an instance's log for the API and the console."""
-    limit = max(1, min(place.limit, PART_LINES_MAX))
-    if place.since is not None:
-        page = page_after(home, name, log_query, _offset_at(home, name, place.since), limit)
-    elif place.after is not None:
-        page = page_after(home, name, log_query, place.after, limit)
+    limit = max(1, min(log_range.limit, PART_LINES_MAX))
+    if log_range.since is not None:
+        page = page_after(home, name, log_query, _offset_at(home, name, log_range.since), limit)
+    elif log_range.after is not None:
+        page = page_after(home, name, log_query, log_range.after, limit)
     else:
-        page = page_before(home, name, log_query, place.before, limit)
+        page = page_before(home, name, log_query, log_range.before, limit)
     return LogPart([shape(log_query.shown(line)) for line in page.lines], page.begin, page.end, page.first, page.last)
 
 
@@ -111,7 +111,7 @@ def page_before(home: Path, name: str, log_query: LogQuery, before: int | None, 
         begin, missing, parts, step = end, count, list[list[Line]](), _step(log_query, count)
         while begin > first and missing > 0:
             start, spent = max(first, begin - step), log_query.effort.bytes_spent
-            matches = list(filter(log_query.matches, join_parts(_between(reader, log_query, start, begin))))
+            matches = list(filter(log_query.matches, join_parts(_read_range(reader, log_query, start, begin))))
             parts.append(matches)
             begin, missing = start, missing - len(matches)
             step *= 2 if log_query.effort.bytes_spent - spent < STEP_BYTES else 1
@@ -132,7 +132,7 @@ def page_after(home: Path, name: str, log_query: LogQuery, after: int, count: in
         lines, step = list[Line](), _step(log_query, count)
         while position < last and len(lines) < count:
             end, spent = min(last, position + step), log_query.effort.bytes_spent
-            lines += filter(log_query.matches, join_parts(_between(reader, log_query, position, end)))
+            lines += filter(log_query.matches, join_parts(_read_range(reader, log_query, position, end)))
             position = end
             step *= 2 if log_query.effort.bytes_spent - spent < STEP_BYTES else 1
             if not log_query.effort.may_continue:
@@ -154,7 +154,7 @@ def _offset_at(home: Path, name: str, at: float) -> int:
         return reader.find(round(at * 1000))
 
 
-def _between(reader: JournalReader, query: LogQuery, start: int, end: int) -> Iterator[Line]:
+def _read_range(reader: JournalReader, query: LogQuery, start: int, end: int) -> Iterator[Line]:
     scan = ForwardScan(reader.folder.parent, query)
     while start < end:
         try:

@@ -53,7 +53,8 @@ UNREAD_BYTES_MAX = 8 * 1024 * 1024  # of one raw file
 MERGED_BYTES_MAX = 128 * 1024 * 1024  # total read-ahead across instances
 _TOKEN = re.compile(rb"(\\?.)([*?+]*)", re.DOTALL)  # an atom and its quantifier
 _NOT_LITERAL = frozenset({b".", b"^", b"$", rb"\d", rb"\D", rb"\w", rb"\W", rb"\s", rb"\S", rb"\b", rb"\B"})
-_MORE, _READ = b"\x08more\x00", b"\x08read"  # the last two headers of a batch whose last line continues, encoded
+# The last two headers of a batch whose last line continues, encoded.
+_MORE_HEADER, _READ_HEADER = b"\x08more\x00", b"\x08read"
 
 
 class ReadBudget:
@@ -127,7 +128,7 @@ class LogQuery(Struct, frozen=True):
             return True
         if self.redact is not None and (not self.text.isascii() or self.text in MARK.encode()):
             return True  # the text may overlap a redaction mark, which is not stored
-        if data.find(b"\x1b[", HEADER_SIZE) >= 0 or data.endswith(_MORE, 0, data.rfind(_READ)):
+        if data.find(b"\x1b[", HEADER_SIZE) >= 0 or data.endswith(_MORE_HEADER, 0, data.rfind(_READ_HEADER)):
             return True  # the text may be split by colour codes or across records
         names = (first_key(data) or b"").lower().count(self.text) * batch.header.records
         return data.lower().count(self.text) > names
@@ -162,10 +163,10 @@ def required_text(pattern: re.Pattern[bytes] | LevelPattern | None) -> bytes:
 
 def read_logs(home: Path, names: Sequence[str] = (), wanted: LogQuery | None = None) -> Iterator[Line]:
     """The lines of these instances, or of all, oldest first. Raises `NotFound` for an unknown instance."""
-    return merged_lines(home, _known(home, names), wanted or LogQuery(), {})
+    return merged_lines(home, _select_instances(home, names), wanted or LogQuery(), {})
 
 
-def _known(home: Path, names: Sequence[str]) -> list[str]:
+def _select_instances(home: Path, names: Sequence[str]) -> list[str]:
     for name in names:
         if not has_folder(home, name):
             raise NotFound(f"cannot find logs for {name}", hint="list units with `hw ps`")
@@ -197,22 +198,22 @@ def _lines(directory: Path, name: str, query: LogQuery, end: int | None) -> Iter
         query = replace(query, run=run)
     unread: list[Line] = []
     if query.unread:
-        with _no_writer(directory) as locked:
+        with _exclude_writers(directory) as locked:
             if locked:
-                unread, end = _unread(directory, name)
+                unread, end = _unread_lines(directory, name)
     if end is None:
-        end = _end(directory)
+        end = _end_offset(directory)
     unread = [line for line in unread if query.fits(line)]
     if query.tail is None:
         start, end = (0, end) if query.run is None else _span(directory, run_number(query.run), end)
         parts = _forward(directory, query, start, end)
     else:
-        parts = _from_the_end(directory, query, end, query.tail - sum(map(query.matches, unread)))
+        parts = _read_backwards(directory, query, end, query.tail - sum(map(query.matches, unread)))
     lines = join_parts(chain(parts, unread))
     return lines if query.grep is None else filter(query.matches, lines)
 
 
-def _end(directory: Path) -> int:
+def _end_offset(directory: Path) -> int:
     with JournalReader(directory / "log") as reader:
         return reader.next_offset()
 
@@ -245,29 +246,29 @@ def _forward(directory: Path, query: LogQuery, start: int, end: int) -> Iterator
 class ForwardScan:
     """Unpacks consecutive batches, skipping those that can neither match nor complete an earlier line."""
 
-    def __init__(self, folder: Path, query: LogQuery) -> None:
-        self._folder, self._query = folder, query
+    def __init__(self, directory: Path, query: LogQuery) -> None:
+        self._directory, self._query = directory, query
         self._unfinished: set[tuple[str, str]] = set()  # run and stream
 
     def lines(self, batch: ScannedBatch, offset: int) -> list[Line]:
         """The candidates for `grep` in the next batch, from `offset` on."""
         if not self._unfinished and not self._query.may_match(batch):
             return []
-        lines = fitting_lines(self._folder, batch, self._query, offset)
+        lines = fitting_lines(self._directory, batch, self._query, offset)
         for line in lines[-1:]:
             (self._unfinished.add if line.continued else self._unfinished.discard)((line.run, line.stream))
         return lines
 
 
-def fitting_lines(folder: Path, scanned: ScannedBatch, log_query: LogQuery, offset: int = 0) -> list[Line]:
+def fitting_lines(directory: Path, scanned: ScannedBatch, log_query: LogQuery, offset: int = 0) -> list[Line]:
     """The lines of a batch from `offset` on that fit, ignoring `grep`. Corrupt lines become one marker."""
-    lines = lines_in(scanned.data) if scanned.header.records else [_missing(folder, scanned)]
+    lines = lines_in(scanned.data) if scanned.header.records else [_corruption_marker(directory, scanned)]
     if scanned.header.base_offset >= offset and log_query.fits_all(scanned.header):
         return lines
     return [line for line in lines if line.offset >= offset and log_query.fits(line)]
 
 
-def _missing(directory: Path, batch: ScannedBatch) -> Line:
+def _corruption_marker(directory: Path, batch: ScannedBatch) -> Line:
     """The marker for corrupt lines, attributed to the following run, or else the last one."""
     header = batch.header
     with JournalReader(directory / "log") as reader:
@@ -301,7 +302,7 @@ def _number_in(batch: ScannedBatch) -> int:
     return run_number((first_key(batch.data) or b"").decode())
 
 
-def _from_the_end(directory: Path, query: LogQuery, end: int, missing: int) -> Iterator[Line]:
+def _read_backwards(directory: Path, query: LogQuery, end: int, missing: int) -> Iterator[Line]:
     """Read backwards until `missing` lines are found, or older ones cannot match."""
     blocks: list[list[Line]] = []
     missing += 1  # the oldest line may be incomplete
@@ -341,10 +342,10 @@ def _previous_run(directory: Path, name: str) -> str | None:
 
 
 @contextmanager
-def _no_writer(folder: Path) -> Iterator[bool]:
+def _exclude_writers(directory: Path) -> Iterator[bool]:
     """Lock out writers. Yields False if the system process has the journal open, and so will move the rest."""
     try:
-        fd = os.open(folder / "log" / POINT_NAME, os.O_RDONLY | os.O_CLOEXEC)
+        fd = os.open(directory / "log" / POINT_NAME, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
         yield True
         return
@@ -357,7 +358,7 @@ def _no_writer(folder: Path) -> Iterator[bool]:
         os.close(fd)
 
 
-def _unread(directory: Path, name: str) -> tuple[list[Line], int]:
+def _unread_lines(directory: Path, name: str) -> tuple[list[Line], int]:
     """The lines in the raw files beyond the journal's read positions, and the journal's next offset."""
     with JournalReader(directory / "log") as reader:
         last = reader.last_batch()

@@ -42,9 +42,9 @@ class LogSearch(MergedResponse, frozen=True):
     schema: str = "hw.log_search/1"
 
     @classmethod
-    def joined(cls, answers: Mapping[str, LogSearch], here: str, query: Mapping[str, str]) -> LogSearch:
+    def joined(cls, responses: Mapping[str, LogSearch], local_node: str, query: Mapping[str, str]) -> LogSearch:
         """Accept one node's response, and strip the node suffix from a cursor that is an instance name."""
-        (node, response), *others = answers.items()
+        (node, response), *others = responses.items()
         if others:
             raise Refused(
                 "cannot search several nodes at once: cursors are specific to a node",
@@ -64,10 +64,12 @@ def search(home: Path, names: Iterable[str], log_query: LogQuery, *, cursor: str
     deadline, hits = time.monotonic() + ANSWER_S, list[LogHits]()
     while index < len(ordered):
         page = page_before(home, ordered[index], log_query, before, limit + 1)
-        more = len(page.lines) > limit
+        has_more = len(page.lines) > limit
         if page.lines:
-            hits.append(LogHits(ordered[index], [shape(log_query.shown(line)) for line in page.lines[-limit:]], more))
-        if not more and page.begin > page.first:
+            hits.append(
+                LogHits(ordered[index], [shape(log_query.shown(line)) for line in page.lines[-limit:]], has_more)
+            )
+        if not has_more and page.begin > page.first:
             return LogSearch(hits, index, len(ordered), f"{ordered[index]}@{page.begin}")
         index, before = index + 1, None
         if time.monotonic() >= deadline or not log_query.effort.may_continue:

@@ -30,7 +30,7 @@ from headworks.host.output.reader import LogQuery, read_logs
 from headworks.host.output.written import wait_for_output
 from headworks.names import on_node
 
-ALIVE_S = 5.0  # keepalive interval
+KEEPALIVE_INTERVAL_S = 5.0  # keepalive interval
 AWAITED_MAX = 100  # instances whose pending output is awaited
 FRAME_LINES = 1000
 FRAME_BYTES = 1 << 18
@@ -127,7 +127,7 @@ def main() -> None:
         sent_at = 0.0
         while True:
             lines = follower.lines()
-            if lines or time.monotonic() > sent_at + ALIVE_S:
+            if lines or time.monotonic() > sent_at + KEEPALIVE_INTERVAL_S:
                 out.writelines(encode(lines) if lines else [frame([])])
                 out.flush()
                 sent_at = time.monotonic()

@@ -109,7 +109,7 @@ class Order:
 
     def __init__(self, stdout: Path) -> None:
         self._path = order_path(stdout)
-        self._next = self._given_back = 0  # bytes
+        self._next = self._punched = 0  # bytes
 
     def changes(self, out: int, err: int) -> list[Change]:
         """The next few thousand changes after these positions. `END` follows the last one in the file."""
@@ -131,10 +131,10 @@ class Order:
                 self._next += past * RECORD.size
                 if past < len(changes) or len(data) < READ_BYTES:
                     break
-            if self._next - self._given_back >= PUNCH_BYTES:
+            if self._next - self._punched >= PUNCH_BYTES:
                 with suppress(OSError):
                     punch(fd, 0, self._next)
-                self._given_back = self._next
+                self._punched = self._next
             return changes[past:] + [END] * (len(data) < READ_BYTES)
         finally:
             os.close(fd)

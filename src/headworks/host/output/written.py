@@ -11,23 +11,23 @@ from pathlib import Path
 
 from headworks.names import instance_of, run_number
 
-OUTPUT_S = 2.0
+OUTPUT_TIMEOUT_S = 2.0
 
 
 def all_taken_over(home: Path, instance: str, above: int) -> bool:
     """Whether every byte that runs with a number above `above` have written so far is in the journal."""
-    return _are_taken_over(home, instance, _written(home, instance, above))
+    return _are_taken_over(home, instance, _raw_sizes(home, instance, above))
 
 
 def wait_for_output(home: Path, run: str) -> None:
     """Wait briefly until a run's output so far is in the journal, since its last lines may still be pending."""
-    instance, deadline = instance_of(run), time.monotonic() + OUTPUT_S
-    written = _written(home, instance, run_number(run) - 1)
+    instance, deadline = instance_of(run), time.monotonic() + OUTPUT_TIMEOUT_S
+    written = _raw_sizes(home, instance, run_number(run) - 1)
     while not _are_taken_over(home, instance, written) and time.monotonic() < deadline:
         time.sleep(0.02)
 
 
-def _written(home: Path, instance: str, above: int) -> dict[str, int]:
+def _raw_sizes(home: Path, instance: str, above: int) -> dict[str, int]:
     """The sizes of the raw files of runs numbered above `above`."""
     from headworks.host.output.files import folder_of, raw_files
 

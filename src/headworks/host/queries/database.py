@@ -23,11 +23,11 @@ class DatabaseQuery(msgspec.Struct, frozen=True):
     timeout_s: float
 
 
-def answer(question: DatabaseQuery) -> str:
+def run_query(query: DatabaseQuery) -> str:
     """Run the query and return its value as a string."""
-    if question.address.startswith("sqlite:"):
-        return _sqlite(question)
-    return _postgresql(question)
+    if query.address.startswith("sqlite:"):
+        return _sqlite(query)
+    return _postgresql(query)
 
 
 def _sqlite(query: DatabaseQuery) -> str:
@@ -75,7 +75,7 @@ def main() -> int:
     try:
         if query.user:
             _become(query.user)
-        print(answer(query))
+        print(run_query(query))
     except Exception as error:  # each driver has its own exception classes
         print(" ".join(str(error).split()) or type(error).__name__)
         return 1

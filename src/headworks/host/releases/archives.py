@@ -30,7 +30,7 @@ HEADERS_BYTES_MAX = 64 * 1024**2  # tar overhead allowed in addition to file con
 LINK_BYTES_MAX = 4096
 _GZIP, _ZIP = b"\x1f\x8b", b"PK"
 _UTF8_NAME, _ENCRYPTED = 0x800, 0x1
-_OF_ZIP = {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED}
+_ZIP_METHODS = {zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED}
 # Exceptions that Python's readers raise for corrupt archives, including undocumented ones.
 _DAMAGE = (
     tarfile.TarError, zipfile.BadZipFile, gzip.BadGzipFile, zlib.error, EOFError, ValueError, OverflowError,
@@ -96,15 +96,15 @@ class _Bounded:
     def __init__(self, file: IO[bytes], checked: CheckedEntries) -> None:
         self._file, self._source = file, checked.source
         self._bytes_max = checked.bytes_max + HEADERS_BYTES_MAX
-        self._in_a_row_bytes = 0
+        self._buffered_bytes = 0
 
-    def handed_on(self) -> None:
+    def mark_released(self) -> None:
         """Mark the data read so far as released. Newer Pythons read a long header in pieces and keep them all."""
-        self._in_a_row_bytes = 0
+        self._buffered_bytes = 0
 
     def read(self, size: int = -1) -> bytes:
-        self._in_a_row_bytes += size
-        if size < 0 or self._in_a_row_bytes > READ_BYTES_MAX:
+        self._buffered_bytes += size
+        if size < 0 or self._buffered_bytes > READ_BYTES_MAX:
             raise tarfile.ReadError("invalid header length")
         self._check(self._file.tell() + size)
         return self._file.read(size)
@@ -142,15 +142,15 @@ class _Tar:
                 raise tarfile.ReadError("invalid header length")
             last = member.offset
             tar.members = []  # type: ignore[attr-defined]  # tarfile caches all members
-            self._file.handed_on()
-            yield _of_tar(member)
+            self._file.mark_released()
+            yield _tar_entry(member)
         # tarfile treats a corrupt header as the end of the archive.
         self._file.seek(tar.offset)
         end = self._file.read(tarfile.BLOCKSIZE)
         if len(end) < tarfile.BLOCKSIZE or end.strip(b"\0"):
             raise tarfile.ReadError("unexpected end of archive")
         while self._file.read(CHUNK_BYTES):  # read on to verify the gzip checksum
-            self._file.handed_on()
+            self._file.mark_released()
 
     def chunks(self, entry: SourceEntry) -> Iterator[bytes]:
         remaining = entry.size_bytes
@@ -160,11 +160,11 @@ class _Tar:
             if not data:
                 raise EOFError(f"{entry.name} is truncated")
             remaining -= len(data)
-            self._file.handed_on()
+            self._file.mark_released()
             yield data
 
 
-def _of_tar(member: tarfile.TarInfo) -> SourceEntry:
+def _tar_entry(member: tarfile.TarInfo) -> SourceEntry:
     kind: EntryKind = "device"
     if member.isdir():
         kind = "folder"
@@ -193,7 +193,7 @@ class _Zip:
         for info in self._opened.infolist():
             if info.flag_bits & _ENCRYPTED:
                 raise zipfile.BadZipFile(f"{info.filename} is encrypted")
-            if info.compress_type not in _OF_ZIP:
+            if info.compress_type not in _ZIP_METHODS:
                 raise zipfile.BadZipFile(f"{info.filename} is not compressed with `deflate`")
             if "\\" in info.orig_filename:
                 raise zipfile.BadZipFile(f"{info.orig_filename} uses `\\` instead of `/` as the path separator")

@@ -69,27 +69,27 @@ class BuildLog:
         self._file.close()
 
 
-def run_command(argv: Sequence[str], place: BuildContext, show: Callable[[str], None]) -> None:
+def run_command(argv: Sequence[str], context: BuildContext, show: Callable[[str], None]) -> None:
     """Run a command to completion. Raises Error if it fails, and Refused if it cannot be started."""
     try:
-        user, group, groups = _account(place.user)
+        user, group, groups = _account(context.user)
         process = subprocess.Popen(
-            argv, cwd=place.folder, env=place.env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT, pass_fds=(place.lock,), start_new_session=True, user=user, group=group,
+            argv, cwd=context.folder, env=context.env, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT, pass_fds=(context.lock,), start_new_session=True, user=user, group=group,
             extra_groups=groups,
         )  # fmt: skip
     except FileNotFoundError:
-        if _exists(argv[0], place):
+        if _exists(argv[0], context):
             hint = "check that the shebang line refers to an existing interpreter and has no Windows (CRLF) line ending"
             raise Refused(f"the interpreter of `{argv[0]}` is missing", hint=hint) from None
-        hint = f"install it or use its absolute path; searched {place.env['PATH']}"
+        hint = f"install it or use its absolute path; searched {context.env['PATH']}"
         raise Refused(f"program `{argv[0]}` not found", hint=hint) from None
     except (OSError, ValueError) as error:
         hint = START_HINTS.get(getattr(error, "errno", 0), "")
         reason = getattr(error, "strerror", "") or str(error)
         raise Refused(f"cannot execute `{argv[0]}`: {reason.lower()}", hint=hint) from None
     try:
-        in_time = _follow(process, place.deadline, _Lines(show, place.secrets))
+        in_time = _follow(process, context.deadline, _Lines(show, context.secrets))
     finally:
         end_session(process.pid)
         process.wait()
@@ -151,12 +151,12 @@ class _Lines:
         self._margin = ENCODING_GROWTH_MAX * max((len(secret.encode()) for secret in secrets), default=0)
 
     def add(self, data: bytes) -> None:
-        *whole, self.rest = (self.rest + data.replace(b"\r\n", b"\n").replace(b"\r", b"\n")).split(b"\n")
+        *complete, self.rest = (self.rest + data.replace(b"\r\n", b"\n").replace(b"\r", b"\n")).split(b"\n")
         if len(self.rest) > LINE_BYTES_MAX + self._margin:
             redacted = self._redact(self.rest)
             end = max(0, len(redacted) - self._margin)
-            whole, self.rest = [*whole, redacted[:end]], redacted[end:]
-        for line in whole:
+            complete, self.rest = [*complete, redacted[:end]], redacted[end:]
+        for line in complete:
             self._show(self._redact(line).decode("utf-8", "replace"))
 
 

@@ -24,7 +24,7 @@ from headworks.host.releases.folders import AppFolder, remove_orphans
 from headworks.host.releases.sources import ENVIRONMENT, NOT_SOURCE
 
 FILES, NOTES = ".files", "@notes"
-NOWHERE = "-"  # recorded instead of a directory when the build output is missing
+NO_DIRECTORY = "-"  # recorded instead of a directory when the build output is missing
 
 
 class BuildNotes(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -63,7 +63,7 @@ def invalidate(app: AppFolder, release: str) -> None:
     """Mark the build output of a release as missing, so that the release is rebuilt before it runs."""
     built_at, directory = _read(app, release)
     if directory:
-        _record_directory(app, release, built_at, NOWHERE)
+        _record_directory(app, release, built_at, NO_DIRECTORY)
 
 
 def _record_directory(app: AppFolder, release: str, at: float, directory: str) -> None:
@@ -71,7 +71,7 @@ def _record_directory(app: AppFolder, release: str, at: float, directory: str) -
 
 
 def build_directory(app: AppFolder, release: str) -> str:
-    """The directory in which a release was built, or `NOWHERE`; empty if it has no build commands."""
+    """The directory in which a release was built, or `NO_DIRECTORY`; empty if it has no build commands."""
     return _read(app, release)[1]
 
 
@@ -94,13 +94,13 @@ def copy_release(app: AppFolder, release: str, target: Path) -> None:
             new.mkdir(mode=0o755, parents=True, exist_ok=True)
 
 
-def release_entries(folder: Path) -> Iterator[str]:
+def release_entries(directory: Path) -> Iterator[str]:
     """All paths in a directory, excluding caches and virtual environments."""
-    for parent, subdirs, names in os.walk(folder):
+    for parent, subdirs, names in os.walk(directory):
         subdirs[:] = [
             subdir for subdir in subdirs if subdir not in NOT_SOURCE and not Path(parent, subdir, ENVIRONMENT).exists()
         ]
-        yield from (str(Path(parent, name).relative_to(folder)) for name in (*subdirs, *names))
+        yield from (str(Path(parent, name).relative_to(directory)) for name in (*subdirs, *names))
 
 
 def forget(app: AppFolder) -> None:

@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from headworks.errors import Refused
 from headworks.foundation import files
-from headworks.host.releases.build_records import NOWHERE, build_directory, read_notes, source_of
+from headworks.host.releases.build_records import NO_DIRECTORY, build_directory, read_notes, source_of
 from headworks.host.releases.folders import AppFolder
 from headworks.host.releases.shared_sources import is_kept
 from headworks.host.releases.sources import APP_FILES, ENVIRONMENT
@@ -66,7 +66,9 @@ def find_defect(app: AppFolder, release: str) -> Defect | None:
     notes, directory = read_notes(app, release), app.versions / release
     app_file = next((directory / name for name in APP_FILES if os.path.exists(directory / name)), None)
     if app_file is not None and _is_empty(app_file):
-        defect = Defect(_emptied(app_file, directory), is_source_lost=True, can_rebuild=is_kept(app, release))
+        defect = Defect(
+            _truncation_message(app_file, directory), is_source_lost=True, can_rebuild=is_kept(app, release)
+        )
     elif (reason := stale_reason(app, release)) not in ("", notes.accepted):
         defect = Defect(reason)
     else:
@@ -86,14 +88,14 @@ def stale_reason(app: AppFolder, release: str) -> str:
     directory, built_in = app.versions / release, build_directory(app, release)
     if not built_in:
         return ""
-    if built_in == NOWHERE:
+    if built_in == NO_DIRECTORY:
         return "it was restored without its build output"
     if built_in != str(directory):
         return "it was built in another directory"
     with suppress(OSError, ValueError):  # the release is being removed
         for path in _dependency_directories(directory, DEPTH_MAX):
             empty = next((file for pattern in _NEVER_EMPTY for file in path.glob(pattern) if _is_empty(file)), None)
-            reason = _emptied(empty, directory) if empty else _python_change(path)
+            reason = _truncation_message(empty, directory) if empty else _python_change(path)
             prefix = f"{path.relative_to(directory)}/"
             if reason and not any(name.startswith(prefix) for name in source_of(app, release)[0]):
                 return reason
@@ -149,5 +151,5 @@ def _is_empty(path: Path) -> bool:
         return False
 
 
-def _emptied(path: Path, directory: Path) -> str:
+def _truncation_message(path: Path, directory: Path) -> str:
     return f"{escape(str(path.relative_to(directory)))} is empty, probably after a power cut"

@@ -56,9 +56,9 @@ class CheckedEntries:
         self.source = source
         self.by_path: dict[str, SourceEntry] = {}
         self.size_bytes = 0
-        self._folders: set[str] = {""}
+        self._directories: set[str] = {""}
         self._spellings: dict[str, str] = {}
-        self._is_folder = packed_bytes is None
+        self._is_directory = packed_bytes is None
         self.bytes_max = UNPACKED_BYTES_MAX
         if packed_bytes is not None:
             self.bytes_max = min(self.bytes_max, packed_bytes * GROWTH_MAX + GROWTH_FREE_BYTES)
@@ -77,12 +77,12 @@ class CheckedEntries:
         if entry.size_bytes < 0 or self.size_bytes > self.bytes_max:
             raise self.too_large(entry)
         if entry.kind == "folder":
-            self._folders.add(path)
+            self._directories.add(path)
         elif entry.kind == "hard link":
             self.by_path[path] = self._hard_link(entry)
         else:
             self.by_path[path] = entry
-        if len(self.by_path) + len(self._folders) > ENTRIES_MAX:
+        if len(self.by_path) + len(self._directories) > ENTRIES_MAX:
             hint = "exclude files that the build can fetch, such as installed packages"
             raise Refused(
                 f"cannot use {self.source}: it contains more than {ENTRIES_MAX} files and directories", hint=hint
@@ -91,7 +91,7 @@ class CheckedEntries:
     @property
     def folders(self) -> list[str]:
         """All subdirectories, parents first."""
-        return sorted(self._folders - {""})
+        return sorted(self._directories - {""})
 
     def folder_around(self, names: Collection[str]) -> str:
         """The single top-level directory, such as `shop-1.4/`, if it directly contains one of `names`; else empty."""
@@ -146,15 +146,15 @@ class CheckedEntries:
             parent = path[:slash]
             if parent in self.by_path:
                 raise self.refused(entry, f"is in `{escape(parent)}`, which is a file or a link")
-            self._spell(entry, parent)
-            self._folders.add(parent)
+            self._check_case_collision(entry, parent)
+            self._directories.add(parent)
             slash = path.find("/", slash + 1)
-        if path in self.by_path or (path in self._folders and entry.kind != "folder"):
+        if path in self.by_path or (path in self._directories and entry.kind != "folder"):
             raise self.refused(entry, "is a duplicate")
-        self._spell(entry, path)
+        self._check_case_collision(entry, path)
 
-    def _spell(self, entry: SourceEntry, path: str) -> None:
-        if self._is_folder or path in self._folders:
+    def _check_case_collision(self, entry: SourceEntry, path: str) -> None:
+        if self._is_directory or path in self._directories:
             return
         other = self._spellings.setdefault(unicodedata.normalize("NFC", path.casefold()), path)
         if other != path:

@@ -41,7 +41,7 @@ CHECKSUM, SIGNATURE, RESULT = ".sha256", ".sig", ".result"  # suffixes of the fi
 UNCHANGED = "running units are not affected"
 TEMPORARY_AGE_S = 3600.0
 FAILED_LOGS_MAX = 10  # logs kept for releases without a directory
-_ASIDE = ".moved."
+_MOVED_PREFIX = ".moved."
 _NEW, _REMOVED = ".new.", ".removed."  # app and release names never begin with a dot
 
 
@@ -63,7 +63,7 @@ class AppFolder:
 
     def previous_build(self, release: str) -> Path:
         """The path at which a rebuild keeps the old directory of a release until the new one is complete."""
-        return self.versions / f"{_ASIDE}{release}"
+        return self.versions / f"{_MOVED_PREFIX}{release}"
 
     def has(self, release: str) -> bool:
         """Whether a release has a directory, even in the middle of a rebuild."""
@@ -219,7 +219,7 @@ def remove_old(app: AppFolder, needed: Callable[[], Collection[str]]) -> Iterato
         name = path.name
         if name.startswith(_REMOVED):
             remove_tree(path)
-        elif name.removeprefix(_ASIDE) not in needed() and _discard(path, needed):
+        elif name.removeprefix(_MOVED_PREFIX) not in needed() and _discard(path, needed):
             yield name
     logs = [log for log in app.logs.glob("*.log") if not (app.versions / log.stem).is_dir()]
     for log in sorted(logs, key=lambda log: -log.stat().st_mtime)[FAILED_LOGS_MAX:]:

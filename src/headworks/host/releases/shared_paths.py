@@ -35,7 +35,7 @@ _CONFLICT = "both have data"
 
 def record_links(release: Path, names: Iterable[str]) -> None:
     """Record that these paths are links, so that a file in their place is newer than the source and the build."""
-    known = _linked(release)
+    known = _read_links(release)
     if (linked := known | {name.rstrip("/") for name in names}) != known:
         files.replace(release / RECORD, msgspec.json.encode(sorted(linked)), durable=True, mode=0o644)
 
@@ -44,8 +44,8 @@ def adopt(app: AppFolder, release: str, name: str) -> bool:
     """Start sharing a path in an existing release. Returns whether data was moved, or raises Refused."""
     directory, name = app.versions / release, name.rstrip("/")
     path, target = directory / name, app.data / name
-    with _locked(app), _refusing(path, target):
-        if not directory.is_dir() or (name in _linked(directory) and os.path.lexists(path)):
+    with _locked(app), _wrap_os_errors(path, target):
+        if not directory.is_dir() or (name in _read_links(directory) and os.path.lexists(path)):
             return False
         has_data = _is_private(directory, name) and _has_data(path)
         if has_data and _has_data(target) and not _is_same(path, target):
@@ -74,7 +74,7 @@ def reconcile(app: AppFolder, starting: str = "") -> list[Refused]:
             copies.setdefault(name, []).append(directory / name)
         for name, paths in copies.items():
             try:
-                with _refusing(paths[-1], app.data / name):
+                with _wrap_os_errors(paths[-1], app.data / name):
                     _merge(app, name, paths)
             except Refused as failure:
                 failures.append(failure)
@@ -144,10 +144,10 @@ def _link(path: Path, target: Path) -> None:
 
 def _private_copies(app: AppFolder) -> Iterator[tuple[Path, str]]:
     for record in sorted(app.versions.glob(f"*/{RECORD}")):
-        yield from ((record.parent, name) for name in _linked(record.parent) if _is_private(record.parent, name))
+        yield from ((record.parent, name) for name in _read_links(record.parent) if _is_private(record.parent, name))
 
 
-def _linked(release: Path) -> set[str]:
+def _read_links(release: Path) -> set[str]:
     try:
         return msgspec.json.decode((release / RECORD).read_bytes(), type=set[str])
     except (OSError, ValueError):
@@ -183,7 +183,7 @@ def _locked(app: AppFolder) -> Iterator[None]:
 
 
 @contextmanager
-def _refusing(path: Path, target: Path) -> Iterator[None]:
+def _wrap_os_errors(path: Path, target: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:

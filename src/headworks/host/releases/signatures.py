@@ -84,7 +84,7 @@ def _expected_sum(archive: Path) -> str:
     matches = [match for line in lines for form in _FORMS if (match := form.fullmatch(line))]
     if len(matches) > 1:  # a single checksum is accepted even if the archive was renamed
         matches = [match for match in matches if _is_about(match, archive.name)]
-    sums = {_in_hex(match["sum"]) for match in matches}  # `>>` may have written it twice
+    sums = {_to_hex(match["sum"]) for match in matches}  # `>>` may have written it twice
     if len(sums) != 1:
         raise Refused(
             f"cannot deploy {archive.name}: {path.name} contains no SHA-256 checksum for it",
@@ -103,7 +103,7 @@ def _is_about(line: re.Match[str], name: str) -> bool:
     return re.fullmatch(rf"(?:.*[/\\]|[*?U])?{re.escape(written)}", line["name"] or "") is not None
 
 
-def _in_hex(digest: str) -> str:
+def _to_hex(digest: str) -> str:
     return base64.b64decode(digest).hex() if digest.endswith("=") else re.sub("[ :]", "", digest).lower()
 
 

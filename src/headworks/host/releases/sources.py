@@ -72,9 +72,9 @@ def digest_of(manifest: Manifest, names: Collection[str] = (), *, but: Collectio
 class _Folder:
     """The entries of a local directory."""
 
-    def __init__(self, root: Path, without: Collection[Path]) -> None:
+    def __init__(self, root: Path, excluded: Collection[Path]) -> None:
         self._root = root
-        self._without = set(map(str, without))
+        self._excluded = set(map(str, excluded))
         self._real_root = os.path.realpath(root)
 
     def entries(self) -> Iterator[SourceEntry]:
@@ -92,7 +92,7 @@ class _Folder:
 
     def _entry(self, child: os.DirEntry[str], name: str) -> SourceEntry | None:
         """None for excluded files."""
-        if child.name in NOT_SOURCE or os.path.join(self._real_root, name) in self._without:
+        if child.name in NOT_SOURCE or os.path.join(self._real_root, name) in self._excluded:
             return None
         status = child.stat(follow_symlinks=False)
         if stat.S_ISLNK(status.st_mode):

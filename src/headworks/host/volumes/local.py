@@ -98,7 +98,7 @@ class LocalVolume:
                 return VolumeCondition("unavailable", "is not mounted", f"run `{APPLY}`")
             return VolumeCondition("unavailable", "is missing", self._recovery_hint())
         # A failed deployment is rolled back, so the command must not depend on the applied configuration.
-        request = f" {self.name}={_exact(spec.size_bytes)}" if "/" in self.name and spec.size_bytes else ""
+        request = f" {self.name}={_format_exact_size(spec.size_bytes)}" if "/" in self.name and spec.size_bytes else ""
         hint = f"run `{APPLY}{request}{' --block' if request and spec.block else ''}`"
         if spec.unit:
             hint = f"run `{APPLY}`"
@@ -116,7 +116,7 @@ class LocalVolume:
         if spec.size_bytes != allocation.size_bytes:
             reason = f"has a size of {size(allocation.size_bytes)}, which differs from its declaration"
             if spec.size_bytes < allocation.size_bytes:
-                hint = f"declare `size: {_exact(allocation.size_bytes)}` or more"
+                hint = f"declare `size: {_format_exact_size(allocation.size_bytes)}` or more"
             return VolumeCondition("resize", reason, hint)
         return VolumeCondition("ready")
 
@@ -258,7 +258,7 @@ def stored_volumes(home: Path) -> dict[str, VolumeSpec]:
     return volumes
 
 
-def _exact(size_bytes: int) -> str:
+def _format_exact_size(size_bytes: int) -> str:
     units = (("GB", 10**9), ("GiB", 1 << 30), ("MB", 10**6), ("MiB", 1 << 20), ("B", 1))
     return next(f"{size_bytes // factor}{unit}" for unit, factor in units if size_bytes % factor == 0)
 

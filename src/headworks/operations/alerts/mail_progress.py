@@ -17,7 +17,7 @@ from headworks.notifications.mail import Mail
 from headworks.notifications.message import Record
 from headworks.unit.calls import Endpoint, call
 
-PATIENCE_S = 5.0  # a duplicate alert is better than a delayed one
+TIMEOUT_S = 5.0  # a duplicate alert is better than a delayed one
 
 
 class AcceptedAddresses:
@@ -26,23 +26,23 @@ class AcceptedAddresses:
     def __init__(self, records: Iterable[Record]) -> None:
         identities = [_identity(record) for record in records]
         self._alert = hashlib.sha256(json.dumps(identities, sort_keys=True).encode()).hexdigest() if identities else ""
-        self._place = Endpoint(patience_s=PATIENCE_S)
+        self._endpoint = Endpoint(patience_s=TIMEOUT_S)
 
     def read(self) -> frozenset[str]:
         """The addresses that the previous run for these records stored."""
         with suppress(Error, ValueError, KeyError, TypeError):
-            if self._alert and self._place.path:
-                for entry in reversed(json.loads(call(self._place, "GET", "/v1/self/reports"))["reports"]):
+            if self._alert and self._endpoint.path:
+                for entry in reversed(json.loads(call(self._endpoint, "GET", "/v1/self/reports"))["reports"]):
                     if entry["kind"] == "own" and self._alert in str(entry["report"]):
                         return frozenset(json.loads(entry["report"])["accepted_by"])
         return frozenset()
 
     def note(self, addresses: Collection[str]) -> None:
         """Store the addresses for the next run. Pass none once every recipient has the mail."""
-        if self._alert and self._place.path:
+        if self._alert and self._endpoint.path:
             body = json.dumps({"alert": self._alert, "accepted_by": sorted(addresses)}).encode()
             with suppress(Error):
-                call(self._place, "POST", "/v1/self/reports", body, id=os.urandom(12).hex())
+                call(self._endpoint, "POST", "/v1/self/reports", body, id=os.urandom(12).hex())
 
 
 def _identity(record: Record) -> object:

@@ -42,7 +42,7 @@ def back_up(
     except OSError as error:
         if isinstance(error, FileExistsError) and error.filename == str(target):
             raise _exists(target) from None
-        raise _failed(f"the backup {target}", error) from error
+        raise _write_error(f"the backup {target}", error) from error
     if written.report.is_complete:
         files.remove(spared)
     return _result(written, str(target), target.stat().st_size) | ({"spared": str(spared)} if spared.exists() else {})
@@ -55,7 +55,7 @@ def back_up_to_stream(home: Path, output: IO[bytes], exclude: Sequence[str], pro
         written = _write(home, output, home / Layout.OFFSITE, exclude, progress)
         output.flush()
     except OSError as error:
-        raise _failed("the backup to stdout", error) from error
+        raise _write_error("the backup to stdout", error) from error
     return _result(written, "-", 0)
 
 
@@ -100,9 +100,9 @@ def _exists(target: Path) -> Refused:
     return Refused(f"cannot write the backup {target}: the file exists", hint="use --overwrite to replace it")
 
 
-def _failed(subject: str, error: OSError) -> Error:
-    about = f": {error.filename}" if error.filename else ""
+def _write_error(subject: str, error: OSError) -> Error:
+    detail = f": {error.filename}" if error.filename else ""
     return Error(
-        f"cannot write {subject}{about}: {(error.strerror or str(error)).lower()}",
+        f"cannot write {subject}{detail}: {(error.strerror or str(error)).lower()}",
         hint="no backup was created, and existing backups are unchanged",
     )

@@ -35,9 +35,9 @@ from headworks.streams.log.recovery.redo_replay import recover
 
 PAUSE_S_MAX = 5.0
 SMALL_BYTES = 4096  # files up to this size are read at once: some of them are written in place
-LOOK_S = 0.0005
+POLL_INTERVAL_S = 0.0005
 STOPPED = frozenset("TtZX")
-LOCK_S = 10.0
+LOCK_TIMEOUT_S = 10.0
 
 
 @dataclass(slots=True)
@@ -103,19 +103,19 @@ def instant_of(home: Path, others: Participants | None = None) -> Iterator[Insta
     recover(home)  # a backup has no redo log
     instant = Instant()
     try:
-        with _one_pause_at_a_time(home), _store_locked(home):
+        with _pause_lock(home), _store_locked(home):
             if (home / Layout.STORE_FILE).exists():
                 instant.store = SqliteSnapshot(home / Layout.STORE_FILE)
             writers = _writers(home)
-            pids, began = [*writers.values(), *(others.pids() if others else ())], time.monotonic()
+            pids, started_at = [*writers.values(), *(others.pids() if others else ())], time.monotonic()
             with stopped(home, pids):
                 if _writers(home) != writers:
-                    raise _restarts(home)
+                    raise _restarting_error(home)
                 instant.at, deadline = time.time(), time.monotonic() + PAUSE_S_MAX if pids else math.inf
                 if others is not None:
                     others.capture(instant, deadline)
                 _scan_home(home, instant, deadline)
-                instant.paused_s = time.monotonic() - began if pids else 0.0
+                instant.paused_s = time.monotonic() - started_at if pids else 0.0
         yield instant
     finally:
         instant.close()
@@ -123,7 +123,7 @@ def instant_of(home: Path, others: Participants | None = None) -> Iterator[Insta
 
 
 @contextmanager
-def _one_pause_at_a_time(home: Path) -> Iterator[None]:
+def _pause_lock(home: Path) -> Iterator[None]:
     """Otherwise one backup could resume the processes while another is still opening their files."""
     lock = os.open(home, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -144,7 +144,7 @@ def _store_locked(home: Path) -> Iterator[None]:
     if "system" in _writers(home) or not (home / Layout.STORE_FOLDER).is_dir():
         yield
         return
-    lock = asyncio.run(lock_folder(home / Layout.STORE_FOLDER, LOCK_S))
+    lock = asyncio.run(lock_folder(home / Layout.STORE_FOLDER, LOCK_TIMEOUT_S))
     try:
         yield
     finally:
@@ -207,8 +207,8 @@ def stopped(home: Path, pids: list[int]) -> Iterator[None]:
         until = time.monotonic() + PAUSE_S_MAX
         while not all(_is_stopped(pid) for pid in pids):
             if time.monotonic() > until:
-                raise _restarts(home)
-            time.sleep(LOOK_S)
+                raise _restarting_error(home)
+            time.sleep(POLL_INTERVAL_S)
         yield
     finally:
         for pid in pids:
@@ -225,7 +225,7 @@ def _is_stopped(pid: int) -> bool:
     return all(processes.stat(int(thread)).state in STOPPED for thread in threads)
 
 
-def _restarts(home: Path) -> Unavailable:
+def _restarting_error(home: Path) -> Unavailable:
     return Unavailable(
         f"cannot back up {home}: a process of the platform is being replaced or is blocked on disk I/O",
         hint="nothing was written; try again",

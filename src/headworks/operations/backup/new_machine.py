@@ -116,17 +116,17 @@ def _programs_for(home: Path, pin: Pin, output: Output, *, any_version: bool) ->
             return pinned if set(located.directories) == set(pinned.directories) else located
     same = pinned if pinned.packages else PinnedPrograms.from_packages(programs.packages(pinned.version), programs.apt)
     try:
-        return _installed(home, same, output)
+        return _ensure_installed(home, same, output)
     except Error:
         for version in (major(pinned.version), *([""] if any_version else [])):
             with suppress(NotFound):
                 return find_on_machine(programs, version, path)
         if not any_version or programs.packages() == same.packages:
             raise
-    return _installed(home, PinnedPrograms.from_packages(programs.packages(), programs.apt), output)
+    return _ensure_installed(home, PinnedPrograms.from_packages(programs.packages(), programs.apt), output)
 
 
-def _installed(home: Path, programs: PinnedPrograms, output: Output) -> PinnedPrograms:
+def _ensure_installed(home: Path, programs: PinnedPrograms, output: Output) -> PinnedPrograms:
     if not programs.packages:
         raise NotFound("the recipe has no conda package", hint="install its programs, then run `hw up DIRECTORY`")
     install_pinned(home, programs, output)

@@ -42,10 +42,10 @@ def _incomplete_marker(backup: Path) -> Path:
     return backup.with_name(f"{backup.name}.incomplete")
 
 
-def backups_in(folder: Path, platform: str) -> list[tuple[float, Path]]:
+def backups_in(directory: Path, platform: str) -> list[tuple[float, Path]]:
     """A platform's backups in a directory with the timestamps from their names, newest first."""
     backups = []
-    for path in folder.glob(f"{platform}-*{ENDING}"):
+    for path in directory.glob(f"{platform}-*{ENDING}"):
         timestamp = path.name.removeprefix(f"{platform}-").removesuffix(ENDING)
         if _TIME.fullmatch(timestamp):
             backups.append((float(_seconds(timestamp)), path))

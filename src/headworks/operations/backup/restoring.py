@@ -52,7 +52,7 @@ def everything(name: str) -> bool:
 
 def description_of(file: Path) -> dict[str, Any]:
     """Read a backup's description."""
-    with _opened(file) as archive:
+    with _open_archive(file) as archive:
         return _description(file, archive)
 
 
@@ -65,7 +65,7 @@ def restore(
     selects the regular files.
     """
     check_empty(home)
-    with _opened(file) as archive:
+    with _open_archive(file) as archive:
         description = _description(file, archive)
         needed, has_references = _check(file, archive, wanted)
     if has_references and fetch is None:
@@ -80,7 +80,7 @@ def restore(
             f"cannot restore {home}: it needs {size(needed)}, but only {size(free)} is free", hint="nothing was written"
         )
     with scratch_directory(scratch_parent, _prefix(home)) as staging:
-        with _opened(file) as archive:
+        with _open_archive(file) as archive:
             _write(archive, staging, fetch, wanted)
         report = _report(file, staging)
         with suppress(FileNotFoundError):
@@ -139,7 +139,7 @@ def _report(file: Path, home: Path) -> Report | None:
     except FileNotFoundError:
         return None
     except (ValueError, msgspec.ValidationError) as error:
-        raise _damaged(file, f"its report is invalid ({error})") from error
+        raise _corrupt_error(file, f"its report is invalid ({error})") from error
 
 
 def check_empty(home: Path, *own: Path) -> None:
@@ -158,7 +158,7 @@ def _prefix(home: Path) -> str:
 
 
 @contextmanager
-def _opened(file: Path) -> Iterator[tarfile.TarFile]:
+def _open_archive(file: Path) -> Iterator[tarfile.TarFile]:
     """Open the archive for one sequential read. Format errors are raised as Corrupt."""
     try:
         with open(file, "rb") as raw:
@@ -169,10 +169,10 @@ def _opened(file: Path) -> Iterator[tarfile.TarFile]:
             with tarfile.open(fileobj=source, mode="r|") as archive:
                 yield archive
     except DAMAGED as error:
-        raise _damaged(file, str(error) or "unexpected end of file") from error
+        raise _corrupt_error(file, str(error) or "unexpected end of file") from error
 
 
-def _damaged(file: Path, problem: str) -> Corrupt:
+def _corrupt_error(file: Path, problem: str) -> Corrupt:
     return Corrupt(
         f"cannot restore {file}: the file is corrupt or is not a backup ({problem})",
         hint="nothing was written; use a different backup",
@@ -182,13 +182,13 @@ def _damaged(file: Path, problem: str) -> Corrupt:
 def _description(file: Path, archive: tarfile.TarFile) -> dict[str, Any]:
     first = archive.next()
     if first is None or first.name != DESCRIPTION or not first.isreg() or first.size > DESCRIPTION_BYTES_MAX:
-        raise _damaged(file, f"it does not begin with {DESCRIPTION}")
+        raise _corrupt_error(file, f"it does not begin with {DESCRIPTION}")
     data = _read(archive, first)
     description = json.loads(data)
     if not isinstance(description, dict) or not all(
         isinstance(description.get(key), str) for key in ("platform", "home")
     ):
-        raise _damaged(file, f"{DESCRIPTION} is invalid")
+        raise _corrupt_error(file, f"{DESCRIPTION} is invalid")
     if description.get("schema") != SCHEMA:
         raise Refused(
             f"cannot restore {file}: its format is {description.get('schema')}, but this version supports {SCHEMA}",
@@ -209,7 +209,7 @@ def _check(file: Path, archive: tarfile.TarFile, wanted: Wanted) -> tuple[int, b
     directories, needed, sums = {""}, 0, None
     for entry in _entries(archive):
         if sums is not None:
-            raise _damaged(file, f"unexpected data after {CHECKSUMS}")
+            raise _corrupt_error(file, f"unexpected data after {CHECKSUMS}")
         if entry.name == CHECKSUMS and entry.isreg():
             sums = _read(archive, entry).decode()
             continue
@@ -222,12 +222,12 @@ def _check(file: Path, archive: tarfile.TarFile, wanted: Wanted) -> tuple[int, b
         digests[entry.name] = _digest(archive, entry)
         needed += entry.size if wanted(entry.name) else 0
     if sums is None:
-        raise _damaged(file, "unexpected end of file")
+        raise _corrupt_error(file, "unexpected end of file")
     expected = dict(json.loads(line) for line in sums.splitlines())
     expected.pop(DESCRIPTION, None)
     if digests != expected:
         mismatch = min(name for name in {*digests, *expected} if digests.get(name) != expected.get(name))
-        raise _damaged(file, f"checksum mismatch for `{escape(mismatch)[:200]}`")
+        raise _corrupt_error(file, f"checksum mismatch for `{escape(mismatch)[:200]}`")
     return needed, REFERENCES in digests
 
 

@@ -18,7 +18,7 @@ TOPS = (*PLATFORM_TOPS, *USER_TOPS)
 STORE_FILES = tuple(f"{Layout.STORE_FILE}{end}" for end in ("", "-wal", "-shm"))
 # Written by units, their collectors and operators. Nothing else depends on their content.
 LOOSE = (Layout.SECRETS, Layout.UNITS, Layout.ARCHIVES, Layout.SESSION_ARCHIVES)
-_OF_PROCESSES = frozenset(
+_PROCESS_FILES = frozenset(
     {
         Layout.BOOT_LOG, Layout.BOOT_PID, Layout.BOOT_LOCK, Layout.BOOT_SETTINGS, Layout.BOOT_STARTING,
         Layout.BOOT_RUNS, Layout.BOOT_OUTPUT, Layout.BOOT_NOTIFY, Layout.BOOT_SOCKET, os.path.dirname(Layout.BOOT_CODE),
@@ -36,15 +36,15 @@ _OF_PROCESSES = frozenset(
     }
 )  # fmt: skip
 _REGENERATED = (Layout.RESTORED, Layout.VOLUME_RECORDS, Layout.PACKAGES, Layout.CONTAINERS, Layout.SERVICE_UPGRADES)
-_OF_RUNS = frozenset({"lock", "pid", "stdio"})  # in an instance's directory
+_RUN_FILES = frozenset({"lock", "pid", "stdio"})  # in an instance's directory
 
 
 def is_saved(name: str) -> bool:
     """Whether a backup includes this path, which is relative to the home."""
-    if name in _OF_PROCESSES or name in _REGENERATED:
+    if name in _PROCESS_FILES or name in _REGENERATED:
         return False
     parts = name.split("/")
-    return not (name.startswith(f"{Layout.UNITS}/") and len(parts) == 6 and parts[5] in _OF_RUNS)
+    return not (name.startswith(f"{Layout.UNITS}/") and len(parts) == 6 and parts[5] in _RUN_FILES)
 
 
 def is_loose(name: str) -> bool:
@@ -58,7 +58,7 @@ def entries(home: Path, *, loose: bool) -> Iterator[tuple[str, os.DirEntry[str]]
     while pending:
         directory = pending.pop()
         try:
-            children = sorted(os.scandir(home / directory), key=_turn)
+            children = sorted(os.scandir(home / directory), key=_sort_key)
         except FileNotFoundError:  # deleted concurrently
             continue
         for entry in children:
@@ -71,6 +71,6 @@ def entries(home: Path, *, loose: bool) -> Iterator[tuple[str, os.DirEntry[str]]
                 yield name, entry
 
 
-def _turn(entry: os.DirEntry[str]) -> tuple[bool, bool, str]:
+def _sort_key(entry: os.DirEntry[str]) -> tuple[bool, bool, str]:
     """Order a journal as recovery point, indexes, records, so that nothing refers to records that were not copied."""
     return entry.name.endswith(".log"), entry.name != "recovery-point", entry.name

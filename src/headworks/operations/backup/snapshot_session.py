@@ -19,7 +19,7 @@ from headworks.model.specs import UnitSpec
 from headworks.system.runs.data_hooks import HookProcess, stderr_excerpt
 
 REPLY_BYTES_MAX = 16 << 20
-EXIT_S = 5.0
+EXIT_TIMEOUT_S = 5.0
 
 
 class SnapshotSession:
@@ -53,7 +53,7 @@ class SnapshotSession:
     def close(self) -> None:
         """End the command, which releases what it holds in the server."""
         with suppress(subprocess.TimeoutExpired):
-            self._process.communicate(timeout=EXIT_S)
+            self._process.communicate(timeout=EXIT_TIMEOUT_S)
         if self._process.returncode is None:
             os.killpg(self._process.pid, signal.SIGKILL)
             self._process.wait()

@@ -62,7 +62,7 @@ class UserFiles:
                 try:
                     self._save(name, status)
                 except FileNotFoundError:
-                    self._changed(name)
+                    self._report_changed(name)
                 except PermissionError as error:
                     self._unreadable(name, error)
             if _is_data(root) and _is_root(root) and self._changed_at >= instant_at:
@@ -86,7 +86,7 @@ class UserFiles:
                 if os.path.islink(self._home / name):
                     self._report.omit(name, f"broken symlink to {os.readlink(self._home / name)}")
                 elif not name.endswith(SIDECARS):
-                    self._changed(name)
+                    self._report_changed(name)
                 continue
             except OSError as error:
                 self._unreadable(name, error)
@@ -135,7 +135,7 @@ class UserFiles:
             file.stat = self._as_saved(file.stat)
             self._archive.add_file(file, may_shrink=True)
         if signature(self._files.stat(path)) != signature(listed):
-            self._changed(name)
+            self._report_changed(name)
 
     def _save_database(self, name: str, status: os.stat_result) -> bool:
         copy = self._archive.scratch / "database"
@@ -151,7 +151,7 @@ class UserFiles:
                 self._changed_at = max(self._changed_at, self._files.stat(path).st_ctime)
         return True
 
-    def _changed(self, name: str) -> None:
+    def _report_changed(self, name: str) -> None:
         if change_matters(self._home, name):
             self._report.changed.append(name)
 

@@ -55,7 +55,7 @@ from headworks.store.sqlite.backup import SqliteSnapshot
 from headworks.system.loop.large_entries import Chunks
 
 SCHEMA = "hw.backup/1"
-VALUES, VALUES_AT_ONCE = f"{Layout.STORE_FOLDER}/values.json", 10_000
+VALUES, VALUES_BATCH_SIZE = f"{Layout.STORE_FOLDER}/values.json", 10_000
 TICK_S = 0.01  # file times lag behind the clock by up to one kernel tick
 
 
@@ -134,7 +134,7 @@ def newest_values(home: Path) -> bytes | None:
         return None
     client, values = Client(home, away_s=AWAY_S), list[Any]()
     while page := client.fetch(
-        Values, "GET", "/v1/values", after=values[-1]["name"] if values else None, limit=VALUES_AT_ONCE
+        Values, "GET", "/v1/values", after=values[-1]["name"] if values else None, limit=VALUES_BATCH_SIZE
     )["values"]:
         values += page
     return json.dumps({"seq": max((value["seq"] for value in values), default=0), "values": values}).encode()

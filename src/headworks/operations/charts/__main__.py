@@ -45,11 +45,11 @@ class Charts:
             request = msgspec.json.decode(line, type=ChartRequest)
         except (ValueError, RecursionError) as error:
             raise Refused(f"cannot draw the chart: {error}") from error
-        began = time.monotonic()
-        self._scans = {key: scan for key, scan in self._scans.items() if began - scan[1] < ABANDONED_S}
+        started_at = time.monotonic()
+        self._scans = {key: scan for key, scan in self._scans.items() if started_at - scan[1] < ABANDONED_S}
         steps = self._scans.pop(request)[0] if request in self._scans else self._scan(request)
         while "pending" in (response := next(steps)):
-            if time.monotonic() - began > SLICE_S:
+            if time.monotonic() - started_at > SLICE_S:
                 if len(self._scans) >= SCANS_MAX:
                     raise Unavailable(f"cannot draw the chart: {SCANS_MAX} others are loading", hint="try again later")
                 self._scans[request] = steps, time.monotonic()

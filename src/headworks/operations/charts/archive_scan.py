@@ -34,10 +34,14 @@ def scan(
                 yield Extract({}, samples=() if index else _samples(file, redactor))
                 if not selection.fields:
                     return
-                columns = {"key", "time", *filter(None, (_holder(file.schema_arrow.names, path) for path in paths))}
+                columns = {
+                    "key",
+                    "time",
+                    *filter(None, (_column_for_path(file.schema_arrow.names, path) for path in paths)),
+                }
                 groups = [group for group in range(file.num_row_groups) if _overlaps(file, group, period)]
                 for batch in file.iter_batches(GROUP_RECORDS, groups, columns, use_threads=False) if groups else ():
-                    rows = _matching(batch, selection.key, period, redactor)
+                    rows = _filter_batch(batch, selection.key, period, redactor)
                     yield extract(partial(_column, rows, redactor), selection, zone)
         except (pa.ArrowException, OSError) as error:
             raise Corrupt(f"cannot read {name}: {error}", hint="restore the file, or move it away") from error
@@ -48,7 +52,7 @@ def _overlaps(file: pq.ParquetFile, group: int, period: range) -> bool:
     return not (times and times.has_min_max and (times.max_raw < period.start or times.min_raw >= period.stop))
 
 
-def _matching(batch: pa.RecordBatch, pattern: str, period: range, redactor: Redactor) -> pa.RecordBatch:
+def _filter_batch(batch: pa.RecordBatch, pattern: str, period: range, redactor: Redactor) -> pa.RecordBatch:
     times = batch["time"].cast(pa.int64())
     batch = batch.filter(pc.and_(pc.greater_equal(times, period.start), pc.less(times, period.stop)))
     if not pattern:
@@ -57,7 +61,7 @@ def _matching(batch: pa.RecordBatch, pattern: str, period: range, redactor: Reda
     return batch.filter(pc.is_in(batch["key"], pa.array(keys, pa.string())))
 
 
-def _holder(columns: Sequence[str], path: str) -> str | None:
+def _column_for_path(columns: Sequence[str], path: str) -> str | None:
     """The column that has the value at a path. Nested values are stored as JSON."""
     return max((name for name in columns if f"{path}.".startswith(f"value.{name}.")), key=len, default=None)
 
@@ -66,16 +70,18 @@ def _column(batch: pa.RecordBatch, redactor: Redactor, path: str) -> Sequence[An
     """Parquet does not distinguish null from a missing field."""
     if path == RECORD_TIME:
         return list(batch["time"].cast(pa.int64()).to_pylist())
-    if (name := path if path == "key" else _holder(batch.schema.names, path)) is None:
+    if (name := path if path == "key" else _column_for_path(batch.schema.names, path)) is None:
         return [MISSING] * batch.num_rows
     values, rest = batch[name].to_pylist(), path[len(f"value.{name}.") :]
     if batch[name].type == pa.string():
         texts = {text: redactor.known(text) for text in set(values) - {None}}
-        values = list(map(({text: _nested(safe) for text, safe in texts.items()} if rest else texts).get, values))
+        values = list(
+            map(({text: _decode_nested(safe) for text, safe in texts.items()} if rest else texts).get, values)
+        )
     return column_at([MISSING if value is None else value for value in values], rest)
 
 
-def _nested(value: Any) -> Any:
+def _decode_nested(value: Any) -> Any:
     is_document = type(value) is str and value.startswith(("{", "["))
     return document if is_document and (document := decode_document(value.encode())) is not MISSING else value
 
@@ -86,5 +92,5 @@ def _samples(file: pq.ParquetFile, redactor: Redactor) -> tuple[str, ...]:
     tests = (pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal, pa.types.is_boolean)
     rows: list[Any] = [{field.name: 0.5 for field in fields if any(test(field.type) for test in tests)}]
     if batch := next(file.iter_batches(SAMPLES, use_threads=False), None):
-        rows += [{field.name: _nested(row[field.name]) for field in fields} for row in batch.to_pylist()]
+        rows += [{field.name: _decode_nested(row[field.name]) for field in fields} for row in batch.to_pylist()]
     return tuple(redactor.known(_encode(row).decode()) for row in rows)

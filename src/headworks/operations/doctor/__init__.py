@@ -62,17 +62,17 @@ class CheckedPlatform:
     @cached_property
     def hello(self) -> dict[str, Any] | None:
         """Boot's report on itself and the system process; None if it does not respond."""
-        return self._ask_boot("hello")
+        return self._query_boot("hello")
 
     @cached_property
     def runs(self) -> dict[str, Any] | None:
         """The runs that boot has started or adopted."""
-        return self._ask_boot("list")
+        return self._query_boot("list")
 
     @cached_property
     def units(self) -> list[UnitShape]:
         """All instances, if the system process responds."""
-        return list(self._ask_system("/v1/units").get("units") or [])
+        return list(self._query_system("/v1/units").get("units") or [])
 
     @cached_property
     def spec(self) -> PlatformSpec | None:
@@ -81,32 +81,32 @@ class CheckedPlatform:
 
         from headworks.model.specs import PlatformSpec
 
-        raw = self._ask_system("/v1/config?all=1").get("spec")
+        raw = self._query_system("/v1/config?all=1").get("spec")
         return msgspec.convert(raw, PlatformSpec) if raw else None
 
     @cached_property
     def topics(self) -> dict[str, Any]:
         """The location and status of the topics, if the system process responds."""
-        return self._ask_system("/v1/topics")
+        return self._query_system("/v1/topics")
 
     @cached_property
     def nodes(self) -> dict[str, Any]:
         """The nodes of the cluster, if there is one and the system process responds."""
-        return self._ask_system("/v1/nodes") if (self.home / Layout.NODE_IDENTITY).exists() else {}
+        return self._query_system("/v1/nodes") if (self.home / Layout.NODE_IDENTITY).exists() else {}
 
     @cached_property
     def conditions(self) -> list[Condition]:
         """This node's conditions, if the system process responds."""
-        return list(self._ask_system("/v1/platform").get("conditions") or [])
+        return list(self._query_system("/v1/platform").get("conditions") or [])
 
-    def _ask_boot(self, op: str) -> dict[str, Any] | None:
+    def _query_boot(self, op: str) -> dict[str, Any] | None:
         try:
             with connect_to_boot(self.home, timeout_s=5.0) as boot:
                 return boot.call(op)
         except Error:
             return None
 
-    def _ask_system(self, target: str) -> dict[str, Any]:
+    def _query_system(self, target: str) -> dict[str, Any]:
         try:
             return self.client.call("GET", target)
         except Error:

@@ -46,16 +46,16 @@ def examine(platform: CheckedPlatform, checks: dict[str, Check]) -> Answer:
             findings = (
                 list(check(platform)) if platform.thorough else in_time(partial(list, check(platform)), CHECK_S_MAX)
             )
-            troubles = [finding._asdict() for finding in findings if isinstance(finding, Problem)]
+            problems = [finding._asdict() for finding in findings if isinstance(finding, Problem)]
             remarks = [finding.text for finding in findings if isinstance(finding, Remark)]
         except Exception as error:  # report the failure as a problem and continue with the other checks
-            troubles = [
+            problems = [
                 Problem(
                     f"cannot run this check ({type(error).__name__}: {error})",
                     "fix the reported error and run the check again",
                 )._asdict()
             ]
-        platform.reported.extend(trouble["text"] for trouble in troubles)
+        platform.reported.extend(problem["text"] for problem in problems)
         title = (check.__doc__ or name).strip().splitlines()[0]
-        results.append({"name": name, "title": title, "ok": not troubles, "troubles": troubles, "remarks": remarks})
+        results.append({"name": name, "title": title, "ok": not problems, "troubles": problems, "remarks": remarks})
     return {"schema": "hw.doctor/1", "home": str(platform.home), "checks": results}

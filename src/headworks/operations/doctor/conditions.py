@@ -9,25 +9,29 @@ from headworks.client.responses import Condition
 from headworks.names import short, short_names
 from headworks.operations.doctor import CheckedPlatform, Problem
 
-OF_BROKER = ("topics:broker", "topics:listener")
+BROKER_CONDITIONS = ("topics:broker", "topics:listener")
 
 
 def broker(platform: CheckedPlatform) -> Iterator[Problem]:
     """The embedded broker starts"""
-    yield from _problems(item for item in _of_topics(platform) if item["id"] == "topics:broker" and item["halts"])
+    yield from _problems(
+        item for item in _topic_conditions(platform) if item["id"] == "topics:broker" and item["halts"]
+    )
 
 
 def broker_limits(platform: CheckedPlatform) -> Iterator[Problem]:
     """The embedded broker has enough resources"""
-    yield from _problems(item for item in _of_topics(platform) if item["id"] in OF_BROKER and not item["halts"])
+    yield from _problems(
+        item for item in _topic_conditions(platform) if item["id"] in BROKER_CONDITIONS and not item["halts"]
+    )
 
 
 def topics(platform: CheckedPlatform) -> Iterator[Problem]:
     """Topics match their declarations"""
-    yield from _problems(item for item in _of_topics(platform) if item["id"] not in OF_BROKER)
+    yield from _problems(item for item in _topic_conditions(platform) if item["id"] not in BROKER_CONDITIONS)
 
 
-def _of_topics(platform: CheckedPlatform) -> list[Condition]:
+def _topic_conditions(platform: CheckedPlatform) -> list[Condition]:
     return [condition for condition in platform.conditions if condition["kind"] == "topics"]
 
 

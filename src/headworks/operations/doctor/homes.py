@@ -22,9 +22,9 @@ from headworks.operations.doctor import CheckedPlatform, Problem, Remark
 
 FREE_BYTES_MIN = 256 * 1024 * 1024
 FREE_FILES_MIN = 1_000
-TOPICS_S = 10.0  # time limit for reading topics, unless the check is requested by name
+TOPICS_TIMEOUT_S = 10.0  # time limit for reading topics, unless the check is requested by name
 CODE_AND_STATE = (Layout.RUNTIME, Layout.BOOT_FOLDER, Layout.SYSTEM_FOLDER, Layout.STORE_FOLDER, Layout.UNITS)
-AHEAD_S = 60.0  # tolerates clock skew on network file systems
+CLOCK_SKEW_S = 60.0  # tolerates clock skew on network file systems
 
 
 def home_owner(platform: CheckedPlatform) -> Iterator[Problem]:
@@ -152,7 +152,7 @@ def settings(platform: CheckedPlatform) -> Iterator[Problem]:
         yield Problem(f"cannot read {file}", "hw up (updates the interpreter path)")
 
 
-def _imported(text: str) -> Iterator[str]:
+def _imported_modules(text: str) -> Iterator[str]:
     """The boot modules that this source code imports or runs as a program."""
     yield from re.findall(r'"/(\w+)\.py"', text)
     for module, names in re.findall(r"^from hwboot(\.\w+)? import ([\w, ]+)", text, re.MULTILINE):
@@ -163,7 +163,7 @@ def boot_copy(platform: CheckedPlatform) -> Iterator[Problem]:
     """The boot process's code is complete"""
     copy = platform.home / Layout.BOOT_CODE
     sources = {path.name: path.read_text("utf-8") for path in copy.glob("*.py")} if copy.is_dir() else {}
-    imported = {f"{name}.py" for text in sources.values() for name in _imported(text)}
+    imported = {f"{name}.py" for text in sources.values() for name in _imported_modules(text)}
     missing = (imported | {"__init__.py", "__main__.py"}) - sources.keys()  # another version may have other modules
     if empty := sorted(name for name, text in sources.items() if not text):
         yield Problem(f"the boot process cannot start because {copy / empty[0]} is empty", "hw up (restores the files)")
@@ -186,10 +186,10 @@ def store(platform: CheckedPlatform) -> Iterator[Problem]:
         fix = "hw up, or hw debug system restart (restores entries that have a redundant copy and moves the rest aside)"
         yield Problem(f"{describe_entry(key)[0]} is corrupt in the store", fix)
     if not damaged and (damage := store_damage(platform.home)):
-        aside = file.parent / f"damaged-{int(file.stat().st_mtime)}"
+        saved = file.parent / f"damaged-{int(file.stat().st_mtime)}"
         fix = (
-            f"hw down; restore the file from a backup; hw up. Without a backup: hw down; mkdir {aside}; mv {file}* "
-            f"{aside}; hw up DIRECTORY; hw store recover {aside / file.name}. This loses runs, holds and requests; the "
+            f"hw down; restore the file from a backup; hw up. Without a backup: hw down; mkdir {saved}; mv {file}* "
+            f"{saved}; hw up DIRECTORY; hw store recover {saved / file.name}. This loses runs, holds and requests; the "
             "last command restores the readable entries under /user"
         )
         yield Problem(f"{file} is corrupt: {damage}", fix)
@@ -199,14 +199,14 @@ def broker_address(platform: CheckedPlatform) -> Iterator[Problem]:
     """The broker's address file is intact"""
     from headworks.streams import address
 
-    aside = address.damaged_of(platform.home)
+    saved = address.damaged_of(platform.home)
     try:
         address.read(platform.home)
     except Corrupt as error:
         yield Problem(error.message, error.hint)
-    if aside.exists():
+    if saved.exists():
         message = f"{address.path_of(platform.home)} was corrupt and has been repaired from its copy without data loss"
-        yield Problem(message, f"check for disk errors (dmesg), then run: rm {aside}")
+        yield Problem(message, f"check for disk errors (dmesg), then run: rm {saved}")
 
 
 def journals(platform: CheckedPlatform) -> Iterator[Problem]:
@@ -229,7 +229,7 @@ def records(platform: CheckedPlatform) -> Iterator[Problem | Remark]:
     """Topic records are intact"""
     from headworks.streams.log.recovery.damage_search import check_topics
 
-    until = time.monotonic() + TOPICS_S
+    until = time.monotonic() + TOPICS_TIMEOUT_S
     result = check_topics(platform.home, lambda: not platform.thorough and time.monotonic() > until)
     for error in result.damaged:
         topic = Path(error.detail["file"]).parent.name.rpartition("-")[0]
@@ -239,9 +239,9 @@ def records(platform: CheckedPlatform) -> Iterator[Problem | Remark]:
         )
         yield Problem(error.message, error.hint if error.code == "damaged_topic" else fix)
     if result.read_bytes < result.whole_bytes:
-        read, whole = size(result.read_bytes), size(result.whole_bytes)
+        read, total = size(result.read_bytes), size(result.whole_bytes)
         yield Remark(
-            f"checked only the newest {read} of {whole} of topic data; run `hw doctor records` for a full check"
+            f"checked only the newest {read} of {total} of topic data; run `hw doctor records` for a full check"
         )
     elif result.whole_bytes:
         yield Remark(f"checked all {size(result.whole_bytes)} of topic data")
@@ -253,7 +253,7 @@ def clock(platform: CheckedPlatform) -> Iterator[Problem]:
     for name in (Layout.STORE_FILE, Layout.BOOT_PID, Layout.SYSTEM_PID, Layout.BOOT_SETTINGS):
         file = platform.home / name
         ahead = file.stat().st_mtime - now if file.exists() else 0.0
-        if ahead > AHEAD_S:
+        if ahead > CLOCK_SKEW_S:
             yield Problem(
                 f"{file} has a modification time {span(ahead)} in the future; the clock was set back",
                 "check the system time (timedatectl); schedules continue from the current time",

@@ -59,9 +59,9 @@ def file_size(platform: CheckedPlatform) -> Iterator[Problem]:
         )
 
 
-def _limit(platform: CheckedPlatform, which: int) -> float:
+def _limit(platform: CheckedPlatform, rlimit: int) -> float:
     """The hard limit of the running boot process, or the one that it would inherit from this shell."""
-    _, hard = resource.prlimit(platform.boot_pid, which) if platform.boot_pid else resource.getrlimit(which)
+    _, hard = resource.prlimit(platform.boot_pid, rlimit) if platform.boot_pid else resource.getrlimit(rlimit)
     return float("inf") if hard == resource.RLIM_INFINITY else hard
 
 
@@ -84,18 +84,18 @@ def language(platform: CheckedPlatform) -> Iterator[Problem]:
     try:
         locale.setlocale(locale.LC_ALL, "")
     except locale.Error:
-        given = os.environ.get("LC_ALL") or os.environ.get("LC_CTYPE") or os.environ.get("LANG")
-        yield Problem(f"the locale {given} is not installed", "export LC_ALL=C.UTF-8")
+        configured = os.environ.get("LC_ALL") or os.environ.get("LC_CTYPE") or os.environ.get("LANG")
+        yield Problem(f"the locale {configured} is not installed", "export LC_ALL=C.UTF-8")
     finally:
         locale.setlocale(locale.LC_ALL, before)
 
 
 def temporary_folder(platform: CheckedPlatform) -> Iterator[Problem]:
     """The temporary directory is writable"""
-    given = os.environ.get("TMPDIR")
-    if given and not os.access(given, os.W_OK | os.X_OK):
+    configured = os.environ.get("TMPDIR")
+    if configured and not os.access(configured, os.W_OK | os.X_OK):
         yield Problem(
-            f"TMPDIR ({given}) is not writable; using {tempfile.gettempdir()} instead",
+            f"TMPDIR ({configured}) is not writable; using {tempfile.gettempdir()} instead",
             "unset TMPDIR, or create the directory",
         )
 

@@ -18,7 +18,7 @@ from headworks.host.processes import all_pids, environment
 from headworks.operations.doctor import CheckedPlatform, Problem
 from headworks.operations.drift import older_sessions, older_system
 
-SETTLED_S = 10.0  # the time allowed for a start of the system process
+START_TIMEOUT_S = 10.0  # the time allowed for a start of the system process
 
 
 def boot(platform: CheckedPlatform) -> Iterator[Problem]:
@@ -61,7 +61,7 @@ def system(platform: CheckedPlatform) -> Iterator[Problem]:
     """The system process is running"""
     status = platform.hello and platform.hello["system"]
     if status and status["state"] == "starting" and status["why"]:  # it exited before; see whether this start succeeds
-        status = _settled(platform) or status
+        status = _wait_until_settled(platform) or status
     if status and status["state"] not in ("up", "starting"):
         lines = str(status["why"]).strip().splitlines()
         fix = (
@@ -72,9 +72,9 @@ def system(platform: CheckedPlatform) -> Iterator[Problem]:
         yield Problem(f"the system process is {status['state']}" + (f": {lines[-1]}" if lines else ""), fix)
 
 
-def _settled(platform: CheckedPlatform) -> dict[str, Any] | None:
+def _wait_until_settled(platform: CheckedPlatform) -> dict[str, Any] | None:
     """Boot's report on the system process, once that is running or has exited again."""
-    until = time.monotonic() + SETTLED_S
+    until = time.monotonic() + START_TIMEOUT_S
     while time.monotonic() < until:
         with suppress(Error), connect_to_boot(platform.home, timeout_s=5.0) as boot:
             status: dict[str, Any] = boot.call("hello")["system"]

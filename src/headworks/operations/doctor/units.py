@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 RESTARTS_MANY = 5
 FILES_S_MAX = 3.0  # for one unit's directory, program and `${file:…}` references
-CALM_S = 3600.0  # restarts count from the platform's start; a unit that has been up this long is stable
+STABLE_UPTIME_S = 3600.0  # restarts count from the platform's start; a unit that has been up this long is stable
 
 
 def as_wanted(platform: CheckedPlatform) -> Iterator[Problem]:
@@ -52,7 +52,7 @@ def restarts(platform: CheckedPlatform) -> Iterator[Problem]:
     """No unit is in a restart loop"""
     now = time.time()
     for unit in platform.units:
-        if unit["restarts"] >= RESTARTS_MANY and now - (unit["started_at"] or now) < CALM_S:
+        if unit["restarts"] >= RESTARTS_MANY and now - (unit["started_at"] or now) < STABLE_UPTIME_S:
             name = short(name_of(unit))
             yield Problem(f"{name} was restarted automatically {unit['restarts']} times", f"hw logs {name} --previous")
 
@@ -77,8 +77,8 @@ def configuration(platform: CheckedPlatform) -> Iterator[Problem]:
         yield Problem(f"{error.message}; the next `hw apply` would fail", f"hw validate {' -f '.join(layers)}")
     else:
         if loaded.spec.digest not in (platform.spec.digest, digest(with_current_defaults(platform.spec, loaded.spec))):
-            named = " -f ".join(layers)
-            yield Problem(f"{file} has unapplied changes", f"hw plan {named}; hw apply {named}")
+            file_args = " -f ".join(layers)
+            yield Problem(f"{file} has unapplied changes", f"hw plan {file_args}; hw apply {file_args}")
 
 
 def folders(platform: CheckedPlatform) -> Iterator[Problem]:

@@ -27,7 +27,7 @@ from headworks.errors import Error, NotFound, Unavailable
 from headworks.store import open_cluster
 from headworks.store.snapshot import StoreSnapshot, take_snapshot
 
-START_S = 300.0
+START_TIMEOUT_S = 300.0
 RETRY_S = 0.5
 
 
@@ -47,7 +47,7 @@ def _read_local_copy(engine: str, script: str) -> StoreSnapshot:
         shutil.copytree(data, Path(copy, engine), ignore=shutil.ignore_patterns("*.tmp"))
         with socket.create_server(("127.0.0.1", 0)) as probe:
             port = probe.getsockname()[1]
-        command, deadline = (sys.executable, script, "standalone", str(port)), time.monotonic() + START_S
+        command, deadline = (sys.executable, script, "standalone", str(port)), time.monotonic() + START_TIMEOUT_S
         server = subprocess.Popen(command, env={**os.environ, "DATA_DIR": copy}, stdout=sys.stderr)
         try:
             while server.poll() is None and time.monotonic() < deadline:

@@ -24,7 +24,7 @@ from headworks.operations.services.replicated import Progress
 
 STORE_PATH = "/v1/nodes/store"
 SIZES = (3, 5, 7)
-MOVE_S = 600.0
+MOVE_TIMEOUT_S = 600.0
 CATCH_UP_S = 30.0  # a member that needs longer is replaced
 PROCEDURE, SUBJECT = "store-host", "`hw store host`"
 FAILED = "cannot host the cluster store"
@@ -93,7 +93,7 @@ def recover_majority(client: Client, progress: Progress, *, confirmed: bool) -> 
     node = location["node"]
     was_interrupted = node and any(generation(name) < location["number"] for name in _ensembles(client))
     if not was_interrupted:
-        node = client.fetch(ConfirmedLocation, "POST", f"{STORE_PATH}/recovery", timeout_s=MOVE_S)["node"]
+        node = client.fetch(ConfirmedLocation, "POST", f"{STORE_PATH}/recovery", timeout_s=MOVE_TIMEOUT_S)["node"]
     remove_superseded(client, progress, lost=True)
     return node
 
@@ -117,7 +117,7 @@ def remove_superseded(client: Client, progress: Progress, *, unfinished: bool = 
 
 def _location(client: Client) -> ConfirmedLocation:
     try:
-        return client.fetch(ConfirmedLocation, "GET", f"{STORE_PATH}/location", timeout_s=MOVE_S)
+        return client.fetch(ConfirmedLocation, "GET", f"{STORE_PATH}/location", timeout_s=MOVE_TIMEOUT_S)
     except Unavailable as error:
         if not _ensembles(client):
             raise
@@ -165,4 +165,4 @@ def _move(client: Client, ensemble: Definition, progress: Progress) -> None:
         )
         raise replicated.Incomplete(error.message, hint=hint) from error
     progress(f"moving the cluster store to {ensemble.name}")
-    client.call("PUT", STORE_PATH, {"address": address_of_store(ensemble)}, timeout_s=MOVE_S)
+    client.call("PUT", STORE_PATH, {"address": address_of_store(ensemble)}, timeout_s=MOVE_TIMEOUT_S)

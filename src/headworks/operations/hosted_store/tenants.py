@@ -25,8 +25,8 @@ from headworks.errors import Unavailable
 from headworks.model.replication import Definition
 from headworks.operations.services import replicated
 
-REQUEST_S = 10.0
-RELEASE_S = 400.0  # exceeds the time that a member may take to stop
+REQUEST_TIMEOUT_S = 10.0
+RELEASE_TIMEOUT_S = 400.0  # exceeds the time that a member may take to stop
 
 
 def tenants(client: Client, *ensembles: str) -> list[Definition]:
@@ -41,7 +41,7 @@ def move_tenants(client: Client, old: Definition, new: Definition, progress: rep
         progress(f"restarting {service.name} on {new.name}")
         replicated.submit(client, replace(service, store=address_of_store(new)), managed_by=service.managed_by)
         source, target = (tenant_prefix(item.name, service.cluster_id) + "/" for item in (old, new))
-        deadline = time.monotonic() + RELEASE_S
+        deadline = time.monotonic() + RELEASE_TIMEOUT_S
         while True:
             keys = _call(client, old, "range", **_range(source)).get("kvs", [])
             if not any("lease" in key for key in keys):
@@ -51,23 +51,23 @@ def move_tenants(client: Client, old: Definition, new: Definition, progress: rep
                 raise Unavailable(f"cannot move {service.name}: a member still uses {old.name}", hint=hint)
             time.sleep(replicated.POLL_S)
         values = {target + b64decode(key["key"]).decode().removeprefix(source): key.get("value", "") for key in keys}
-        puts = [{"request_put": {"key": _encoded(key), "value": value}} for key, value in values.items()]
+        puts = [{"request_put": {"key": _encode_key(key), "value": value}} for key, value in values.items()]
         is_empty = {**_range(target), "target": "CREATE", "create_revision": 0}
         _call(client, new, "txn", compare=[is_empty], success=[*puts, {"request_delete_range": _range(source)}])
 
 
-def _encoded(key: str) -> str:
+def _encode_key(key: str) -> str:
     return b64encode(key.encode()).decode()
 
 
 def _range(prefix: str) -> dict[str, str]:
-    return {"key": _encoded(prefix), "range_end": _encoded(prefix.removesuffix("/") + "0")}
+    return {"key": _encode_key(prefix), "range_end": _encode_key(prefix.removesuffix("/") + "0")}
 
 
 def _call(client: Client, ensemble: Definition, method: str, **body: Any) -> Any:
     login = {"name": "root", "password": read_secret(str(client.home), admin_secret(ensemble.name))}
     for member in ensemble.members:
-        connection = HTTPConnection("127.0.0.1", member.ports["port"], timeout=REQUEST_S)
+        connection = HTTPConnection("127.0.0.1", member.ports["port"], timeout=REQUEST_TIMEOUT_S)
         with suppress(OSError, HTTPException), closing(connection):
             token = _post(connection, "auth/authenticate", login, {})["token"]
             return _post(connection, f"kv/{method}", body, {"Authorization": token})

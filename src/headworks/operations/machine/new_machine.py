@@ -30,8 +30,8 @@ from headworks.exit_codes import Exit
 from headworks.nodes.setup_files import SCRIPT
 
 MARK = "headworks-is-here:"  # distinguishes our line from login banners
-SSH_FAILED, NOT_THERE = 255, 127  # exit codes
-ABOVE = "see the error above; it is safe to rerun this command"
+SSH_FAILED, COMMAND_NOT_FOUND = 255, 127  # exit codes
+RERUN_HINT = "see the error above; it is safe to rerun this command"
 JOIN = """PATH=$PATH:$HOME/.local/bin; {hw} --version >/dev/null || exit 127; echo {mark}; \
 exec {hw} node join - --json {options}"""
 COPY = (
@@ -57,7 +57,7 @@ class NewMachine:
 
     def join(self, hw: str, options: Sequence[str]) -> dict[str, Any]:
         """Run `hw node join` on the machine and return its response."""
-        with self._connected(JOIN.format(hw=hw, mark=MARK, options=shlex.join(options))) as (process, _):
+        with self._remote_script(JOIN.format(hw=hw, mark=MARK, options=shlex.join(options))) as (process, _):
             printed = process.communicate(f"{self._invite()}\n".encode())[0]
         try:
             response = json.loads(printed)
@@ -66,13 +66,13 @@ class NewMachine:
         if process.returncode:
             error = from_dict(response)
             raise type(error)(
-                f"cannot add {self._host}: joining the cluster failed", hint=ABOVE, code=error.code, there=response
+                f"cannot add {self._host}: joining the cluster failed", hint=RERUN_HINT, code=error.code, there=response
             )
         return dict(response)
 
     def set_up(self, files: Sequence[Path], options: Sequence[str]) -> int:
         """Install Headworks with `boot.sh` and join. Returns the script's exit status if the machine has joined."""
-        with self._connected(COPY.format(mark=MARK)) as (process, directory), suppress(BrokenPipeError):
+        with self._remote_script(COPY.format(mark=MARK)) as (process, directory), suppress(BrokenPipeError):
             assert process.stdin is not None
             _pack(process.stdin, files, self._invite())
             process.communicate()
@@ -90,7 +90,7 @@ class NewMachine:
         return code
 
     @contextmanager
-    def _connected(self, script: str) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
+    def _remote_script(self, script: str) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
         """Start a remote script and wait for the mark. Yields the process and the rest of the mark's line."""
         with self._start(script, ["-T"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
             assert process.stdout is not None
@@ -111,13 +111,13 @@ class NewMachine:
         if code == SSH_FAILED:
             hint = f"test the connection with `{shlex.join([*self._ssh, self._host])}`; pass SSH options with `--ssh`"
             return Unavailable(f"cannot add {self._host}: ssh failed", hint=hint)
-        if code == NOT_THERE and not has_begun:
+        if code == COMMAND_NOT_FOUND and not has_begun:
             hint = (
                 "install Headworks there, specify its location with `--hw PATH`, or provision the server with "
                 "`--setup DIRECTORY`"
             )
             return NotFound(f"cannot add {self._host}: Headworks was not found on the remote machine", hint=hint)
-        return Error(f"cannot add {self._host}: the remote command exited with status {code}", hint=ABOVE)
+        return Error(f"cannot add {self._host}: the remote command exited with status {code}", hint=RERUN_HINT)
 
 
 def _pack(stream: IO[bytes], files: Sequence[Path], join_token: str) -> None:

@@ -31,7 +31,7 @@ SERVICE = "nginx-headworks"
 CONFIGURATION = Path("/etc/headworks/nginx.conf")
 ACCOUNTS = ("www-data", "nginx", "nobody")  # the first that exists is used
 OPEN_FILES = 2 * front.CONNECTIONS_MAX + 100
-TRY_S = 10.0
+PROBE_TIMEOUT_S = 10.0
 NO_SSH = "--no-ssh"  # recorded in the configuration file
 
 
@@ -69,7 +69,7 @@ def install(report: Reporter, client: Client, *, ssh: bool | None) -> None:
     identity = _use_port(client, home)
     _serve(identity, program, settings)
     needrestart.write_exceptions()
-    if not _reaches_node(identity, TRY_S):
+    if not _reaches_node(identity, PROBE_TIMEOUT_S):
         raise Refused(f"cannot reach this node on port {front.PORT}", hint=f"journalctl -u {SERVICE}; hw node ls")
     has_ssh = responding is not None and _reaches_sshd()
     report(f"nginx forwards port {front.PORT} to node {identity.name}{' and sshd' if has_ssh else ''}")
@@ -131,7 +131,7 @@ def _ssh_was_disabled() -> bool:
 
 def _reaches_sshd() -> bool:
     """Whether sshd responds through port 443. Retries, because nginx takes a moment to reload."""
-    deadline = time.monotonic() + TRY_S
+    deadline = time.monotonic() + PROBE_TIMEOUT_S
     while not sshd.answers(("127.0.0.1", front.PORT)):
         if time.monotonic() >= deadline:
             return False

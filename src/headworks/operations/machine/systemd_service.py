@@ -39,7 +39,7 @@ from headworks.operations.platform_start import system_argv
 
 # These start before the platform and stop after it.
 DATABASES = ("postgresql", "pgbouncer", "mariadb", "mysql", "redis-server")
-STOP_S = 90  # boot extends this while units are stopping
+STOP_TIMEOUT_S = 90  # boot extends this while units are stopping
 SYSTEM_UID_MAX = 999  # logind leaves the shared memory of these users alone
 
 
@@ -151,7 +151,7 @@ RestartSec=100ms
 RestartPreventExitStatus=0
 OOMPolicy=continue
 TasksMax=infinity
-TimeoutStopSec={STOP_S}
+TimeoutStopSec={STOP_TIMEOUT_S}
 
 [Install]
 WantedBy={"multi-user.target" if root else "default.target"}

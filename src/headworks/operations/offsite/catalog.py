@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 CUT, PART = "cut", "part"
-SHORT = 8  # older versions of restic report only this much of a new snapshot's ID
+SHORT_ID_CHARS = 8  # older versions of restic report only this much of a new snapshot's ID
 THINNING = ((2 * 3600, 1), (2 * 86400, 3600), (float("inf"), 86400))  # up to this age, one backup per interval
 ALWAYS_KEPT = 3  # the newest backups, and the newest complete ones
 
@@ -46,7 +46,7 @@ class Catalog(NamedTuple):
         """Parse the output of `restic snapshots`."""
         cuts, parts = [], {}
         for snapshot in snapshots:
-            id, tags = snapshot["id"][:SHORT], snapshot.get("tags") or ()
+            id, tags = snapshot["id"][:SHORT_ID_CHARS], snapshot.get("tags") or ()
             values = dict(tag.split("=", 1) for tag in tags if "=" in tag)
             if PART in tags and "lineage" in values:
                 parts[id] = values["lineage"]

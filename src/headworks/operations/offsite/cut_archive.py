@@ -96,7 +96,7 @@ class CutArchive(Archive):
             upload = self._upload(FILES, names, "uploading files")
             self._use(FILES, self._remember(FILES, upload))
             self._references.files_snapshot = upload.snapshot
-            self._verify(self._failed(upload), report)
+            self._verify(self._failed_paths(upload), report)
         self.add_bytes(REFERENCES, msgspec.json.encode(self._references))
 
     def add_dump(self, name: str, dump: Dump) -> str:
@@ -129,7 +129,7 @@ class CutArchive(Archive):
     def add_base(self, directory: str, home: Path, entries: list[Entry], end: Callable[[], str]) -> str:
         """Upload a base copy. The server may delete files meanwhile, but all others must be readable."""
         upload = self._upload(directory, [name for name, _ in entries], f"uploading {directory}")
-        for name, error in self._failed(upload).items():
+        for name, error in self._failed_paths(upload).items():
             if os.path.lexists(home / name):
                 self.unreadable[name] = error
         state = end()
@@ -185,7 +185,7 @@ class CutArchive(Archive):
         paths = list(covering_paths(self._home, names))
         return self._restic.upload(self._home, paths, [PART], parent, self.progress)
 
-    def _failed(self, upload: Upload) -> dict[str, str]:
+    def _failed_paths(self, upload: Upload) -> dict[str, str]:
         """restic reports absolute paths, or paths relative to the snapshot's root."""
         failed = {}
         for path, error in upload.failed.items():

@@ -47,11 +47,11 @@ def downloaded(restic: Restic, cut: Cut, progress: Progress) -> Iterator[Path]:
         yield Path(directory, CUT_FILE)
 
 
-def check_space(cut: Cut, place: Path, reserve_bytes: int = 0) -> None:
+def check_space(cut: Cut, directory: Path, reserve_bytes: int = 0) -> None:
     """Raise Unavailable unless the backup fits into this directory."""
-    free = shutil.disk_usage(place).free - reserve_bytes
+    free = shutil.disk_usage(directory).free - reserve_bytes
     if cut.size_bytes > free:
-        message = f"the backup needs {size(cut.size_bytes)}, but only {size(max(0, free))} is available in {place}"
+        message = f"the backup needs {size(cut.size_bytes)}, but only {size(max(0, free))} is available in {directory}"
         raise Unavailable(message, hint="nothing was written")
 
 
@@ -64,7 +64,7 @@ def restore_cut(
 
 def fetch_fallback(restic: Restic, home: Path, name: str, progress: Progress) -> None:
     """Download the fallback dump that belongs at `name` into a restored home."""
-    with _fetched(restic, _references(home).dumps[name], home, progress) as part:
+    with _fetch_snapshot(restic, _references(home).dumps[name], home, progress) as part:
         _move(part / DUMP_FILE, home, name)
 
 
@@ -79,7 +79,7 @@ def _fetch_parts(restic: Restic, progress: Progress, wanted: Wanted, home: Path)
     )
     if names:
         progress.begin("downloading files")
-        with _fetched(restic, references.files_snapshot, home, progress, trees) as part:
+        with _fetch_snapshot(restic, references.files_snapshot, home, progress, trees) as part:
             for parent, directories, _ in os.walk(part):  # the archive has the permissions of the directories
                 for path in (Path(parent, name) for name in directories):
                     if not path.is_symlink():
@@ -89,12 +89,12 @@ def _fetch_parts(restic: Restic, progress: Progress, wanted: Wanted, home: Path)
     for directory, snapshot in references.bases.items():
         if wanted(directory):
             progress.begin(f"downloading {directory}")
-            with _fetched(restic, snapshot, home, progress) as part:
+            with _fetch_snapshot(restic, snapshot, home, progress) as part:
                 _merge(part, home, directory)
     for name, snapshot in references.dumps.items():
         if wanted(name) and not name.endswith(FALLBACK_SUFFIX):
             progress.begin(f"downloading {name}")
-            with _fetched(restic, snapshot, home, progress) as part:
+            with _fetch_snapshot(restic, snapshot, home, progress) as part:
                 _move(part / DUMP_FILE, home, name)
 
 
@@ -103,7 +103,7 @@ def _references(home: Path) -> References:
 
 
 @contextmanager
-def _fetched(
+def _fetch_snapshot(
     restic: Restic, snapshot: str, home: Path, progress: Progress, trees: Collection[str] = ()
 ) -> Iterator[Path]:
     part = home / ".part"

@@ -96,13 +96,15 @@ def offsite_of(home: Path) -> Offsite:
     repository = Path(env["RESTIC_REPOSITORY"].removeprefix("local:"))
     if repository.is_absolute() and repository.resolve().is_relative_to(home.resolve()):
         raise Refused(f"the repository {repository} is inside the home", hint="choose another disk or a remote store")
-    kit = own = Kit(SCHEMA, platform.name, platform.name, env)
+    kit = node_kit = Kit(SCHEMA, platform.name, platform.name, env)
     if (node := identity.load(home)) is not None:
         kit = Kit(SCHEMA, node.platform, node.platform, env, tuple(sorted({node.name, *_other_servers(home, node)})))
-        own = kit.of_node(node.name)
+        node_kit = kit.of_node(node.name)
     (home / Layout.OFFSITE).mkdir(mode=0o700, exist_ok=True)
     base = {name: launch.env[name] for name in ("PATH", "HOME")}
-    return Offsite(settings, kit, own, Restic(base | own.env, own.host, home / Layout.OFFSITE, launch.secrets))
+    return Offsite(
+        settings, kit, node_kit, Restic(base | node_kit.env, node_kit.host, home / Layout.OFFSITE, launch.secrets)
+    )
 
 
 def _other_servers(home: Path, node: identity.Identity) -> list[str]:
@@ -143,8 +145,9 @@ def restic_for(kit: Kit, output: Callable[[str], None]) -> Iterator[Restic]:
     from headworks.operations.services.packages import install
 
     programs, path = programs_of(SHIPPED / RECIPE), os.environ.get("PATH", os.defpath)
-    place = os.environ.get("TMPDIR") or ("/var/tmp" if os.access("/var/tmp", os.W_OK) else "/tmp")  # /tmp may be in RAM
-    with scratch_directory(Path(place), "hw-restore-") as scratch:
+    # /tmp may be in RAM.
+    temp_root = os.environ.get("TMPDIR") or ("/var/tmp" if os.access("/var/tmp", os.W_OK) else "/tmp")
+    with scratch_directory(Path(temp_root), "hw-restore-") as scratch:
         try:
             directory = find_on_machine(programs, "", path).directories[0]
         except NotFound:

@@ -29,10 +29,10 @@ CONTACT_S_MAX = 45.0  # newer versions retry an unreachable store for 15 minutes
 STALL_S_MAX = 1800.0  # without progress; long enough to upload the last packs over a slow link
 RETRIES_MAX, RETRYING_S_MAX = 4, CONTACT_S_MAX  # the shorter limit once so many requests have failed
 COMMAND_S_MAX = 6 * 3600.0
-EXIT_S = 5.0
+EXIT_TIMEOUT_S = 5.0
 UNREADABLE_FILES = 3  # restic's exit status for a snapshot that lacks some files
 MESSAGE_CHARS_MAX = 400
-FORGET_AT_ONCE = 1000
+FORGET_BATCH_SIZE = 1000
 
 
 class Upload(NamedTuple):
@@ -48,8 +48,8 @@ class Restic:
     """A repository. `directory` holds the cache and temporary files."""
 
     def __init__(self, env: Mapping[str, str], host: str, directory: Path, secrets: Sequence[str]) -> None:
-        own = {"RESTIC_CACHE_DIR": f"{directory}/cache", "TMPDIR": str(directory), "RESTIC_PROGRESS_FPS": "0.5"}
-        self._env, self._redact = own | dict(env), Redactor(secrets)
+        restic_env = {"RESTIC_CACHE_DIR": f"{directory}/cache", "TMPDIR": str(directory), "RESTIC_PROGRESS_FPS": "0.5"}
+        self._env, self._redact = restic_env | dict(env), Redactor(secrets)
         self.host, self.directory = host, directory
         self.inherited: tuple[int, ...] = ()  # locks that must last as long as restic runs
         self.tags: tuple[str, ...] = ()  # for every new snapshot
@@ -95,8 +95,8 @@ class Restic:
 
     def forget(self, snapshots: Sequence[str]) -> None:
         """Delete snapshots. Their data stays until `prune`."""
-        for start in range(0, len(snapshots), FORGET_AT_ONCE):
-            self._run("forget", "--quiet", *snapshots[start : start + FORGET_AT_ONCE])
+        for start in range(0, len(snapshots), FORGET_BATCH_SIZE):
+            self._run("forget", "--quiet", *snapshots[start : start + FORGET_BATCH_SIZE])
 
     def prune(self) -> None:
         """Delete the data that no snapshot uses."""
@@ -105,7 +105,7 @@ class Restic:
     def restore(self, snapshot: str, target: Path, progress: Progress, trees: Collection[str] = ()) -> None:
         """Write a snapshot, or only these paths. Reading takes no lock, so a stale one cannot prevent a recovery."""
         options = [f"--target={target}", *("--include=/" + re.sub(r"[*?[\\]", "?", tree) for tree in sorted(trees))]
-        with self._started("--no-lock", "restore", "--json", snapshot, *options) as (process, stderr):
+        with self._spawn("--no-lock", "restore", "--json", snapshot, *options) as (process, stderr):
             self._follow(process, stderr, progress, stall_s=COMMAND_S_MAX)  # older versions report no progress
             if process.wait():
                 raise self._failure("restore", stderr)
@@ -116,14 +116,14 @@ class Restic:
             listing.write(b"".join(os.fsencode(path) + b"\0" for path in paths))
             listing.seek(0)
             options = ("--files-from-raw=-", f"--parent={parent}" if parent else "--force")
-            with self._started(*self._backup(tags), *options, cwd=root, stdin=listing) as (process, stderr):
+            with self._spawn(*self._backup(tags), *options, cwd=root, stdin=listing) as (process, stderr):
                 return self._result(process, stderr, self._follow(process, stderr, progress))
 
     def upload_output(self, name: str, dump: Dump, tags: Sequence[str], progress: Progress) -> Upload | str:
         """Store the output of a dump command as one file. Returns the reason if the command fails."""
         options = ("--stdin", f"--stdin-filename={name}", "--force")
         with (
-            self._started(*self._backup(tags), *options, stdin=subprocess.PIPE) as (process, stderr),
+            self._spawn(*self._backup(tags), *options, stdin=subprocess.PIPE) as (process, stderr),
             ThreadPoolExecutor(1) as pool,
         ):
             assert process.stdin is not None
@@ -182,7 +182,7 @@ class Restic:
 
     def _run(self, *arguments: str, timeout_s: float = COMMAND_S_MAX) -> bytes:
         verb = next(word for word in arguments if not word.startswith("-"))
-        with self._started(*arguments) as (process, stderr):
+        with self._spawn(*arguments) as (process, stderr):
             try:
                 output = process.communicate(timeout=timeout_s)[0]
             except subprocess.TimeoutExpired:
@@ -192,7 +192,7 @@ class Restic:
         return output
 
     @contextmanager
-    def _started(self, *arguments: str, **options: Any) -> Iterator[tuple[subprocess.Popen[bytes], IO[bytes]]]:
+    def _spawn(self, *arguments: str, **options: Any) -> Iterator[tuple[subprocess.Popen[bytes], IO[bytes]]]:
         options = {"stdin": subprocess.DEVNULL, "cwd": "/", "pass_fds": self.inherited, **options}
         with tempfile.TemporaryFile(dir=self.directory) as stderr:
             try:
@@ -207,7 +207,7 @@ class Restic:
                 finally:
                     process.send_signal(signal.SIGINT)  # lets it remove its lock
                     with suppress(subprocess.TimeoutExpired):
-                        process.wait(EXIT_S)
+                        process.wait(EXIT_TIMEOUT_S)
                     process.kill()
 
     def _failure(self, verb: str, stderr: IO[bytes], cause: str = "") -> Unavailable:

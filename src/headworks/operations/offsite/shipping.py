@@ -25,7 +25,7 @@ from headworks.operations.backup.progress import Progress
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.restoring import ORIGIN
 from headworks.operations.backup.writing import Written, write_backup
-from headworks.operations.offsite.catalog import SHORT, Catalog, Cut, first_sequence
+from headworks.operations.offsite.catalog import SHORT_ID_CHARS, Catalog, Cut, first_sequence
 from headworks.operations.offsite.cut_archive import CutArchive
 from headworks.operations.offsite.kit import Offsite
 from headworks.operations.services.removal import delete
@@ -126,7 +126,9 @@ class _Shipment:
         self._check_takeover(catalog)
         status.sequence = max([status.sequence, *(cut.sequence for cut in catalog.cuts)])
         status.lineage = status.lineage or f"{status.sequence + 1}-{os.urandom(4).hex()}"
-        status.parts = {key: part for key, part in status.parts.items() if part.snapshot[:SHORT] in catalog.parts}
+        status.parts = {
+            key: part for key, part in status.parts.items() if part.snapshot[:SHORT_ID_CHARS] in catalog.parts
+        }
         return catalog
 
     def _remove_stale_locks(self) -> None:
@@ -153,7 +155,7 @@ class _Shipment:
         written, archive = self._fill()
         if archive.has_missed_changes:  # these files count as recently modified now, so they are copied at once
             written, archive = self._fill()
-        parts = tuple(part.snapshot[:SHORT] for part in archive.parts.values())
+        parts = tuple(part.snapshot[:SHORT_ID_CHARS] for part in archive.parts.values())
         size_bytes = sum(part.size_bytes for part in archive.parts.values()) + (self.scratch / CUT_FILE).stat().st_size
         at, is_complete = written.description["at"], written.report.is_complete
         status.sequence += 1
@@ -164,7 +166,7 @@ class _Shipment:
             self._restic.forget([upload.snapshot])
             raise Unavailable(f"restic cannot read {self.scratch / CUT_FILE}")
         status.parts = {key: part for key, part in status.parts.items() if key in archive.parts}
-        return written, msgspec.structs.replace(cut, id=upload.snapshot[:SHORT])
+        return written, msgspec.structs.replace(cut, id=upload.snapshot[:SHORT_ID_CHARS])
 
     def _fill(self) -> tuple[Written, CutArchive]:
         delete(self.scratch)
@@ -179,7 +181,7 @@ class _Shipment:
         """A failure does not affect the new backup, and becomes a condition if it persists."""
         status = self._status
         status.surveyed_at = time.time()
-        in_use = {part.snapshot[:SHORT] for part in status.parts.values()}
+        in_use = {part.snapshot[:SHORT_ID_CHARS] for part in status.parts.values()}
         try:
             with locked(self._home, "drill"):
                 self._progress.begin("deleting expired backups")

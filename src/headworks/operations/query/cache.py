@@ -50,7 +50,7 @@ class QueryCache:
         try:
             if self._lock is None:
                 self._open()
-            size_bytes, space = _allocated(CHECKSUM_BYTES + len(value)), disk_space(self._directory)
+            size_bytes, space = _allocated_bytes(CHECKSUM_BYTES + len(value)), disk_space(self._directory)
             if self._used_bytes + size_bytes > self._bytes_max:
                 self._is_full = True
             elif space.has_room_for_cache(size_bytes):
@@ -71,7 +71,7 @@ class QueryCache:
     def _entries(self) -> list[tuple[int, int, Path]]:
         """The time of last use, size and path of each file, including those that a crash left unfinished."""
         statuses = {path: path.stat() for path in self._directory.iterdir()}
-        return [(status.st_mtime_ns, _allocated(status.st_size), path) for path, status in statuses.items()]
+        return [(status.st_mtime_ns, _allocated_bytes(status.st_size), path) for path, status in statuses.items()]
 
     def close(self) -> None:
         """If the cache is full, evict the least recently used entries to make room for the next query."""
@@ -90,5 +90,5 @@ def _checksum(key: str, value: bytes) -> bytes:
     return zlib.crc32(value, zlib.crc32(key.encode())).to_bytes(CHECKSUM_BYTES)
 
 
-def _allocated(size_bytes: int) -> int:
+def _allocated_bytes(size_bytes: int) -> int:
     return -(-size_bytes // BLOCK_BYTES) * BLOCK_BYTES

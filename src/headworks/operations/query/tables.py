@@ -60,10 +60,10 @@ class TableCatalog:
         if schema not in ("", "shared", *FILE_KINDS):
             raise NotFound(f"cannot find the table {schema}.{name}", hint=f'quote a name with dots: "{schema}.{name}"')
         if schema not in FILE_KINDS:
-            with connected(self._client(), shared=schema == "shared") as (cluster, about):
+            with connected(self._client(), shared=schema == "shared") as (cluster, topics_info):
                 topics = [topic for topic in cluster.topics() if not topic.startswith("__")]
-                if name in topics or name in about["topics"] or schema:
-                    return [self._topic(cluster, name, TopicReader(self._client(), name, about), directory)]
+                if name in topics or name in topics_info["topics"] or schema:
+                    return [self._topic(cluster, name, TopicReader(self._client(), name, topics_info), directory)]
         platform = applied_spec(self._client())
         stages = archive_stages(platform, schema)
         if name not in stages:

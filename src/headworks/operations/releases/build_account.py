@@ -75,25 +75,25 @@ class BuildAccount:
             hint = f"put the platform's home in a directory that {self.user} can access, such as /var/lib/headworks"
             raise Refused(f"cannot build as user {self.user}: no permission to access {closed}", hint=hint)
         if data is not None:
-            self._own(data)
+            self._chown(data)
         for parent, directories, files in os.walk(release):
             for path in (parent, *(os.path.join(parent, name) for name in (*directories, *files))):
-                self._own(Path(path))
+                self._chown(Path(path))
 
-    def create(self, folder: Path, top: Path) -> None:
+    def create(self, directory: Path, top: Path) -> None:
         """Create a directory and its missing parents up to `top`, owned by the account."""
-        for path in (*reversed([parent for parent in folder.parents if parent.is_relative_to(top)]), folder):
+        for path in (*reversed([parent for parent in directory.parents if parent.is_relative_to(top)]), directory):
             if not path.exists():
                 path.mkdir(mode=0o755)
-                self._own(path)
+                self._chown(path)
 
-    def _own(self, path: Path) -> None:
+    def _chown(self, path: Path) -> None:
         if self.user:
             entry = pwd.getpwnam(self.user)
             os.chown(path, entry.pw_uid, entry.pw_gid, follow_symlinks=False)
 
 
-def build_environment(home: Path, release: Path, account: BuildAccount, more: Mapping[str, str]) -> dict[str, str]:
+def build_environment(home: Path, release: Path, account: BuildAccount, extra_env: Mapping[str, str]) -> dict[str, str]:
     """The environment of the commands that build this release."""
     env = {name: text for name, text in os.environ.items() if not name.startswith(_NOT_FOR_BUILDS)}
     own = [f"{home}/{Layout.UNIT_PYTHON}/{folder}" for folder in ("first", "bin")]
@@ -102,7 +102,7 @@ def build_environment(home: Path, release: Path, account: BuildAccount, more: Ma
     env["PATH"] = search_path(own_programs(str(release)), user_path(env.get("PATH", ""), *own))
     if account.user:
         env |= {"HOME": pwd.getpwnam(account.user).pw_dir, "USER": account.user, "LOGNAME": account.user}
-    return {**env, **more}
+    return {**env, **extra_env}
 
 
 def network_settings(environment: Mapping[str, str]) -> dict[str, str]:

@@ -105,7 +105,7 @@ def post_receive(listener: Listener, client: Client, app: str, updates: list[Upd
         if _git("rev-parse", branch) != update.new:
             listener.step("a newer push has updated the branch and is deployed instead")
             return Exit.OK
-        prepared = _prepared(client, app, update.new) or _prepare(listener, client, app, update.new, updates)
+        prepared = _prepared_release(client, app, update.new) or _prepare(listener, client, app, update.new, updates)
         announced = announce(listener, client, prepared)
     return roll_out(listener, client, prepared, announced)
 
@@ -122,7 +122,7 @@ def _prepare(listener: Listener, client: Client, app: str, commit: str, updates:
         return make(listener, client, replace(source, gitlinks=gitlinks))
 
 
-def _prepared(client: Client, app: str, commit: str) -> CompleteRelease | None:
+def _prepared_release(client: Client, app: str, commit: str) -> CompleteRelease | None:
     """The release that `pre-receive` prepared, or None if another deployment has since taken its directory."""
     file = Path(PREPARED, commit)
     try:

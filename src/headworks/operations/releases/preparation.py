@@ -104,14 +104,14 @@ class Tested:
     units: Mapping[str, int]
 
 
-def prepare(source: Source, around: PlatformContext, known: Known, listener: Listener) -> CompleteRelease:
+def prepare(source: Source, context: PlatformContext, known: Known, listener: Listener) -> CompleteRelease:
     """Prepare a release from this source. On failure, only its log remains."""
-    home = Path(around.home)
+    home = Path(context.home)
     check_owner(home)
     folder = ReleaseFolder.create(home)
     try:
         remove_interrupted(home)
-        prepared = _Preparation(source, around, folder, listener).run(known)
+        prepared = _Preparation(source, context, folder, listener).run(known)
     except BaseException:
         folder.discard()
         raise
@@ -120,14 +120,14 @@ def prepare(source: Source, around: PlatformContext, known: Known, listener: Lis
     return prepared
 
 
-def run_tests(source: Source, around: PlatformContext, listener: Listener, only: Sequence[str] = ()) -> Tested:
+def run_tests(source: Source, context: PlatformContext, listener: Listener, only: Sequence[str] = ()) -> Tested:
     """Build and test a source like `prepare`, in a temporary directory. `only` restricts the tests to these units."""
-    home = Path(around.home)
+    home = Path(context.home)
     check_owner(home)
     folder = ReleaseFolder.create(home)
     try:
         remove_interrupted(home)
-        return _Preparation(source, around, folder, listener).run_tests(only)
+        return _Preparation(source, context, folder, listener).run_tests(only)
     finally:
         folder.discard()
 
@@ -135,8 +135,8 @@ def run_tests(source: Source, around: PlatformContext, listener: Listener, only:
 class _Preparation:
     """The steps that turn one source into a release."""
 
-    def __init__(self, source: Source, around: PlatformContext, folder: ReleaseFolder, listener: Listener) -> None:
-        self.source, self.around, self.folder, self.listener = source, around, folder, listener
+    def __init__(self, source: Source, context: PlatformContext, folder: ReleaseFolder, listener: Listener) -> None:
+        self.source, self.around, self.folder, self.listener = source, context, folder, listener
         self.shared_directories: set[str] = set()
 
     def copy(self) -> tuple[AppFolder, str, Manifest, LoadedApp]:
@@ -154,7 +154,7 @@ class _Preparation:
             self._pull_secrets(app.name)
         loaded = self.load(self.folder.path, Checks(environment=dict(os.environ), home=self.around.home))
         self.shared_directories = {name for name in loaded.settings.shared if (self.folder.path / name).is_dir()}
-        manifest = _without(manifest, self.folder.path, loaded.settings.shared)
+        manifest = _remove_shared(manifest, self.folder.path, loaded.settings.shared)
         for warning in (
             *ignored_warning(ignored, manifest),
             *shared_secrets(app.name, loaded, self.around.platform.units),
@@ -330,11 +330,11 @@ class _Preparation:
         return CompleteRelease(release, tuple(loaded.settings.shared))
 
 
-def load_shown(path: Path, shown: str, around: PlatformContext, checks: Checks) -> LoadedApp:
+def load_shown(path: Path, shown: str, context: PlatformContext, checks: Checks) -> LoadedApp:
     """Load a directory's `app.yaml`. Diagnostics refer to the user's source path, `shown`."""
     shown = shown.rstrip("/")
     try:
-        loaded = load_app(path, around, checks)
+        loaded = load_app(path, context, checks)
     except ConfigError as error:
         raise ConfigError([_with_source_paths(diagnostic, f"{path}", shown) for diagnostic in error.errors]) from None
     warnings, deprecations = (
@@ -344,12 +344,12 @@ def load_shown(path: Path, shown: str, around: PlatformContext, checks: Checks) 
     return replace(loaded, warnings=warnings, deprecations=deprecations)
 
 
-def build_in_place(source: Source, folder: ReleaseFolder, around: PlatformContext, listener: Listener) -> LoadedApp:
+def build_in_place(source: Source, folder: ReleaseFolder, context: PlatformContext, listener: Listener) -> LoadedApp:
     """Build a release whose source is already in its final directory. Tests and host checks are not repeated."""
-    preparation = _Preparation(source, around, folder, listener)
+    preparation = _Preparation(source, context, folder, listener)
     loaded = preparation.load(folder.path, Checks(environment=dict(os.environ)))
-    around.pull_secrets(source.app, loaded.build_secrets, set())
-    return preparation.build(AppFolder(Path(around.home), source.app), source.release, loaded, is_tested=False)
+    context.pull_secrets(source.app, loaded.build_secrets, set())
+    return preparation.build(AppFolder(Path(context.home), source.app), source.release, loaded, is_tested=False)
 
 
 def record_success(
@@ -375,8 +375,8 @@ def _chosen_tests(app: str, loaded: LoadedApp, only: Sequence[str]) -> Mapping[s
 class _Commands:
     """Runs the commands of an app, and keeps their output if there is a `log`."""
 
-    def __init__(self, release: str, place: BuildContext, log: Path | None, listener: Listener) -> None:
-        self._release, self._place, self._log, self._listener = release, place, log, listener
+    def __init__(self, release: str, context: BuildContext, log: Path | None, listener: Listener) -> None:
+        self._release, self._context, self._log, self._listener = release, context, log, listener
         if log is not None:
             log.unlink(missing_ok=True)
 
@@ -400,7 +400,7 @@ class _Commands:
         """Run `build:` or `test:`, of the app or of a unit. Raises Error with the command that failed."""
         if not commands:
             return
-        began = time.monotonic()
+        started_at = time.monotonic()
         log = BuildLog(self._log) if self._log is not None else None
         try:
             for command in commands:
@@ -409,7 +409,7 @@ class _Commands:
             if log is not None:
                 log.close()
         done = "built" if key == "build" else "tested"
-        self._listener.step(f"{self._release}{unit and ': '}{unit} {done} in {span(time.monotonic() - began)}")
+        self._listener.step(f"{self._release}{unit and ': '}{unit} {done} in {span(time.monotonic() - started_at)}")
 
     def _run(self, key: str, command: Sequence[str], log: BuildLog | None, unit: str) -> None:
         def show(line: str) -> None:
@@ -418,7 +418,7 @@ class _Commands:
             self._listener.output(line)
 
         show(f"$ {shlex.join(command)}")
-        context = self._place
+        context = self._context
         if unit:
             context = msgspec.structs.replace(context, env={**context.env, "HEADWORKS_UNIT": unit})
         try:
@@ -431,15 +431,15 @@ class _Commands:
             raise Error(problem, hint=hint, code=f"{key}_failed", **error.detail) from None
 
 
-def _with_source_paths(diagnostic: Diagnostic, folder: str, source: str) -> Diagnostic:
+def _with_source_paths(diagnostic: Diagnostic, directory: str, source: str) -> Diagnostic:
     """Rewrite a diagnostic's release paths as source paths."""
-    texts = {name: getattr(diagnostic, name).replace(folder, source) for name in ("file", "message", "hint")}
+    texts = {name: getattr(diagnostic, name).replace(directory, source) for name in ("file", "message", "hint")}
     return msgspec.structs.replace(diagnostic, **texts)
 
 
-def _without(manifest: Manifest, folder: Path, shared: Sequence[str]) -> Manifest:
+def _remove_shared(manifest: Manifest, directory: Path, shared: Sequence[str]) -> Manifest:
     """Remove the shared paths from the directory and the manifest. They belong to the app's data."""
-    for path in (folder / name.rstrip("/") for name in shared):
+    for path in (directory / name.rstrip("/") for name in shared):
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)
         else:
@@ -496,10 +496,12 @@ def _platform_for_peers(platform: PlatformSpec, app: PlatformSpec, node: str) ->
     )
 
 
-def _link_shared(folder: Path, data: Path, shared: Sequence[str], directories: set[str], account: BuildAccount) -> None:
+def _link_shared(
+    directory: Path, data: Path, shared: Sequence[str], directories: set[str], account: BuildAccount
+) -> None:
     """Link the shared paths after the tests, so that these cannot change the data. `directories` were in the source."""
     for name in shared:
-        link, target = folder / name.rstrip("/"), data / name.rstrip("/")
+        link, target = directory / name.rstrip("/"), data / name.rstrip("/")
         is_directory = name.endswith("/") or ((name in directories or link.is_dir()) and not os.path.lexists(target))
         account.create(target if is_directory else target.parent, data)
         if link.is_dir() and not link.is_symlink():
@@ -508,4 +510,4 @@ def _link_shared(folder: Path, data: Path, shared: Sequence[str], directories: s
             link.unlink(missing_ok=True)
         link.parent.mkdir(parents=True, exist_ok=True)
         link.symlink_to(os.path.relpath(target, link.parent))
-    shared_paths.record_links(folder, shared)
+    shared_paths.record_links(directory, shared)

@@ -45,7 +45,7 @@ class Rebuild:
         self._listener, self._client, self._release = listener, client, release
         self._app = AppFolder(client.home.absolute(), app)
         self._path, self._previous = self._app.versions / release, self._app.previous_build(release)
-        self._shown = f"{app} {release}"
+        self._label = f"{app} {release}"
 
     def in_foreground(self, *, force: bool) -> None:
         """Build with the caller's environment. `force`: even if the release appears intact."""
@@ -80,7 +80,7 @@ class Rebuild:
         """Exclude other rebuilds of the app, and undo an interrupted one."""
         check_owner(self._client.home)
         if not self._app.has(self._release):
-            raise NotFound(f"cannot rebuild {self._shown}: {self._path} does not exist", hint="deploy the app again")
+            raise NotFound(f"cannot rebuild {self._label}: {self._path} does not exist", hint="deploy the app again")
         lock = os.open(self._app.versions, os.O_RDONLY | os.O_CLOEXEC)
         try:
             try:
@@ -97,16 +97,16 @@ class Rebuild:
     def _attempt(self, defect: Defect | None, environment: Mapping[str, str]) -> None:
         """Build, and record a failure for `hw status`."""
         if defect and not defect.can_rebuild:
-            raise Refused(f"cannot rebuild {self._shown}: {defect.reason}", hint="deploy the app again")
+            raise Refused(f"cannot rebuild {self._label}: {defect.reason}", hint="deploy the app again")
         if not defect and not build_directory(self._app, self._release):
             raise Refused(
-                f"cannot rebuild {self._shown}: it has no `build:`", hint="to restart its units, run `hw restart`"
+                f"cannot rebuild {self._label}: it has no `build:`", hint="to restart its units, run `hw restart`"
             )
-        self._listener.step(f"rebuilding {self._shown}" + (f" because {defect.reason}" if defect else ""))
+        self._listener.step(f"rebuilding {self._label}" + (f" because {defect.reason}" if defect else ""))
         try:
             self._build(environment, from_archive=bool(defect and defect.is_source_lost))
         except (Error, OSError, ValueError) as cause:
-            error = cause if isinstance(cause, Error) else Error(f"cannot rebuild {self._shown}: {cause}")
+            error = cause if isinstance(cause, Error) else Error(f"cannot rebuild {self._label}: {cause}")
             if defect:
                 notes = read_notes(self._app, self._release)
                 notes = replace(notes, failure=failure_text(error), failure_context=defect.context(self._app))

@@ -23,7 +23,7 @@ from headworks.operations.listener import Listener, print_output_of
 
 POLL_S = 0.5
 RUNS_MAX = 100  # runs that may have started since a release failed
-TELL_WHY_S = 3.0  # a slower step reports what it is waiting for
+EXPLAIN_AFTER_S = 3.0  # a slower step reports what it is waiting for
 
 
 def rollout_request(upgrade: Upgrade) -> str:
@@ -108,7 +108,7 @@ def wait_for_rollout(
                 continue
             steps.report(upgrade)
             if upgrade["paused"]:
-                raise _paused(app, upgrade)
+                raise _paused_error(app, upgrade)
             check_writable(client.units(), "the deployment is recorded and resumes when disk space is available")
 
 
@@ -135,7 +135,7 @@ def wait_for_revocation(listener: Listener, client: Client, app: str, deadline: 
         time.sleep(POLL_S)
 
 
-def _paused(app: str, upgrade: UpgradeShape) -> Error:
+def _paused_error(app: str, upgrade: UpgradeShape) -> Error:
     hint = (
         f"run `hw upgrade {app} --resume` to continue, or `hw upgrade {app} --cancel` to roll back to {upgrade['from']}"
     )
@@ -171,6 +171,6 @@ class _Steps:
             units = ", ".join(without_app(unit) for unit in upgrade["units"])
             self._listener.step(f"{action} {self._app} {release}: {f'node {nodes[-1]}' if nodes else units}")
             self._step, self._since = step, now
-        elif upgrade["waits"] and upgrade["waits"] != self._last_reported and now - self._since >= TELL_WHY_S:
+        elif upgrade["waits"] and upgrade["waits"] != self._last_reported and now - self._since >= EXPLAIN_AFTER_S:
             self._listener.step(f"  {short_names(upgrade['waits'])}")
             self._last_reported = upgrade["waits"]

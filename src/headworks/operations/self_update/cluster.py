@@ -45,8 +45,8 @@ APP, ORIGIN, SCRIPT = UPDATE_APP, "self-update", "update.py"
 OUTPUT_LINES = 15
 POLL_S = 2.0
 UNREACHABLE_S_MAX = 600.0  # a node is unreachable while it switches versions or rolls back
-RECONNECT_S = 60.0
-CLEANUP_S = 120.0
+RECONNECT_TIMEOUT_S = 60.0
+CLEANUP_TIMEOUT_S = 120.0
 QUIET = Listener(lambda *_: None)
 
 
@@ -71,7 +71,7 @@ def update_nodes(
             hint = "specify a version or a wheel; `pip wheel --no-deps CLONE` builds one"
             raise Refused(f"cannot install {text or 'the latest version'} with --node", hint=hint)
         nodes = _selected_nodes(client, names)
-        results = [{"name": node["name"], "status": "not started", "reason": _obstacle(node)} for node in nodes]
+        results = [{"name": node["name"], "status": "not started", "reason": _blocking_reason(node)} for node in nodes]
         if options.only_plan:
             return results, Exit.OK
         target = UpdateTarget(_keep_source(home, source), options.healthy_for_s) if text or kept is None else kept
@@ -116,7 +116,7 @@ def _selected_nodes(client: Client, names: Collection[str]) -> list[NodeShape]:
     return sorted(selected, key=lambda node: (not node["here"], node.get("edge", False), not is_canary(node["labels"])))
 
 
-def _obstacle(node: NodeShape) -> str:
+def _blocking_reason(node: NodeShape) -> str:
     if node["here"]:
         return ""
     if node["state"] != "up":
@@ -157,7 +157,7 @@ def _remove_app(client: Client, report: Progress) -> None:
         apps = retry_unavailable(client, partial(client.fetch, Apps, "GET", "/v1/apps"))["apps"]
         if any(app["name"] == APP for app in apps):
             request_id = rollout_request(client.fetch(Upgrade, "DELETE", f"/v1/apps/{APP}"))
-            wait_for_rollout(QUIET, client, APP, request_id, timeout_s=CLEANUP_S)
+            wait_for_rollout(QUIET, client, APP, request_id, timeout_s=CLEANUP_TIMEOUT_S)
     except Error as error:
         report(f"{error.message}; run `hw app rm {APP}` to clean up")
 
@@ -209,8 +209,8 @@ class _ClusterUpdate:
 
     def _update(self, name: str, *, was_available: bool) -> str:
         """Update one node. Returns the reason if it is skipped."""
-        node = self._node(name, RECONNECT_S if was_available else 0.0)
-        if obstacle := _obstacle(node):
+        node = self._node(name, RECONNECT_TIMEOUT_S if was_available else 0.0)
+        if obstacle := _blocking_reason(node):
             return obstacle
         self._procedure.report(f"updating {name}")
         if node["here"]:
@@ -239,7 +239,7 @@ class _ClusterUpdate:
             relay = threading.Thread(target=self._relay, args=(child.stdout,), daemon=True)
             relay.start()
             try:
-                child.wait(self._left_s())
+                child.wait(self._remaining_s())
             except (subprocess.TimeoutExpired, Error):
                 child.kill()
                 raise _timed_out() from None
@@ -257,7 +257,7 @@ class _ClusterUpdate:
         (self._directory / "app.yaml").write_text(f"app: {APP}\nkeep: 2\ntasks:\n  update: {json.dumps(task)}\n")
         release = deployment.make(QUIET, self._client, Source(self._directory, APP, origin=ORIGIN))
         request_id = rollout_request(deployment.announce(QUIET, self._client, release))
-        request = wait_for_rollout(QUIET, self._client, APP, request_id, timeout_s=self._left_s())
+        request = wait_for_rollout(QUIET, self._client, APP, request_id, timeout_s=self._remaining_s())
         if request["status"] != "done":
             raise Error(request["result"])
         nodes = next((app.get("nodes", {}) for app in self._get(Apps, "/v1/apps")["apps"] if app["name"] == APP), {})
@@ -291,9 +291,9 @@ class _ClusterUpdate:
             self._pause()
 
     def _pause(self) -> None:
-        time.sleep(min(POLL_S, self._left_s() or POLL_S))
+        time.sleep(min(POLL_S, self._remaining_s() or POLL_S))
 
-    def _left_s(self) -> float | None:
+    def _remaining_s(self) -> float | None:
         if self._deadline is None:
             return None
         if (left_s := self._deadline - time.monotonic()) <= 0:

@@ -23,8 +23,8 @@ from headworks.host.unit_python import MADE_BY_UPGRADE
 from headworks.model.releases import OF_PLATFORM
 from headworks.operations.releases.build_account import BuildAccount, build_environment
 from headworks.operations.self_update.packages import (
-    ask_python,
     extras_of,
+    inspect_python,
     installed,
     link_packages,
     relocate_scripts,
@@ -57,8 +57,8 @@ class VersionSource:
     @classmethod
     def read(cls, text: str) -> VersionSource:
         """Parse a version, a path, or an empty string for the latest version; each may end with `[extras]`."""
-        name, _, more = text.partition("[")
-        extras = frozenset(filter(None, more.rstrip("]").replace(" ", "").split(",")))
+        name, _, extras_text = text.partition("[")
+        extras = frozenset(filter(None, extras_text.rstrip("]").replace(" ", "").split(",")))
         if not name:
             return cls(text, extras=extras)
         if "/" in name or name.endswith(FILES):
@@ -74,10 +74,10 @@ class VersionSource:
 
     def requirement(self, extras: Collection[str]) -> str:
         """The requirement specifier for pip."""
-        more = f"[{','.join(sorted({*extras, *self.extras}))}]" if extras or self.extras else ""
+        extras_text = f"[{','.join(sorted({*extras, *self.extras}))}]" if extras or self.extras else ""
         if self.path is not None:
-            return f"{self.path}{more}"
-        return f"{OF_PLATFORM}{more}" + (f"=={self.version}" if self.version else "")
+            return f"{self.path}{extras_text}"
+        return f"{OF_PLATFORM}{extras_text}" + (f"=={self.version}" if self.version else "")
 
 
 @dataclass
@@ -120,13 +120,13 @@ def make(home: Path, source: VersionSource, running: str, known: Callable[[], Co
 
 def _install(environment: Environment, source: VersionSource, running: str, log: Path) -> None:
     log.unlink(missing_ok=True)
-    prefix, old = environment.folder.path, ask_python(running)
+    prefix, old = environment.folder.path, inspect_python(running)
     env = build_environment(
         environment.home, prefix, BuildAccount(), {"PIP_USER": "0", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
     )
     run = _Commands(BuildContext(prefix, env, environment.folder.lock), log, source)
     run(old.base, "-I", "-m", "venv", "--without-pip", str(prefix))
-    packages = Path(next(path for path in ask_python(environment.python).packages if path.startswith(str(prefix))))
+    packages = Path(next(path for path in inspect_python(environment.python).packages if path.startswith(str(prefix))))
     known = installed(old.path)
     link_packages(known, prefix, packages)
     if (settings := Path(old.prefix, "pip.conf")).exists() and old.prefix != old.base_prefix:
@@ -151,7 +151,7 @@ class _Commands:
     """Runs commands and logs their output."""
 
     def __init__(self, context: BuildContext, log: Path, source: VersionSource) -> None:
-        self._place, self._log, self._source = context, log, source
+        self._context, self._log, self._source = context, log, source
 
     def __call__(self, *words: str) -> None:
         lines, log = list[str](), BuildLog(self._log)
@@ -163,7 +163,7 @@ class _Commands:
 
         try:
             show(f"$ {' '.join(words)}")
-            run_command(words, self._place, show)
+            run_command(words, self._context, show)
         except Error as error:
             output = "\n".join(line for line in lines if line.strip() and not line.startswith("$ "))
             subject = self._source.text or "the newest version of Headworks"

@@ -28,7 +28,7 @@ from headworks.model.releases import OF_PLATFORM
 
 NOT_FOR_USERS = "test"  # the extra with the development tools
 SCRIPTS = "bin"
-_ASK = """
+_INSPECT_SCRIPT = """
 import json, site, sys
 print(json.dumps({"base": getattr(sys, "_base_executable", None) or sys.executable, "path": sys.path[1:],
   "prefix": sys.prefix, "base_prefix": sys.base_prefix, "packages": site.getsitepackages()}))
@@ -52,10 +52,10 @@ class Python(Struct, frozen=True):
     packages: list[str]
 
 
-def ask_python(executable: str) -> Python:
+def inspect_python(executable: str) -> Python:
     """Query an interpreter. Raises Refused if it cannot be run."""
     try:
-        done = subprocess.run([executable, "-I", "-c", _ASK], capture_output=True, check=True, cwd="/")
+        done = subprocess.run([executable, "-I", "-c", _INSPECT_SCRIPT], capture_output=True, check=True, cwd="/")
         return Python(**json.loads(done.stdout))
     except (OSError, subprocess.CalledProcessError, ValueError) as error:
         raise Refused(f"cannot use the Python interpreter {executable}: {error}") from None
@@ -66,11 +66,11 @@ def installed(path: Sequence[str]) -> dict[str, metadata.Distribution]:
     packages: dict[str, metadata.Distribution] = {}
     for package in metadata.distributions(path=list(path)):
         with suppress(KeyError, TypeError):  # a corrupt distribution has no name
-            packages.setdefault(_normal(package.metadata["Name"]), package)
+            packages.setdefault(_normalize_name(package.metadata["Name"]), package)
     return packages
 
 
-def _normal(name: str) -> str:
+def _normalize_name(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
 
 
@@ -79,7 +79,7 @@ def _requirements(package: metadata.Distribution) -> Iterator[tuple[str, str, se
     for text in package.requires or ():
         if match := _REQUIREMENT.match(text):
             extra = _EXTRA.search(text)
-            yield _normal(match[1]), extra[1] if extra else "", set(re.findall(r"[^\s,]+", match[2] or ""))
+            yield _normalize_name(match[1]), extra[1] if extra else "", set(re.findall(r"[^\s,]+", match[2] or ""))
 
 
 def _names(package: metadata.Distribution, extras: Collection[str]) -> set[str]:
@@ -100,17 +100,17 @@ def extras_of(known: Mapping[str, metadata.Distribution]) -> list[str]:
 
 def link_packages(known: Mapping[str, metadata.Distribution], environment: Path, packages: Path) -> None:
     """Link pip, and the dependencies of Headworks and its extras, into a new environment."""
-    extras, taken, left = {"", *extras_of(known)}, {(OF_PLATFORM, "")}, [("pip", set[str]())]
+    extras, visited, pending = {"", *extras_of(known)}, {(OF_PLATFORM, "")}, [("pip", set[str]())]
     if OF_PLATFORM in known:
-        left += [(name, inner) for name, extra, inner in _requirements(known[OF_PLATFORM]) if extra in extras]
-    while left:
-        name, requested = left.pop()
-        new = {(name, extra) for extra in ("", *requested)} - taken
+        pending += [(name, inner) for name, extra, inner in _requirements(known[OF_PLATFORM]) if extra in extras]
+    while pending:
+        name, requested = pending.pop()
+        new = {(name, extra) for extra in ("", *requested)} - visited
         if name in known and new:
-            taken |= new
+            visited |= new
             if (name, "") in new:
                 _link(known[name], environment, packages)
-            left += [(other, inner) for other, extra, inner in _requirements(known[name]) if (name, extra) in new]
+            pending += [(other, inner) for other, extra, inner in _requirements(known[name]) if (name, extra) in new]
 
 
 def _link(package: metadata.Distribution, environment: Path, packages: Path) -> None:

@@ -19,15 +19,15 @@ from pathlib import Path
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.host.boot_process import preserved_environment
-from headworks.host.launcher import REHEARSAL, last_words
+from headworks.host.launcher import REHEARSAL, log_tail
 from headworks.store.sqlite.backup import SqliteSnapshot, format_of
 
-READY_S = 60.0
-END_S = 10.0
-LOOK_S = 0.05
+READY_TIMEOUT_S = 60.0
+EXIT_TIMEOUT_S = 10.0
+POLL_INTERVAL_S = 0.05
 
 
-def rehearse(home: Path, python: str, scratch_home: Path, ready_s: float = READY_S) -> int:
+def rehearse(home: Path, python: str, scratch_home: Path, ready_s: float = READY_TIMEOUT_S) -> int:
     """Start a version in the new directory `scratch_home`, which the caller removes, and return the resulting state
     format.
 
@@ -42,7 +42,7 @@ def rehearse(home: Path, python: str, scratch_home: Path, ready_s: float = READY
     address = f"headworks/rehearsal/{secrets.token_hex(8)}"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notified, log.open("wb") as output:
         notified.bind(f"\0{address}")
-        notified.settimeout(LOOK_S)
+        notified.settimeout(POLL_INTERVAL_S)
         env = {**preserved_environment(), "NOTIFY_SOCKET": f"@{address}", REHEARSAL: "1"}
         argv = [python, "-X", "utf8", "-m", "headworks.system", str(scratch_home)]
         process = subprocess.Popen(
@@ -51,9 +51,9 @@ def rehearse(home: Path, python: str, scratch_home: Path, ready_s: float = READY
         try:
             is_ready = _wait_until_ready(process, notified, ready_s)
         finally:
-            _end(process)
+            _terminate(process)
     if not is_ready:
-        hint = last_words(str(log), 0) or f"the process exited without output or was not ready within {ready_s:g} s"
+        hint = log_tail(str(log), 0) or f"the process exited without output or was not ready within {ready_s:g} s"
         raise Error("a test start with a copy of the platform's state failed", hint=hint)
     return format_of(store)
 
@@ -70,11 +70,11 @@ def _wait_until_ready(process: subprocess.Popen[bytes], notified: socket.socket,
     return False
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
+def _terminate(process: subprocess.Popen[bytes]) -> None:
     """Stop the process, allowing time for a graceful exit, because it may still be working on the copy."""
     process.terminate()
     try:
-        process.wait(END_S)
+        process.wait(EXIT_TIMEOUT_S)
     except subprocess.TimeoutExpired:
         process.kill()
         process.wait()

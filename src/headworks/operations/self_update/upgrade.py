@@ -42,14 +42,14 @@ from headworks.model.releases import OF_PLATFORM
 from headworks.operations.listener import Reporter
 from headworks.operations.releases.build_account import check_owner
 from headworks.operations.self_update.environment import UpdateOptions, VersionSource, make
-from headworks.operations.self_update.packages import ask_python, installed
-from headworks.operations.self_update.rehearsal import READY_S, rehearse
+from headworks.operations.self_update.packages import inspect_python, installed
+from headworks.operations.self_update.rehearsal import READY_TIMEOUT_S, rehearse
 from headworks.store.sqlite.backup import format_of
 from headworks.streams.log.recovery import redo_replay
 
-LOOK_S = 0.2
-FORMAT_S = 30.0  # how long to wait for the format migration after the trial
-LATE_S = 5.0  # extra wait before this command accepts a version that is too old to accept itself
+POLL_INTERVAL_S = 0.2
+MIGRATION_TIMEOUT_S = 30.0  # how long to wait for the format migration after the trial
+ACCEPT_DELAY_S = 5.0  # extra wait before this command accepts a version that is too old to accept itself
 BACKUP = "run `hw backup FILE` before updating to keep a copy that the old version can read"
 
 
@@ -57,12 +57,12 @@ def upgrade(report: Reporter, home: Path, text: str, options: UpdateOptions, *, 
     """Install and activate another version, and return `hw.upgrade/1`. `explain` reports the plan first."""
     source = VersionSource.read(text)
     versions, running = _versions(home)
-    began = time.monotonic()
+    started_at = time.monotonic()
     report(f"installing {text or 'the newest version of Headworks'} for {label(home)}")
     template = sys.executable if defect(home, running) else _python(home, running)
     environment = make(home, source, template, lambda: [version.name for version in _versions(home)[0].versions])
     try:
-        report(f"Headworks {environment.name} installed in {span(time.monotonic() - began)}")
+        report(f"Headworks {environment.name} installed in {span(time.monotonic() - started_at)}")
         format = _test_start(home, environment.python, environment.name, options)
         plan = _plan(home, running, environment.name, format)
         if options.only_plan:
@@ -117,12 +117,12 @@ def roll_back(report: Reporter, home: Path, name: str | None, options: UpdateOpt
     return _follow(report, home, plan, new, options)
 
 
-def _folder(home: Path) -> Path:
+def _versions_directory(home: Path) -> Path:
     return home / Layout.PLATFORM_VERSIONS
 
 
 def _python(home: Path, version: Version) -> str:
-    return str(_folder(home) / version.python)
+    return str(_versions_directory(home) / version.python)
 
 
 def _abort_trial(report: Reporter, home: Path, options: UpdateOptions) -> Answer:
@@ -155,7 +155,7 @@ def _versions(home: Path, *, may_be_on_trial: bool = False) -> tuple[Versions, V
             )
         return versions, running
     python = system_argv(home)[0]
-    package = installed(ask_python(python).path).get(OF_PLATFORM)
+    package = installed(inspect_python(python).path).get(OF_PLATFORM)
     if package is None:
         raise Refused(
             f"cannot update Headworks: it is not installed for {python}", hint="run `hw up` to repair the installation"
@@ -169,7 +169,7 @@ def _test_start(home: Path, python: str, name: str, options: UpdateOptions) -> i
     """Test-start a version and return the resulting state format. Raises Error if it does not start."""
     scratch = ReleaseFolder.create(home)
     try:
-        ready_s = READY_S if options.timeout_s is None else min(READY_S, options.timeout_s)
+        ready_s = READY_TIMEOUT_S if options.timeout_s is None else min(READY_TIMEOUT_S, options.timeout_s)
         return rehearse(home, python, scratch.path / "home", ready_s)
     except Error as error:
         hint = f"{error.hint}\nthe platform was not changed"
@@ -202,7 +202,7 @@ def plan_lines(response: Answer) -> list[str]:
 
 def _begin(home: Path, versions: Versions, running: Version, new: Version) -> None:
     if versions_of(home) is None:
-        python = ask_python(running.python)
+        python = inspect_python(running.python)
         path = saved_env(home).get("PATH", "")
         shared = not is_made_for_us(python.prefix, python.base_prefix, python.packages, path)
         create(home, running, os.path.dirname(running.python) if shared else "")
@@ -253,22 +253,22 @@ class _Follower:
                 )
                 return f"Headworks {self._new.name} failed; rolled back to the previous version", "failed"
             has_format = version.state == "good" and self._has_format(version)
-            serves_s = self._serves_s()
+            serves_s = self._ready_for_s()
             if has_format and serves_s:
                 return f"Headworks {version.name} is running", "done"
-            if version.state == "trial" and serves_s > version.healthy_for_s + LATE_S:
+            if version.state == "trial" and serves_s > version.healthy_for_s + ACCEPT_DELAY_S:
                 prove(self._home, version.number)
             if deadline is not None and time.monotonic() > deadline:
                 return f"Headworks {version.name} is still in its trial period; see `hw versions`", "open"
-            time.sleep(LOOK_S)
+            time.sleep(POLL_INTERVAL_S)
 
     def _has_format(self, version: Version) -> bool:
         with suppress(Unavailable):  # the store is being migrated
             if _format(self._home) >= self._format:
                 return True
-        return time.time() > version.proved_at + FORMAT_S
+        return time.time() > version.proved_at + MIGRATION_TIMEOUT_S
 
-    def _serves_s(self) -> float:
+    def _ready_for_s(self) -> float:
         """How long the current process of the new version has been ready."""
         boot = hello(self._home)
         if boot is None:
@@ -283,7 +283,7 @@ class _Follower:
             if self._new.healthy_for_s:
                 wait = span(self._new.healthy_for_s)
                 self._report_once(f"Headworks {self._new.name} is responding and must stay healthy for {wait}")
-        return max(LOOK_S / 10, time.monotonic() - self._since)
+        return max(POLL_INTERVAL_S / 10, time.monotonic() - self._since)
 
     def _report_once(self, text: str) -> None:
         if text not in self._reported:

@@ -19,7 +19,7 @@ def planned_downloads(home: Path, loaded: Loaded) -> list[Answer]:
     """The downloads that applying this configuration requires. Makes no network request."""
     from headworks.operations.proxy_setup import NGINX_PACKAGES, has_nginx, uses_proxy
 
-    services = _missing(home, loaded).items()
+    services = _missing_programs(home, loaded).items()
     missing = [(name, programs.packages) for name, programs in services if not programs.has_packages(home)]
     if uses_proxy(loaded.spec.units.values()) and not has_nginx(home):
         missing.append(("proxy", NGINX_PACKAGES))
@@ -49,7 +49,7 @@ def install_programs(report: Reporter, home: Path, loaded: Loaded) -> None:
         pull_images(str(home.absolute()), loaded.spec.units.values(), report)
     if uses_proxy(loaded.spec.units.values()):
         ensure_nginx(home, report)
-    for programs in _missing(home, loaded).values():
+    for programs in _missing_programs(home, loaded).values():
         _install(report, home, programs)
 
 
@@ -86,7 +86,7 @@ def reinstall_programs(report: Reporter, home: Path) -> None:
             report(f"warning: the programs of {name} are missing\n{error}", "yellow")
 
 
-def _missing(home: Path, loaded: Loaded) -> dict[str, PinnedPrograms]:
+def _missing_programs(home: Path, loaded: Loaded) -> dict[str, PinnedPrograms]:
     services = loaded.provisioning.services.items()
     return {name: pin.programs for name, (_, pin) in services if not pin.programs.is_installed(home)}
 

@@ -24,10 +24,10 @@ from headworks.model.replication import Definition, ServiceHealth
 from headworks.nodes import topic_location
 from headworks.operations.services import conda, maven
 
-REQUEST_S = 180.0
+REQUEST_TIMEOUT_S = 180.0
 POLL_S = 1.0
-FAILING_S = 90.0  # servers and hooks may fail until their peers have started
-UNREACHABLE_S = 15.0
+FAILURE_GRACE_S = 90.0  # servers and hooks may fail until their peers have started
+UNREACHABLE_GRACE_S = 15.0
 WAIT_S = 1800.0
 RECOVERY_REVISIONS = 1000  # outranks the revisions that lost nodes have stored since a backup
 Progress = Callable[[str], object]
@@ -112,7 +112,7 @@ def recovered(client: Client, old: Definition, node: str, *, empty: bool) -> Def
 
 def set_accounts(client: Client, name: str, accounts: Iterable[provisions.Client]) -> Definition:
     """Replace the accounts that do not belong to bound units."""
-    old = _existing(client, name)
+    old = _require_definition(client, name)
     return submit(client, replace(old, accounts=tuple(sorted(accounts))), managed_by=old.managed_by)
 
 
@@ -127,7 +127,7 @@ def submit(client: Client, definition: Definition, *, managed_by: str = "", forc
     definition = replace(
         definition, revision=definition.revision + 1, managed_by=managed_by, forced=force, download_env=env
     )
-    client.call("PUT", f"/v1/replicated/{name}", msgspec.to_builtins(definition), timeout_s=REQUEST_S)
+    client.call("PUT", f"/v1/replicated/{name}", msgspec.to_builtins(definition), timeout_s=REQUEST_TIMEOUT_S)
     return read_definitions(client.home)[name]
 
 
@@ -139,7 +139,7 @@ def record_backup_source(home: Path) -> None:
 
 def health(client: Client, name: str) -> ServiceHealth:
     """The current state of a service's members."""
-    response = client.fetch(ReplicatedServices, "GET", f"/v1/replicated/{name}", timeout_s=REQUEST_S)
+    response = client.fetch(ReplicatedServices, "GET", f"/v1/replicated/{name}", timeout_s=REQUEST_TIMEOUT_S)
     return msgspec.convert(response["services"][0], ServiceHealth)
 
 
@@ -157,8 +157,8 @@ def wait(client: Client, name: str, progress: Progress = lambda _: None, timeout
             needs_operator = member.state in ("unreachable", "stopped", "failed")
             if is_starting and not needs_operator:
                 failing_since.pop(member.node, None)
-            patience_s = UNREACHABLE_S if needs_operator else FAILING_S
-            if now > min(deadline, failing_since.get(member.node, now) + patience_s):
+            grace_s = UNREACHABLE_GRACE_S if needs_operator else FAILURE_GRACE_S
+            if now > min(deadline, failing_since.get(member.node, now) + grace_s):
                 hint = f"the change is saved, and the nodes keep trying; see `hw logs {name}@{member.node}`"
                 raise Incomplete(f"{name} is incomplete on {member.node}: {member.pending}", hint=hint)
             if (line := f"{name}@{member.node}: {member.pending.partition(' (')[0]}") not in shown:
@@ -169,10 +169,12 @@ def wait(client: Client, name: str, progress: Progress = lambda _: None, timeout
 
 def await_local_members(client: Client, progress: Progress, timeout_s: float) -> None:
     """Give this node's members time to start and catch up. The caller must still check their state."""
-    deadline, here = time.monotonic() + timeout_s, topic_location.read(client.home).here
+    deadline, local_node = time.monotonic() + timeout_s, topic_location.read(client.home).here
 
     def is_catching_up(name: str) -> bool:
-        return any(item.node == here and item.state in ("starting", "syncing") for item in health(client, name).members)
+        return any(
+            item.node == local_node and item.state in ("starting", "syncing") for item in health(client, name).members
+        )
 
     with suppress(Error):
         for name, definition in read_definitions(client.home).items():
@@ -184,7 +186,7 @@ def await_local_members(client: Client, progress: Progress, timeout_s: float) ->
 
 def remove(client: Client, name: str, progress: Progress = lambda _: None, managed_by: str = "") -> list[str]:
     """Stop all members and delete their data. Returns the unreachable nodes, which do so when they recover."""
-    old = _existing(client, name)
+    old = _require_definition(client, name)
     unreachable = [member.node for member in health(client, name).members if member.state == "unreachable"]
     tombstone = replace(old, members=(), former=(*old.former, *old.members), files={}, removed=True)
     submit(client, tombstone, managed_by=managed_by, force=True)
@@ -213,7 +215,7 @@ def _download_env() -> dict[str, str]:
     }
 
 
-def _existing(client: Client, name: str) -> Definition:
+def _require_definition(client: Client, name: str) -> Definition:
     if (definition := read_definitions(client.home).get(name)) is None:
         raise NotFound(f"cannot find the replicated service {name!r}", hint="see `hw service ls`")
     return definition

@@ -129,7 +129,7 @@ class _Upgrade:
     def _prepare(self, record: UpgradeRecord) -> None:
         self._request("hold", record.clients)
         if data := self._data(record):
-            self._put_back(data)
+            self._restore_data(data)
             if data.previous.exists():  # the copy of an interrupted attempt may be out of date
                 record.timestamp += "-2"
                 self._procedure.enter(record, "preparing")
@@ -155,12 +155,12 @@ class _Upgrade:
             self._procedure.enter(record, "reverting")
             self._request("hold", self._provision.services)
         if data := self._data(record):
-            self._put_back(data)
+            self._restore_data(data)
         if record.phase == "reverting":
             self._apply(record.old)
         self._finish(record)
 
-    def _put_back(self, data: UpgradeData) -> None:
+    def _restore_data(self, data: UpgradeData) -> None:
         if data.previous.exists():
             self._request("hold", self._provision.services)
         data.put_back()

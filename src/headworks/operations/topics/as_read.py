@@ -17,25 +17,25 @@ from headworks.model.specs import TopicSpec
 from headworks.streams.client.conversion import ReadRecords
 from headworks.streams.log.record_batch import Record
 
-LOOK_S = 30.0  # how often `tail -f` refreshes the topic's declaration
+REFRESH_INTERVAL_S = 30.0  # how often `tail -f` refreshes the topic's declaration
 
 
 class TopicReader:
-    """Converts the records of one topic. `about` is the response of `GET /v1/topics`."""
+    """Converts the records of one topic. `topics_info` is the response of `GET /v1/topics`."""
 
-    def __init__(self, client: Client, name: str, about: Topics) -> None:
+    def __init__(self, client: Client, name: str, topics_info: Topics) -> None:
         self._client, self._name = client.at_once(), name
         self._records = ReadRecords()
-        self._note(about)
+        self._update_spec(topics_info)
 
-    def _note(self, about: Topics) -> None:
-        declared = about["topics"].get(self._name)
+    def _update_spec(self, topics_info: Topics) -> None:
+        declared = topics_info["topics"].get(self._name)
         self.spec = None if declared is None else msgspec.convert(declared, TopicSpec)
-        self._looked_at = time.monotonic()
+        self._refreshed_at = time.monotonic()
 
     def convert(self, record: Record) -> Record:
         """Convert a record to the current schema version, or raise Refused."""
-        if time.monotonic() - self._looked_at > LOOK_S:
+        if time.monotonic() - self._refreshed_at > REFRESH_INTERVAL_S:
             self._refresh()
         try:
             return self._records.converted(record, self.spec)
@@ -46,16 +46,16 @@ class TopicReader:
     def _refresh(self) -> None:
         """Reload the declaration. While the platform is unavailable, the last one is kept."""
         try:
-            self._note(self._client.fetch(Topics, "GET", "/v1/topics"))
+            self._update_spec(self._client.fetch(Topics, "GET", "/v1/topics"))
         except Error:
-            self._looked_at = time.monotonic()
+            self._refreshed_at = time.monotonic()
 
     def convert_all(
-        self, records: Iterable[tuple[int, Record]], tell: Callable[[str], object]
+        self, records: Iterable[tuple[int, Record]], report: Callable[[str], object]
     ) -> Iterator[tuple[int, Record]]:
-        """Convert (partition, record) pairs. Those that fail are skipped and reported to `tell`."""
+        """Convert (partition, record) pairs. Those that fail are skipped and reported to `report`."""
         for partition, record in records:
             try:
                 yield partition, self.convert(record)
             except Refused as error:
-                tell(f"record {record.offset} would be dead-lettered: {error.message}")
+                report(f"record {record.offset} would be dead-lettered: {error.message}")

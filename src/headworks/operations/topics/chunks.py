@@ -79,10 +79,15 @@ class Chunk:
 
 def chunks_of(cluster: KafkaClient, name: str, since_ms: int, *, only: int | None = None) -> Iterator[Chunk]:
     """The chunks from a time on. Timestamps can be out of order, so each partition is read to its end."""
-    partitions = [place for place in partitions_of(cluster, name) if only in (None, place[1])]
+    partitions = [
+        topic_partition for topic_partition in partitions_of(cluster, name) if only in (None, topic_partition[1])
+    ]
     ends, starts = cluster.offsets(partitions, END), cluster.offsets(partitions, since_ms if since_ms > 0 else START)
     chunk, previous = Chunk(), None
-    for partition, piece in _pieces(cluster, {place: range(starts[place], ends[place]) for place in partitions}):
+    for partition, piece in _pieces(
+        cluster,
+        {topic_partition: range(starts[topic_partition], ends[topic_partition]) for topic_partition in partitions},
+    ):
         source = piece[0]
         offset = source.header.base_offset if isinstance(source, StoredBatch) else source.offset
         span = partition, offset // CHUNK_OFFSETS
@@ -107,19 +112,19 @@ def _pieces(cluster: KafkaClient, ranges: dict[TopicPartition, range]) -> Iterat
                 continue
             wanted = pending if queued_bytes < READ_AHEAD_BYTES_MAX else {partition: pending[partition]}
             for batch in _fetch(cluster, wanted):
-                if (place := (batch.topic, batch.partition)) in pending:
-                    for piece in _split(batch, range(pending[place], ranges[place].stop)):
-                        queues[place].append(piece)
+                if (topic_partition := (batch.topic, batch.partition)) in pending:
+                    for piece in _split(batch, range(pending[topic_partition], ranges[topic_partition].stop)):
+                        queues[topic_partition].append(piece)
                         queued_bytes += len(piece[1])
-                    pending[place] = batch.following
-                    if batch.following >= ranges[place].stop:
-                        del pending[place]
+                    pending[topic_partition] = batch.following
+                    if batch.following >= ranges[topic_partition].stop:
+                        del pending[topic_partition]
 
 
-def _fetch(cluster: KafkaClient, places: dict[TopicPartition, int]) -> list[RecordBatch]:
-    if batches := cluster.persist(lambda: list(cluster.fetch(dict(places), WAIT_MS))):
+def _fetch(cluster: KafkaClient, offsets: dict[TopicPartition, int]) -> list[RecordBatch]:
+    if batches := cluster.persist(lambda: list(cluster.fetch(dict(offsets), WAIT_MS))):
         return batches
-    name, _ = next(iter(places))
+    name, _ = next(iter(offsets))
     raise Unavailable(f"cannot read all of {name}: the broker returned no records", hint="run the query again")
 
 

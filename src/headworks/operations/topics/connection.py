@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient
 
 
-START_S = 60.0  # for the broker's first start on a busy machine
-CONNECT_S = 5.0
-PATIENCE_S = 10.0
+START_TIMEOUT_S = 60.0  # for the broker's first start on a busy machine
+CONNECT_TIMEOUT_S = 5.0
+CLIENT_TIMEOUT_S = 10.0
 
 
 @contextmanager
@@ -33,7 +33,7 @@ def connected(client: Client, *, shared: bool = False) -> Iterator[tuple[KafkaCl
 
     home = client.home
     try:
-        about = client.at_once().fetch(Topics, "POST", "/v1/topics", timeout_s=START_S)
+        topics_info = client.at_once().fetch(Topics, "POST", "/v1/topics", timeout_s=START_TIMEOUT_S)
     except Unavailable as error:
         if error.code == "no_broker":
             raise
@@ -43,20 +43,20 @@ def connected(client: Client, *, shared: bool = False) -> Iterator[tuple[KafkaCl
         address = read(home)  # the broker outlives the system process
         if address is not None and _is_listening(address.host, address.port):
             location = topic_location.read(home)
-            about = cast(Topics, {"bootstrap": str(address), "engine": "embedded", "topics": {}, "faults": {}})
-            about["node"] = location.node if location.role == "uses" else ""
+            topics_info = cast(Topics, {"bootstrap": str(address), "engine": "embedded", "topics": {}, "faults": {}})
+            topics_info["node"] = location.node if location.role == "uses" else ""
         else:
-            about = client.fetch(Topics, "POST", "/v1/topics", timeout_s=START_S)
-    local_bootstrap = about["bootstrap"]
+            topics_info = client.fetch(Topics, "POST", "/v1/topics", timeout_s=START_TIMEOUT_S)
+    local_bootstrap = topics_info["bootstrap"]
     if shared or _is_in_moving_unit(home):
-        about = _about_shared(home, about)
-    connection = connection_of(home, about["engine"]) or about["bootstrap"]
-    node = about.get("node")  # if set, this home's broker files do not apply; the link's directory has none
+        topics_info = _shared_topics_info(home, topics_info)
+    connection = connection_of(home, topics_info["engine"]) or topics_info["bootstrap"]
+    node = topics_info.get("node")  # if set, this home's broker files do not apply; the link's directory has none
     try:
-        with connect(connection, PATIENCE_S, home / Layout.LINK_FOLDER if node else home) as cluster:
-            if about["bootstrap"] != local_bootstrap:
-                _wait_for_link(cluster, about)
-            yield cluster, about
+        with connect(connection, CLIENT_TIMEOUT_S, home / Layout.LINK_FOLDER if node else home) as cluster:
+            if topics_info["bootstrap"] != local_bootstrap:
+                _wait_for_link(cluster, topics_info)
+            yield cluster, topics_info
     except Error as error:
         if node and error.code == "no_such_topic" and _is_journal(error.message.rpartition(" ")[2]):
             hint = f"internal topics are available only on {node}; use `hw logs` or `hw events` for all nodes"
@@ -81,26 +81,26 @@ def _is_in_moving_unit(home: Path) -> bool:
     return bool(shared) and shared == os.environ.get("HEADWORKS_BOOTSTRAP") and Path(unit_home) == home
 
 
-def _about_shared(home: Path, about: Topics) -> Topics:
+def _shared_topics_info(home: Path, topics_info: Topics) -> Topics:
     """Adapt `hw.topics/1` to the shared topics, to which this node's declarations do not normally apply."""
     from headworks.nodes import topic_location
 
     location = topic_location.read(home)
-    if not location.shared_address or not about["engine"].startswith("embedded"):
-        return about
-    declared = about["topics"] if _is_in_moving_unit(home) else {}
-    remote = about | {"bootstrap": location.shared_address, "broker": "external", "node": location.node}
+    if not location.shared_address or not topics_info["engine"].startswith("embedded"):
+        return topics_info
+    declared = topics_info["topics"] if _is_in_moving_unit(home) else {}
+    remote = topics_info | {"bootstrap": location.shared_address, "broker": "external", "node": location.node}
     if location.kafka_url:
         remote |= {"engine": location.kafka_url, "node": ""}
     return {**remote, "topics": declared, "faults": {}}
 
 
-def _wait_for_link(cluster: KafkaClient, about: Topics) -> None:
+def _wait_for_link(cluster: KafkaClient, topics_info: Topics) -> None:
     """Wait for the link and the remote broker. The system process has waited only for this node's broker."""
     try:
         cluster.persist(lambda: cluster.topics([]))
     except Unavailable as error:
-        text = f"cannot reach the topics on {about['node'] or 'another node'}"
+        text = f"cannot reach the topics on {topics_info['node'] or 'another node'}"
         raise Unavailable(text, hint="check the node with `hw node ls`; nothing was written") from error
 
 
@@ -114,7 +114,7 @@ def _is_listening(host: str, port: int) -> bool:
     import socket
 
     try:
-        with socket.create_connection((host, port), CONNECT_S):
+        with socket.create_connection((host, port), CONNECT_TIMEOUT_S):
             return True
     except OSError:
         return False

@@ -119,11 +119,11 @@ def import_csv(
     options: CsvOptions,
     choice: Mapping[str, Any],
     *,
-    about: Topics,
+    topics_info: Topics,
     report: Reporter,
 ) -> None:
     """Write one record per row of `choice["csv_file"]`, or none if any row is invalid."""
-    spec, source = writable_topic(cluster, name, about), choice["csv_file"]
+    spec, source = writable_topic(cluster, name, topics_info), choice["csv_file"]
     key = None if choice["key"] is None else choice["key"].encode("utf-8", "surrogateescape")
     headers = dead_letters.signed(Record(key, b"", parse_headers(choice["headers"])), "hw", spec).headers
     zone = parse_zone(applied_spec(client).zone) if options.fields else UTC

@@ -46,7 +46,7 @@ _CRC, _ATTRIBUTES, _PRODUCER = struct.Struct(">I"), struct.Struct(">h"), struct.
 _PRODUCER_AT = 43
 _CRC_AT = CRC_FROM - 4  # from this byte on, a batch does not depend on its position
 _FROM_0 = bytes(8)  # the base offset, which the broker assigns; Apache Kafka rejects any other value
-_AGAIN = "rerun the command to resume"
+_RESUME_HINT = "rerun the command to resume"
 
 
 class _Manifest(msgspec.Struct):
@@ -135,24 +135,24 @@ def read_files(
     report: Reporter, cluster: KafkaClient, directory: Path, *, topic: str | None = None, embedded: bool = False
 ) -> None:
     """Import an export. `topic` overrides its topic name; `embedded` is true for the embedded broker."""
-    with _alone(directory):
-        name, partitions = _prepared(cluster, directory, topic=topic, embedded=embedded)
+    with _import_lock(directory):
+        name, partitions = _ensure_topic(cluster, directory, topic=topic, embedded=embedded)
         starts, ends = (cluster.persist(partial(cluster.offsets, partitions, where)) for where in (START, END))
         imported = {
-            partition: _compared(cluster, directory, partition, (starts[partition], ends[partition]))
+            partition: _count_imported(cluster, directory, partition, (starts[partition], ends[partition]))
             for partition in partitions
         }
         count = foreign = 0
         try:
             for partition in partitions:
-                batches = _without(_batches(directory / str(partition[1])), imported[partition])
+                batches = _skip_records(_batches(directory / str(partition[1])), imported[partition])
                 written, between = _send(cluster, partition, batches, ends[partition])
                 count, foreign = count + written, foreign + between
         except Unavailable as error:
             message = f"cannot import all of {directory} to {name} ({error.message})"
-            raise Unavailable(message, hint=_AGAIN, code=error.code) from error
+            raise Unavailable(message, hint=_RESUME_HINT, code=error.code) from error
         except (KeyboardInterrupt, SystemExit):
-            report(f"{directory} was only partly imported into {name}; {_AGAIN}")
+            report(f"{directory} was only partly imported into {name}; {_RESUME_HINT}")
             raise
     before = sum(ends.values()) - sum(starts.values())
     report(f"{many(count, 'record')} written to {name}" + (f"; {before} already present" if before else ""))
@@ -161,7 +161,7 @@ def read_files(
 
 
 @contextmanager
-def _alone(directory: Path) -> Iterator[None]:
+def _import_lock(directory: Path) -> Iterator[None]:
     """Lock the directory, because two concurrent imports would each write every record."""
     lock = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -175,7 +175,7 @@ def _alone(directory: Path) -> Iterator[None]:
         os.close(lock)
 
 
-def _prepared(
+def _ensure_topic(
     cluster: KafkaClient, directory: Path, *, topic: str | None = None, embedded: bool = False
 ) -> tuple[str, list[TopicPartition]]:
     """Return the topic's name and partitions, creating the topic if it is missing."""
@@ -204,13 +204,17 @@ def _prepared(
     return name, existing
 
 
-def _compared(cluster: KafkaClient, directory: Path, partition: TopicPartition, span: tuple[int, int]) -> int:
+def _count_imported(cluster: KafkaClient, directory: Path, partition: TopicPartition, span: tuple[int, int]) -> int:
     """The number of records already imported into a partition. Raises Conflict if it contains others."""
     start, end = span
     if start == end:
         return 0
     # The import began at the first existing record, or at 0 if retention has since deleted some.
-    counts = [end - began for began in {start, 0} if _match(cluster, directory, partition, (began, start, end))]
+    counts = [
+        end - first_offset
+        for first_offset in {start, 0}
+        if _match(cluster, directory, partition, (first_offset, start, end))
+    ]
     if len(counts) != 1:
         from headworks.config.building.topics import is_reserved
 
@@ -239,9 +243,11 @@ def _match(cluster: KafkaClient, directory: Path, partition: TopicPartition, spa
             else:
                 existing.skip()
         else:
-            expected = batch if at <= end else _first(batch, end - first)  # the cluster stored only a part
+            expected = batch if at <= end else _first_records(batch, end - first)  # the cluster stored only a part
             actual = existing.take(min(at, end))
-            if not (compacted.leaves(expected, first, actual) if compacted else _same(expected, first, actual)):
+            if not (
+                compacted.leaves(expected, first, actual) if compacted else _has_same_records(expected, first, actual)
+            ):
                 return False
         if at >= end:
             return not (compacted and compacted.missing)
@@ -254,12 +260,12 @@ class _ExistingRecords:
     def __init__(self, batches: Iterator[StoredBatch]) -> None:
         self._batches = batches
         self._next: StoredBatch | None = next(batches, None)
-        self._begun: list[Record] = []  # the rest of a partly consumed batch
+        self._remainder: list[Record] = []  # the rest of a partly consumed batch
 
     def has(self, batch: bytes, offset: int) -> bool:
         """Whether exactly this batch comes next, at this offset."""
         stored = self._next
-        if self._begun or stored is None or not stored.counts or stored.header.base_offset != offset:
+        if self._remainder or stored is None or not stored.counts or stored.header.base_offset != offset:
             return False
         return without_producer(stored.header, stored.data)[_CRC_AT:] == batch[_CRC_AT:]
 
@@ -270,23 +276,23 @@ class _ExistingRecords:
     def take(self, end: int) -> list[Record]:
         """Consume the records before the offset `end`."""
         while self._next is not None and self._next.header.base_offset < end:
-            self._begun += self._next.records
+            self._remainder += self._next.records
             self.skip()
-        records = [record for record in self._begun if record.offset < end]
-        self._begun = self._begun[len(records) :]
+        records = [record for record in self._remainder if record.offset < end]
+        self._remainder = self._remainder[len(records) :]
         return records
 
 
-def _same(batch: bytes, at: int, existing: Sequence[Record]) -> bool:
+def _has_same_records(batch: bytes, at: int, existing: Sequence[Record]) -> bool:
     return [record._replace(offset=offset) for offset, record in enumerate(unpack(batch), at)] == list(existing)
 
 
-def _first(batch: bytes, count: int) -> bytes:
+def _first_records(batch: bytes, count: int) -> bytes:
     """The first records of a batch."""
     return seal(pack(unpack(batch)[:count]), 0)
 
 
-def _without(batches: Iterable[bytes], count: int) -> Iterator[bytes]:
+def _skip_records(batches: Iterable[bytes], count: int) -> Iterator[bytes]:
     """Drop the first `count` records, which are already written."""
     for batch in batches:
         size = _records(batch)
@@ -303,9 +309,9 @@ class Compacted:
     def __init__(self) -> None:
         self.missing: set[bytes | None] = set()
 
-    def leaves(self, batch: bytes, at: int, there: Sequence[Record]) -> bool:
-        """Whether compaction could have reduced a batch written at this offset to the records in `there`."""
-        left = {record.offset: record for record in there}
+    def leaves(self, batch: bytes, at: int, existing: Sequence[Record]) -> bool:
+        """Whether compaction could have reduced a batch written at this offset to the records in `existing`."""
+        left = {record.offset: record for record in existing}
         for offset, record in enumerate(unpack(batch), at):
             if left.get(offset) == record._replace(offset=offset):
                 del left[offset]

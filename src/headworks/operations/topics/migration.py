@@ -37,7 +37,7 @@ from headworks.streams.client.retry import persist
 from headworks.streams.hosted.admin import REPLICAS, BrokerAdmin
 from headworks.streams.hosted.migration import TopicCopy, clear_target, private_broker, user_topics
 
-PATIENCE_S = 300.0
+RETRY_TIMEOUT_S = 300.0
 POLL_S = 0.5
 PROCEDURE, SUBJECT = "topic-migration", "topic migration"
 
@@ -79,7 +79,7 @@ class _Migration:
             steps["copying"] = partial(self._copy, *self._check(state, force=force))
         elif kafka.service != self._service:
             raise Conflict(f"cannot migrate the topics: they are already in {kafka.service}")
-        steps["switching"] = lambda: state.update(persist(self._switched, PATIENCE_S, self._report_wait))
+        steps["switching"] = lambda: state.update(persist(self._switched, RETRY_TIMEOUT_S, self._report_wait))
         resume, abort = command + " --force" * force, f"{command} --abort"
         self._procedure.run(
             MigrationRecord(self._service, title="the topic migration", resume=resume, abort=abort), steps
@@ -98,7 +98,7 @@ class _Migration:
 
     def _advance(self, kafka: HostedKafka | None = None) -> MigrationShape:
         body = {"kafka": msgspec.to_builtins(kafka)}
-        return self._client.fetch(MigrationShape, "POST", "/v1/nodes/topics/migration", body, timeout_s=PATIENCE_S)
+        return self._client.fetch(MigrationShape, "POST", "/v1/nodes/topics/migration", body, timeout_s=RETRY_TIMEOUT_S)
 
     def _report_wait(self, reason: Unavailable) -> None:
         self._procedure.report(f"waiting: {reason.message}")
@@ -108,7 +108,7 @@ class _Migration:
         if definition is None or definition.removed or "KAFKA_BOOTSTRAP_SERVERS" not in definition.provision.env:
             hint = "declare `kafka: {use: kafka, nodes: [a, b, c]}` under `services:`, and run `hw apply`"
             raise NotFound(f"cannot find a replicated Kafka service named {self._service!r}", hint=hint)
-        if self._client.fetch(Topics, "POST", "/v1/topics", timeout_s=PATIENCE_S)["engine"].startswith("kafka"):
+        if self._client.fetch(Topics, "POST", "/v1/topics", timeout_s=RETRY_TIMEOUT_S)["engine"].startswith("kafka"):
             raise Refused("cannot migrate the topics: they are in an external cluster", hint="see `engines.streams`")
         location = topic_location.read(self._home)
         if location.role != "stores":
@@ -133,8 +133,8 @@ class _Migration:
         replicated.wait(self._client, self._service, self._procedure.report)
         password = read_secret(str(self._home), admin_secret(self._service)) or ""
         with (
-            connect(broker_endpoint(self._home, kafka.connection.url()), PATIENCE_S) as target,
-            BrokerAdmin(member.ports["port"], password, PATIENCE_S) as admin,
+            connect(broker_endpoint(self._home, kafka.connection.url()), RETRY_TIMEOUT_S) as target,
+            BrokerAdmin(member.ports["port"], password, RETRY_TIMEOUT_S) as admin,
         ):
             with connect(self._client.fetch(Topics, "GET", "/v1/topics")["bootstrap"]) as running:
                 clear_target(self._home, target, running.persist(lambda: user_topics(running)))
@@ -173,7 +173,7 @@ class _Migration:
 
         with (self._home / Layout.MIGRATION_LOCK).open("wb") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            persist(stop_broker, PATIENCE_S)
+            persist(stop_broker, RETRY_TIMEOUT_S)
             try:
                 with private_broker(self._home) as source:
                     yield source
@@ -197,7 +197,7 @@ class _Migration:
         copy.verify()
         members = [each.id for each in definition.members]
         copy.replicate(members)
-        while persist(lambda: copy.count_lagging(members), PATIENCE_S, self._report_wait):
+        while persist(lambda: copy.count_lagging(members), RETRY_TIMEOUT_S, self._report_wait):
             time.sleep(POLL_S)
 
     def _switched(self) -> MigrationShape:

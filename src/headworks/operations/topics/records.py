@@ -50,18 +50,20 @@ def parse_headers(texts: Iterable[str]) -> tuple[tuple[str, bytes], ...]:
 
 
 def follow_records(
-    cluster: KafkaClient, places: dict[TopicPartition, int], ends: Mapping[TopicPartition, int] | None
+    cluster: KafkaClient, offsets: dict[TopicPartition, int], ends: Mapping[TopicPartition, int] | None
 ) -> Iterator[tuple[int, Record]]:
-    """Yield records from `places`, which is advanced in place, up to `ends` or indefinitely."""
-    while ends is None or any(places[partition] < ends[partition] for partition in places):
-        unread = places if ends is None else {partition: at for partition, at in places.items() if at < ends[partition]}
+    """Yield records from `offsets`, which is advanced in place, up to `ends` or indefinitely."""
+    while ends is None or any(offsets[partition] < ends[partition] for partition in offsets):
+        unread = (
+            offsets if ends is None else {partition: at for partition, at in offsets.items() if at < ends[partition]}
+        )
         batches = cluster.persist(lambda unread=unread: list(cluster.fetch(unread, WAIT_MS)))  # type: ignore[misc]
         for batch in batches:
             partition = (batch.topic, batch.partition)
             for record in batch.records:
-                if record.offset >= places[partition] and (ends is None or record.offset < ends[partition]):
+                if record.offset >= offsets[partition] and (ends is None or record.offset < ends[partition]):
                     yield batch.partition, record
-            places[partition] = batch.following
+            offsets[partition] = batch.following
         if ends is not None and not batches:
             return
 
@@ -98,16 +100,16 @@ def _time_order(item: tuple[int, Record]) -> tuple[int, int]:
     return item[1].timestamp_ms, item[1].offset
 
 
-def writable_topic(cluster: KafkaClient, name: str, about: Topics) -> TopicSpec | None:
+def writable_topic(cluster: KafkaClient, name: str, topics_info: Topics) -> TopicSpec | None:
     """Wait until the topic exists, and return its declaration if it has one."""
-    declared = about["topics"].get(name)
+    declared = topics_info["topics"].get(name)
 
     def check_exists() -> None:
         """A declared topic may not have been created yet."""
         if declared is not None and name not in cluster.topics():
             raise Unavailable(
                 f"cannot write to {name}: the topic is declared but has not been created yet",
-                hint=about["faults"].get(name, ""),
+                hint=topics_info["faults"].get(name, ""),
             )
 
     cluster.persist(check_exists)

@@ -55,7 +55,7 @@ class Routes:
 
     def __init__(self, cluster: KafkaClient, topic: str, options: RedriveOptions) -> None:
         self._topic, self._options = topic, options
-        self._known = cluster.topics()
+        self._existing_topics = cluster.topics()
         self._committed, self._configs = cache(cluster.committed), cache(cluster.topic_configs)
 
     def of(self, letter: Record) -> Route | None:
@@ -85,12 +85,12 @@ class Routes:
 
     def _is_compacted(self, topic: str) -> bool:
         """In a compacted topic the record replaces the original, so a consumer that skips it may never see its key."""
-        return topic in self._known and "compact" in self._configs(topic).get("cleanup.policy", "")
+        return topic in self._existing_topics and "compact" in self._configs(topic).get("cleanup.policy", "")
 
     def _stage_reads(self, group: str, topic: str) -> bool:
-        if topic not in self._known:
+        if topic not in self._existing_topics:
             return False
-        id = short_id(self._known[topic].id)
+        id = short_id(self._existing_topics[topic].id)
         parsed = (notes.parse(note) for (name, _), note in self._committed(group).items() if name == topic)
         return any(not note.kind or (note.kind in (notes.HERE, notes.JOINING) and note.id == id) for note in parsed)
 

@@ -39,8 +39,12 @@ def import_topic(report: Reporter, client: Client, copy: Path, name: str, new_na
                 write_files(report, source, name, copy.parent / "export")
         finally:
             broker.kill()
-    with connected(client) as (cluster, about):
+    with connected(client) as (cluster, topics_info):
         read_files(
-            report, cluster, copy.parent / "export", topic=new_name, embedded=not about["engine"].startswith("kafka")
+            report,
+            cluster,
+            copy.parent / "export",
+            topic=new_name,
+            embedded=not topics_info["engine"].startswith("kafka"),
         )
     return f"its records never expire; delete it with `hw topic rm {new_name}` when you are done"
