@@ -392,6 +392,37 @@ async def test_leases_need_no_common_clock(postgresql_engines: PostgresqlEngines
 
 
 @asynchronous
+async def test_holders_get_time_to_reconnect_after_an_outage(postgresql_engines: PostgresqlEngines) -> None:
+    """The first node to reach a new primary must not expire the leases of those that still wait for the old one."""
+    now, polls = 0.0, 0
+
+    def clock() -> float:
+        nonlocal polls
+        polls += 1
+        return now
+
+    async def advance(*steps_s: float) -> None:
+        nonlocal now, polls
+        for step_s in steps_s:
+            now, polls = now + step_s, 0
+            await until(lambda: polls >= 2, "a complete poll")  # noqa: B023
+
+    async with postgresql_engines.open(clock=clock) as store:
+        waiting, reconnected = await store.lease(600, keep=False), await store.lease(600, keep=False)
+        await store.put("/waiting", b"", lease=waiting.id)
+        await store.put("/reconnected", b"", lease=reconnected.id)
+        postgresql_engines.execute("UPDATE headworks.lease SET ttl_s = 6")  # on `clock`, but not for the holder
+        await advance(0, 10)
+        await reconnected.keep_alive()
+        await advance(0, *[3] * 6)
+        assert [entry.key for entry in (await store.list("/")).entries] == ["/waiting"]
+        await advance(3, 3)
+        assert not (await store.list("/")).entries
+        waiting.release()
+        reconnected.release()
+
+
+@asynchronous
 async def test_a_beat_in_the_last_moment_saves_its_lease(postgresql_engines: PostgresqlEngines) -> None:
     """A node has decided to end it, and its request arrives after the next beat."""
     async with postgresql_engines.open() as store:

@@ -6,7 +6,7 @@ work through PgBouncer, and would provide nothing that polling does not.
 **Leases.** Clocks of different machines are never compared. Each node records, on its own clock, when it first saw a
 lease's latest keepalive, and expires the lease after a TTL without another. The store rechecks the keepalive, so a
 concurrent one either saves the lease or finds it expired. If this node could not reach the store, the holders may have
-been cut off too, so every lease gets its full TTL again.
+been cut off too, so every lease gets its full TTL again, plus the time that its holder may need to reconnect.
 
 Next: `engine.py`.
 """
@@ -34,6 +34,7 @@ from headworks.store.watches import Feed
 BUSY_S, REST_S, UNWATCHED_S = 0.02, 0.25, 0.5
 RETRY_S, RETRY_S_MAX = 0.1, 2.0
 ABSENT_S = 3.0  # after this long without a response, this node cannot tell whether leases were renewed
+RECONNECT_S = 15.0  # after a failover, a request and then a connection to the former primary may have to time out
 DRIFT = 0.01  # allowed clock rate error relative to the holder
 TIMEOUT_S = 10.0
 LEASES = "SELECT json_agg(json_build_array(id, ttl_s, beat)) FROM headworks.lease"
@@ -139,7 +140,7 @@ class Follower:
 
     async def _end_leases(self, writer: GroupCommit, leases: list[tuple[int, float, int]], now: float) -> None:
         if now - self._responded_at > ABSENT_S:
-            self._beats.clear()
+            self._beats = {lease: Beat(number, now + RECONNECT_S) for lease, _, number in leases}
         self._responded_at = now
         self._next_end_s = REST_S if leases else UNWATCHED_S
         previous, self._beats = self._beats, {}
