@@ -15,17 +15,19 @@ from urllib.parse import quote
 
 import pytest
 
-from headworks.errors import Denied, Error
+from headworks.errors import Denied, Error, Unavailable
 from headworks.store import Delete, Put, open_cluster
 from headworks.store.errors import Compacted, HistoryLost, NotSent, Unknown
 from headworks.store.etcd import changes as etcd_changes
 from headworks.store.etcd import history as etcd_history
 from headworks.store.etcd import identity
+from headworks.store.etcd.address import EtcdAddress
 from headworks.store.etcd.engine import Etcd
-from headworks.store.etcd.gateway import Gateway
-from headworks.store.etcd.messages import StatusResponse
+from headworks.store.etcd.gateway import ATTEMPT_S, Gateway
+from headworks.store.etcd.messages import Range, StatusResponse
 from support.etcd import Member, etcd_cluster
 from support.kafka_cluster import make_certificates
+from support.ports import free_port
 from support.store import asynchronous, history, told, upto
 from support.store_etcd import EtcdEngines, opened
 from support.waiting import wait_for_async
@@ -306,6 +308,19 @@ async def test_members_whose_certificates_are_for_servers_only(certificates: Pat
     with etcd_cluster(options=options, login=login) as cluster, pytest.raises(Error) as refused:
         await Etcd.open(lambda: cluster.address("plant") + address)
     assert "clientAuth" in refused.value.hint, refused.value
+
+
+@asynchronous
+async def test_a_retry_that_the_deadline_cuts_short_does_not_hide_the_cause() -> None:
+    async def drop_and_stop_listening(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        server.close()
+        writer.close()
+
+    port = free_port()
+    server = await asyncio.start_server(drop_and_stop_listening, "127.0.0.1", port)
+    gateway = Gateway(lambda: EtcdAddress.parse(f"etcd://127.0.0.1:{port}/plant"), 1)
+    with pytest.raises(Unavailable, match="the connection was lost"):
+        await gateway.repeat("/v3/kv/range", Range(b"/a"), StatusResponse, ATTEMPT_S)
 
 
 def with_certificates(folder: Path, of_member: str) -> tuple[list[str], list[str], str]:

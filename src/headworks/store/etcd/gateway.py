@@ -53,12 +53,16 @@ class Gateway:
         """Send a request that is safe to retry. Raises `Unavailable` if no member responds in time."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
+        cause: Error | None = None
         while True:
+            remaining_s = deadline - loop.time()
             try:
-                return await self.send(path, request, kind, min(ATTEMPT_S, deadline - loop.time()))
+                return await self.send(path, request, kind, min(ATTEMPT_S, remaining_s))
             except (NotSent, Unknown) as error:
+                if cause is None or remaining_s >= ATTEMPT_S:  # a shorter attempt may fail only for lack of time
+                    cause = error
                 if loop.time() + PAUSE_S >= deadline:
-                    raise Unavailable(error.message, hint=error.hint) from error
+                    raise Unavailable(cause.message, hint=cause.hint) from cause
             await asyncio.sleep(PAUSE_S)
 
     async def send(self, path: str, request: EtcdRequest, kind: type[A], timeout_s: float) -> A:
