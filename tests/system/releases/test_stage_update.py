@@ -89,6 +89,12 @@ def test_stages_update_and_roll_back_without_a_lost_or_duplicated_record(tmp_pat
         (worker,) = {worker_of(pid) for pid in stage_pids(here)}
         assert worker is not None
 
+        here.write(UNITS.replace("restart: never", "cpu_affinity: 0"))
+        warning = here.hw("rollback", "headworks", "--plan").good().err
+        assert "0.2.0 rejects these settings" in warning and "cpu_affinity" in warning
+        here.write(UNITS)
+        assert "rejects" not in here.hw("rollback", "headworks", "--plan").good().err
+
         replace_broker(here, "rollback", "headworks")
         assert here.hw("versions", "--json").good().json["headworks"] == "0.2.0"
         here.hw("restart", "double").good()

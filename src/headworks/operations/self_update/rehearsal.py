@@ -9,6 +9,7 @@ Called by `upgrade.py`.
 
 from __future__ import annotations
 
+import json
 import secrets
 import socket
 import subprocess
@@ -16,6 +17,7 @@ import time
 from contextlib import closing, suppress
 from pathlib import Path
 
+from headworks.config.reading.applied_from import applied_from
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.host.boot_process import preserved_environment
@@ -56,6 +58,27 @@ def rehearse(home: Path, python: str, scratch_home: Path, ready_s: float = READY
         hint = log_tail(str(log), 0) or f"the process exited without output or was not ready within {ready_s:g} s"
         raise Error("a test start with a copy of the platform's state failed", hint=hint)
     return format_of(store)
+
+
+def rejected_settings(home: Path, python: str) -> list[str]:
+    """Return the errors that a version's `hw validate` reports for the platform's files; none if it cannot run.
+
+    A test start cannot detect these: an older version ignores unknown settings until a unit needs them.
+    """
+    applied = applied_from(home)
+    if not applied.is_there:
+        return []
+    layers = [word for path in applied.layers for word in ("-f", path)]
+    hw = [python, "-P", "-c", "from headworks.cli.entry_point import run; run()"]
+    argv = [*hw, "--home", str(home), "validate", "--json", *layers]
+    try:
+        result = subprocess.run(
+            argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=READY_TIMEOUT_S, check=False
+        )
+        errors = json.loads(result.stdout).get("mistakes", [])
+    except (OSError, ValueError, subprocess.TimeoutExpired):
+        return []
+    return [f"{error['file']}:{error['line']}: {error['message']}" for error in errors]
 
 
 def _wait_until_ready(process: subprocess.Popen[bytes], notified: socket.socket, ready_s: float) -> bool:

@@ -43,7 +43,7 @@ from headworks.operations.listener import Reporter
 from headworks.operations.releases.build_account import check_owner
 from headworks.operations.self_update.environment import UpdateOptions, VersionSource, make
 from headworks.operations.self_update.packages import inspect_python, installed
-from headworks.operations.self_update.rehearsal import READY_TIMEOUT_S, rehearse
+from headworks.operations.self_update.rehearsal import READY_TIMEOUT_S, rehearse, rejected_settings
 from headworks.store.sqlite.backup import format_of
 from headworks.streams.log.recovery import redo_replay
 
@@ -108,6 +108,9 @@ def roll_back(report: Reporter, home: Path, name: str | None, options: UpdateOpt
         hint = f"installed versions: {known}" if known else "install another version with `hw self-update`"
         raise NotFound(f"cannot roll Headworks back to {name or 'an earlier version'}: it is not installed", hint=hint)
     plan = _plan(home, running, chosen.name, _test_start(home, _python(home, chosen), chosen.name, options))
+    if errors := rejected_settings(home, _python(home, chosen)):
+        heading = f"Headworks {chosen.name} rejects these settings. It may ignore them, or fail to restart their units."
+        report("\n  ".join([heading, *errors]), "yellow")
     if options.only_plan:
         return plan
     new = msgspec.structs.replace(chosen, state="trial", healthy_for_s=0.0, starts=0, started_at=0.0, ended_at=None)
