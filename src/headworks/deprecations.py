@@ -3,14 +3,14 @@
 A deprecated spelling is never removed, and behaves exactly like its replacement. Only `hw validate` mentions it. Help,
 completion and suggestions omit it, and the reference lists it in a separate table.
 
-Commands and address options are declared here. A key is declared at its field in `config/schema/`, as
-`Annotated[TYPE, Replaced(…)]`.
+All of them are declared here. A deprecated key keeps its field in `config/schema/`, annotated with its entry.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+import re
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 
@@ -30,6 +30,10 @@ class Replaced(NamedTuple):
         """Return the message and hint for a use of the old spelling."""
         return f"`{old}` is deprecated but keeps working", f"write `{self.by}`, which requires version {self.version}"
 
+    def conflict(self, old: str) -> tuple[str, str]:
+        """Return the message and hint for a use of both spellings."""
+        return f"`{old}` is the older name of `{self.by}`", "remove one of them"
+
 
 # A command becomes a hidden alias of its replacement in the same group. An option stays declared, but is hidden.
 COMMANDS = {
@@ -44,16 +48,22 @@ COMMANDS = {
     "hw topic acknowledge": Replaced("hw topic ack", "0.3.0"),
     "hw topic mend": Replaced("hw topic repair", "0.3.0"),
 }
+UNIT_KEYS = {"cpus": Replaced("cpu_affinity", "0.3.0")}
 TLS_OPTIONS = {  # in the addresses of connectors and cluster stores
     "cert": Replaced("certificate", "0.3.0"),
     "cert_key": Replaced("key", "0.3.0"),
 }
 
 
-def deprecated_command(argv: Sequence[str]) -> str | None:
-    """Return the entry of `COMMANDS` that a command line uses. Misses a command that follows a global option."""
-    if not argv or os.path.basename(argv[0]) not in ("hw", "headworks"):
-        return None
-    options = [argument.partition("=")[0] for argument in argv[2:] if argument.startswith("--")]
-    candidates = [argv[1:2], argv[1:3], *([*argv[1:2], option] for option in options)]
-    return next((line for words in candidates if (line := " ".join(["hw", *words])) in COMMANDS), None)
+def deprecated_commands(argv: Sequence[str]) -> Iterator[str]:
+    """Yield the entries of `COMMANDS` that a command line uses, including the simple commands of `sh -c`."""
+    program, arguments = os.path.basename(argv[0]) if argv else "", list(argv[1:])
+    if program in ("sh", "bash") and len(arguments) > 1 and re.fullmatch("-[a-z]*c", arguments[0]):
+        for command in re.split(r"[;&|()\n]|\b(?:exec|then|else|do) ", arguments[1]):
+            yield from deprecated_commands(command.split())
+    elif program in ("hw", "headworks"):
+        while arguments and arguments[0].startswith(("--home", "--node")):
+            del arguments[: 1 if "=" in arguments[0] else 2]
+        options = [word.partition("=")[0] for word in arguments if word.startswith("--")]
+        candidates = [arguments[:1], arguments[:2], *([*arguments[:1], option] for option in options)]
+        yield from sorted({" ".join(["hw", *words]) for words in candidates} & COMMANDS.keys())

@@ -238,6 +238,7 @@ def main(argv: Sequence[str] | None = None) -> int:
                 print_lines(format_answer({"schema": "hw.error/1", **error.to_dict()}, cli.form))
         return report(error)
     except click.UsageError as error:
+        _drop_deprecated_suggestions(error)
         error.show()
         return Exit.USAGE
     except click.ClickException as error:
@@ -256,6 +257,12 @@ def main(argv: Sequence[str] | None = None) -> int:
         failure = _foreign_home_error(cli, error) or _deleted_cwd_error(error) or Error(f"cannot {about}: {reason}")
         _add_user_hint(cli, failure)
         return report(failure)
+
+
+def _drop_deprecated_suggestions(error: click.UsageError) -> None:
+    """Click also suggests hidden commands and options."""
+    if error.ctx is not None and (names := getattr(error, "possibilities", None)):
+        names[:] = [name for name in names if f"{error.ctx.command_path} {name}" not in deprecations.COMMANDS]
 
 
 def _add_user_hint(cli: CliContext, error: Error) -> None:

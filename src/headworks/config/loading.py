@@ -283,7 +283,7 @@ class Loading:
 
     def _app(self, name: str, tree: MappingNode) -> LoadingApp:
         parent = MappingNode(_NOWHERE) if name == MAIN else self.main
-        parts = [merge(_mapping(parent.get(key)), _mapping(tree.get(key))) for key in ("vars", "classes")]
+        parts = [merge(_mapping(parent.get(key)), _mapping(tree.get(key)), key) for key in ("vars", "classes")]
         directory = self.report.folder_of(tree.location.file)
         below_units = _mapping(merge(parent.only(_UNIT_WIDE_KEYS), tree.only(_UNIT_WIDE_KEYS)))
         volumes = {

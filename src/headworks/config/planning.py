@@ -58,6 +58,7 @@ _CONFIG_KEYS = {  # spec field → configuration key
     "watchdog_s": "watchdog",
     "reload_signal": "reload",
     "lease_s": "lease",
+    "cpus": "cpu_affinity",
     "resources": "limits",
     "container": "image",
 }

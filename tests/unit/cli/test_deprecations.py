@@ -11,9 +11,9 @@ import pytest
 
 from headworks.cli.main import hw, main
 from headworks.cli.session_prompt import commands_of
-from headworks.config import ConfigError
+from headworks.config import ConfigError, load
 from headworks.config.schema.describe import explain, fields_below, json_schema
-from headworks.deprecations import COMMANDS, TLS_OPTIONS, deprecated_command
+from headworks.deprecations import COMMANDS, TLS_OPTIONS, deprecated_commands
 from support.config import loaded_from
 
 ROOT = Path(__file__).parents[3]
@@ -88,9 +88,53 @@ def test_old_options_and_commands_get_a_hint(tmp_path: Path, text: str, replacem
     assert sorted(hints) == replacements
 
 
-def test_only_commands_of_hw_are_recognised() -> None:
-    assert deprecated_command(["/usr/bin/hw", "upgrade", "0.3.0", "--healthy-for=5"]) == "hw upgrade --healthy-for"
-    assert deprecated_command(["git", "push"]) is deprecated_command(["hw", "logs", "history"]) is None
+@pytest.mark.parametrize(
+    ("argv", "expected"),
+    [
+        (["/usr/bin/hw", "upgrade", "0.3.0", "--healthy-for=5"], ["hw upgrade --healthy-for"]),
+        (["hw", "--home", "plant", "--node=a", "app", "remove", "x"], ["hw app remove"]),
+        (["sh", "-ec", "hw history && git push; exec hw topic mend t"], ["hw history", "hw topic mend"]),
+        (["git", "push"], []),
+        (["hw", "logs", "history"], []),
+        (["hw", "--home"], []),
+    ],
+)
+def test_only_commands_of_hw_are_recognised(argv: list[str], expected: list[str]) -> None:
+    assert list(deprecated_commands(argv)) == expected
+
+
+@pytest.mark.parametrize(("lower", "upper"), [("cpus", "cpu_affinity"), ("cpu_affinity", "cpus")])
+@pytest.mark.parametrize(("value", "expected"), [("0", (0,)), ("null", ())])
+def test_either_spelling_overrides_the_other(tmp_path: Path, lower: str, upper: str, value: str, expected) -> None:
+    base, overlay = tmp_path / "platform.yaml", tmp_path / "overlay.yaml"
+    base.write_text(f"""{HEAD}
+classes: {{pinned: {{{lower}: 0-1, command: [sh], env: {{{lower}: a}}}}}}
+services:
+  derived: {{class: pinned, {upper}: {value}, env: {{{upper}: b}}}}
+  layered: {{command: [sh], {lower}: 0-1}}
+""")
+    overlay.write_text(f"services: {{layered: {{{upper}: {value}}}}}")
+    units = load([base, overlay]).spec.units
+    assert units["main/derived"].cpus == units["main/layered"].cpus == expected
+    assert units["main/derived"].env == {lower: "a", upper: "b"}
+
+
+def test_an_option_cannot_be_set_in_both_spellings(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError) as raised:
+        loaded_from(tmp_path, HEAD + STAGE.replace("OPTIONS", "cert=a.pem&certificate=b.pem"))
+    assert [error.message for error in raised.value.errors] == ["`cert` is the older name of `certificate`"]
+
+
+def test_a_hint_does_not_quote_a_password(tmp_path: Path) -> None:
+    text = HEAD + STAGE.replace("OPTIONS", "cert=a.pem").replace("//", "//user:hunter2@")
+    (notice,) = loaded_from(tmp_path, text).deprecations
+    assert "hunter2" not in notice.render()
+
+
+@pytest.mark.parametrize("old", COMMANDS)
+def test_a_typo_is_not_corrected_to_an_old_spelling(capsys, old: str) -> None:
+    assert main(old[:-1].split()[1:]) == 2
+    assert old.rsplit(maxsplit=1)[-1] not in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("file", "head"), [("platform.yaml", HEAD), ("app.yaml", "version: 1\napp: shop\n")])

@@ -20,7 +20,7 @@ from headworks.config.reading.yaml_nodes import MappingNode
 from headworks.config.schema.proxy import HttpProxy
 from headworks.config.schema.units import Service, Task
 from headworks.config.schema.validate import ValidationContext, find_node, report_variable, warn_of_passwords
-from headworks.deprecations import COMMANDS, TLS_OPTIONS, Replaced, deprecated_command
+from headworks.deprecations import COMMANDS, TLS_OPTIONS, Replaced, deprecated_commands
 from headworks.foundation.regexes import regex
 from headworks.model.proxy import PORT_VARIABLE
 from headworks.model.specs import Kind
@@ -97,13 +97,14 @@ class Declared(Struct, frozen=True):
 
     def deprecate(self, path: Sequence[str | int], old: str, replaced: Replaced) -> None:
         """Report a deprecated spelling in the value under `path`."""
-        location, width = self.at(path)
-        self.context.report.deprecate(location, *replaced.notice(old), width=width)
+        self.context.report.deprecate(self.at(path)[0], *replaced.notice(old))
 
     def deprecate_tls_options(self, path: Sequence[str | int], options: Container[str]) -> None:
         """Report the deprecated names among the options of an address."""
         for old, replaced in TLS_OPTIONS.items():
-            if old in options:
+            if old in options and replaced.by in options:
+                self.refuse(path, *replaced.conflict(old))
+            elif old in options:
                 self.deprecate(path, old, replaced)
 
     def at(self, path: Sequence[str | int], *, key: bool = False) -> tuple[Location, int]:
@@ -128,7 +129,7 @@ class Declared(Struct, frozen=True):
         for index in range(len(words)):
             if not (self.proxy and words[index] == PORT_VARIABLE) and (warning := _argument_warning(words, index)):
                 self.warn((*path, index), *warning)
-        if old := deprecated_command(words):
+        for old in deprecated_commands(words):
             self.deprecate((*path, 1), old, COMMANDS[old])
         resolved = tuple(self.text(word, *path, index) for index, word in enumerate(words))
         if words[0] and not resolved[0]:

@@ -135,9 +135,9 @@ class Report(Struct):
         """Record a warning about something that is valid but probably unintended."""
         self.warnings[self._make_diagnostic(location, message, hint, width)] = None
 
-    def deprecate(self, location: Location, message: str, hint: str, *, width: int = 1) -> None:
-        """Record the use of a deprecated spelling, which only `hw validate` reports."""
-        self.deprecations[self._make_diagnostic(location, message, hint, width)] = None
+    def deprecate(self, location: Location, message: str, hint: str) -> None:
+        """Record a deprecated spelling for `hw validate`. Its line is not quoted, because it may hold a password."""
+        self.deprecations[Diagnostic(location.file, location.line, location.col, message, hint)] = None
 
     def raise_errors(self) -> None:
         """Raise ConfigError with all errors in source order, if there are any."""

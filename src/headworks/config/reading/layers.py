@@ -3,7 +3,7 @@
 One rule applies throughout: **maps merge, lists and scalars replace, and `key: null` removes an inherited value.**
 Precedence rises from included files through earlier `-f` files to later ones, and from base classes to the unit. The
 exception is a map that selects one of several kinds (`ready:`, `health:`, a trigger), where the upper kind replaces the
-lower one.
+lower one. A deprecated key and its replacement override each other.
 
 Merged nodes keep their locations, so errors and `hw config --origin` point to the line that set a value. An included
 file with `app: NAME` is not a layer but a separate app, whose units see the platform's variables and classes.
@@ -26,12 +26,16 @@ from headworks.config.reading.locate import file_of
 from headworks.config.reading.regular_files import read_regular_file
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, MappingNode, Node, ScalarNode, SequenceNode, read
+from headworks.deprecations import UNIT_KEYS
 from headworks.errors import Refused
 from headworks.model.escaping import escape
 
 FILES_MAX = 256
 MAIN = "main"  # the app of the units in platform.yaml
+UNIT = "<unit>"  # for `merge`, in place of the name of a unit or class
 
+_UNIT_SECTIONS = ("services", "tasks", "stages", "classes")
+_SPELLINGS = {name: (old, new.by) for old, new in UNIT_KEYS.items() for name in (old, new.by)}
 _KINDS = {
     "ready": {"spawned", "alive", "notify", "fd", "log", "http", "tcp", "exec"},
     "health": {"http", "tcp", "exec"},
@@ -81,7 +85,7 @@ def read_app(file: str, app: str, report: Report) -> Sources:
 
 
 def merge(lower: Node | None, upper: Node, key: str = "") -> Node:
-    """Merge `upper` over `lower` without modifying either."""
+    """Merge `upper` over `lower` without modifying either. `key` is their key in the parent map."""
     if not isinstance(lower, MappingNode) or not isinstance(upper, MappingNode):
         return upper
     merged = MappingNode(upper.location, dict(lower.entries), dict(lower.keys))
@@ -92,10 +96,15 @@ def merge(lower: Node | None, upper: Node, key: str = "") -> Node:
         for name in kinds:
             merged.entries.pop(name, None)
     for name, node in upper.entries.items():
-        if isinstance(node, ScalarNode) and node.value is None and name in lower.entries:
+        spellings = _SPELLINGS.get(name, (name,)) if key == UNIT else (name,)
+        for spelling in spellings:
+            if spelling not in upper.entries:
+                merged.entries.pop(spelling, None)
+        if isinstance(node, ScalarNode) and node.value is None and not lower.entries.keys().isdisjoint(spellings):
             merged.entries.pop(name, None)
         else:
-            merged.put(name, upper.keys[name], merge(merged.entries.get(name), node, name))
+            child_key = UNIT if key in _UNIT_SECTIONS else name
+            merged.put(name, upper.keys[name], merge(merged.entries.get(name), node, child_key))
     return merged
 
 
@@ -130,7 +139,7 @@ def with_class(unit: MappingNode, classes: MappingNode, report: Report, lowest: 
         layers.append(base)
     merged: Node = merge(lowest, layers.pop()) if lowest.entries else layers.pop()
     while layers:
-        merged = merge(merged, layers.pop())
+        merged = merge(merged, layers.pop(), UNIT)
     assert isinstance(merged, MappingNode)
     return merged
 

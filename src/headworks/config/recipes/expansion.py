@@ -21,7 +21,7 @@ from pydantic import Field
 from headworks.config.building.data import declares_data
 from headworks.config.building.host_checks import Checks, closed_to
 from headworks.config.reading.diagnostics import Location
-from headworks.config.reading.layers import MAIN, merge
+from headworks.config.reading.layers import MAIN, UNIT, merge
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.variable_scopes import text_of
 from headworks.config.reading.variables import Scope, VariableError
@@ -291,7 +291,7 @@ def _build(
     (recipe, tree, settings), (definition, member) = parsed, membership
     ports, programs = member.ports, pin.programs
     pin = replace(pin, digest=recipe.digest, user=_user(use, [pin.user, *settings.users], checks))
-    main = _merge_layers(_defaults(use, tree, pin), _child(tree, use.section.removesuffix("s")), use.node)
+    main = _merge_layers(_defaults(use, tree, pin), _child(tree, use.section.removesuffix("s")), use.node, key=UNIT)
     if settings.replication is not None:
         peers = replication.member_settings(definition, member, settings.replication)
         main = _merge_layers(main, _node(peers, use.location))
@@ -500,9 +500,9 @@ def _items(node: Node | None) -> list[Node]:
     return node.items if isinstance(node, SequenceNode) else []
 
 
-def _merge_layers(lowest: Node, *layers: Node) -> MappingNode:
+def _merge_layers(lowest: Node, *layers: Node, key: str = "") -> MappingNode:
     for layer in layers:
-        lowest = merge(lowest, layer)
+        lowest = merge(lowest, layer, key)
     assert isinstance(lowest, MappingNode)
     return lowest
 

@@ -37,7 +37,7 @@ from headworks.config.schema.proxy import HttpProxy
 from headworks.config.schema.section import Section, names_as_conditions, one_or_many, scalar_as, scalar_as_flag
 from headworks.config.schema.triggers import Condition, Hours, Texts, Trigger, as_triggers
 from headworks.config.schema.upgrade import Upgrade
-from headworks.deprecations import Added, Replaced
+from headworks.deprecations import UNIT_KEYS, Added
 from headworks.model.specs import Follow, RestartPolicy
 from headworks.model.triggers import Condition as AnyCondition
 
@@ -362,9 +362,7 @@ class Unit(Section):
     cpu_affinity: Annotated[Cpus, Added("0.3.0")] = Field(
         default=(), description="The CPUs to run on, such as `0-3`. Default: all."
     )
-    cpus: Annotated[Cpus, Replaced("cpu_affinity", "0.3.0")] = Field(
-        default=(), description="For a quota, use `limits.cpus`."
-    )
+    cpus: Annotated[Cpus, UNIT_KEYS["cpus"]] = Field(default=(), description="For a quota, use `limits.cpus`.")
     stdin: Annotated[Literal["null", "fifo"], one_of] = Field(
         default="null",
         description="`fifo` connects stdin to the named pipe `runtime/units/APP/UNIT/NUMBER/stdio/stdin` in the home, "

@@ -122,9 +122,9 @@ def _resolve_deprecated(value: Any, path: tuple[str | int, ...], root: Node, rep
                 continue
             _, location, width = find_node(root, (*path, old))
             if replaced.by in value.model_fields_set:
-                report.add(location, f"`{old}` is the older name of `{replaced.by}`", "remove it", width=width)
+                report.add(location, *replaced.conflict(old), width=width)
             else:
-                report.deprecate(location, *replaced.notice(old), width=width)
+                report.deprecate(location, *replaced.notice(old))
                 vars(value)[replaced.by] = getattr(value, old)  # the model is frozen
 
 
