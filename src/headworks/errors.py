@@ -94,7 +94,7 @@ class Corrupt(Error):
     code = "corrupt"
 
 
-NODE_AWAY = "node_away"  # the code of `Unavailable` when another node does not respond
+NODE_UNAVAILABLE = "node_away"  # the code of `Unavailable` when another node does not respond
 
 _ERROR_CLASSES: dict[str, type[Error]] = {
     kind.__name__: kind for kind in (Error, Refused, NotFound, Denied, Conflict, Unavailable, Corrupt)

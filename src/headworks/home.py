@@ -155,7 +155,7 @@ class Layout:
     )  # the directories of boot, system and each session
 
 
-def apps_folder(home: str | os.PathLike[str]) -> str:
+def apps_directory(home: str | os.PathLike[str]) -> str:
     """The directory of deployed apps: `modules` in the home, or its target if it is a symlink (`apps_directory`)."""
     modules = f"{os.fspath(home)}/{Layout.APPS}"
     try:
@@ -172,4 +172,4 @@ def watched_path(home: str | os.PathLike[str], directory: str) -> str:
     moves.
     """
     relative = directory.removeprefix(f"{Layout.APPS}/")
-    return directory if relative == directory else f"{apps_folder(home)}/{relative}"
+    return directory if relative == directory else f"{apps_directory(home)}/{relative}"

@@ -35,14 +35,14 @@ from hwboot.write_packets import PACKET_BYTES_MAX  # noqa: E402
 from hwboot.write_signals import START, Marks  # noqa: E402
 
 BOOT = 0  # the descriptor of the socket to boot
-REST_SHARE = 3  # the pause after a pass, as a multiple of its duration
-REST_S_MAX = 0.03
+PAUSE_FACTOR = 3  # the pause after a pass, as a multiple of its duration
+PAUSE_S_MAX = 0.03
 STEADY_PASSES, STEADY_PAUSE_S = 8, 0.01  # the minimum pause after this many back-to-back passes
 READS_PER_S, WAIT_S_MAX = 1000, 1.0  # for steady writers
 SHORT_PAUSE_S = 0.00005  # while the order is uncertain
 BEHIND_S_MAX = 0.3  # after a lost mark, each write takes the next one's mark until the program pauses
 READ_BYTES = 1 << 16  # a larger buffer would need a fresh allocation for each read
-RETRY_S, GIVE_UP_S = 0.1, 1.0  # on a full disk
+RETRY_S, DISCARD_S = 0.1, 1.0  # on a full disk
 DESCRIPTORS_MAX = 1 << 17  # if the limit allows
 OWN_DESCRIPTORS = 32  # reserved for purposes other than FIFOs
 
@@ -53,11 +53,11 @@ class Collector:
     def __init__(self, folder: int, lock: int, marks: Marks, standby: Standby | None = None) -> None:
         self._folder, self._lock, self._marks, self._standby = folder, lock, marks, standby
         self._streams_max = streams_max()
-        self._further: ExtraCollector | None = None
+        self._extra: ExtraCollector | None = None
         self._pairs: dict[str, Pair] = {}
         self._streams: dict[int, tuple[Pair, int]] = {}  # by descriptor
         self._poll = select.epoll()
-        self._nothing = os.open(os.devnull, os.O_WRONLY)
+        self._devnull = os.open(os.devnull, os.O_WRONLY)
         self._copies = os.pipe2(os.O_CLOEXEC), os.pipe2(os.O_CLOEXEC)  # for peeking into FIFOs with `tee`
         self._copy_bytes = self._enlarge_copies()
         self._boot_alive = True
@@ -99,11 +99,11 @@ class Collector:
             self._assign_marks(self._standby.left())
             if self._maintain_standby(self._standby):
                 return True
-            sign(self._lock)
+            write_pid(self._lock)
             self.send(f"up {os.getpid()}", *self._spares())
         due: set[Pair] = set()
         passes, resumed_at = 0, 0.0
-        while self._boot_alive or self._pairs or self._further:
+        while self._boot_alive or self._pairs or self._extra:
             if self._standby and self._maintain_standby(self._standby):
                 return True
             ready = self._poll.poll(0 if due else self._idle_s())
@@ -112,10 +112,10 @@ class Collector:
             due = self._collect(due | self._stuck | self._due_pairs(ready, began_at))
             if not due:
                 min_s = max(STEADY_PAUSE_S, self._queue.wait_s) if passes >= STEADY_PASSES else 0.0
-                self._rest(min(max(min_s, REST_SHARE * (time.monotonic() - began_at)), REST_S_MAX))
+                self._pause(min(max(min_s, PAUSE_FACTOR * (time.monotonic() - began_at)), PAUSE_S_MAX))
                 resumed_at = time.monotonic()
             elif since := min(pair.ambiguous_since for pair in due):
-                time.sleep(min(max(SHORT_PAUSE_S, time.monotonic() - since), REST_S_MAX))
+                time.sleep(min(max(SHORT_PAUSE_S, time.monotonic() - since), PAUSE_S_MAX))
         return False
 
     def _idle_s(self) -> float | None:
@@ -139,8 +139,8 @@ class Collector:
                     due.add(pair)
             elif fd == BOOT:
                 due.update(self._read_boot())
-            elif self._further and fd == self._further.fileno():
-                self._read_extra(self._further)
+            elif self._extra and fd == self._extra.fileno():
+                self._read_extra(self._extra)
         until = now if self._boot_alive else math.inf  # flush the queue if a successor may come: see `main`
         due.update(self._pairs[name] for name in self._queue.take(until))
         return due.union(self._urgent_pairs())
@@ -156,12 +156,12 @@ class Collector:
         self._read_marks()
         return {pair for pair in pairs if self._try_move(pair)}
 
-    def _rest(self, rest_s: float) -> None:
+    def _pause(self, pause_s: float) -> None:
         """Let output accumulate, but wake up for boot, because a start may be waiting for its FIFOs."""
         if self._boot_alive:
-            select.select([BOOT], [], [], rest_s)  # noqa: TID251 (a low descriptor)
+            select.select([BOOT], [], [], pause_s)  # noqa: TID251 (a low descriptor)
         else:
-            time.sleep(rest_s)
+            time.sleep(pause_s)
 
     def _maintain_standby(self, standby: Standby) -> bool:
         """Keep a standby running and in sync. Returns True in the standby, after the collector has died."""
@@ -183,19 +183,19 @@ class Collector:
             for fd, (pair, stream) in self._streams.items():
                 if pair.has_writer(stream):  # otherwise already reported, and a second mark would count as a write
                     os.close(os.open(f"/proc/self/fd/{fd}", os.O_WRONLY | os.O_NONBLOCK))
-            if self._further:
-                self._further.leave()
+            if self._extra:
+                self._extra.leave()
         *lines, self._control_input = (self._control_input + data).split(b"\n")
         opened, ended = [], []
         for name in map(bytes.decode, lines):
             if name.startswith(ENDED):
                 if ended_pair := self._pairs.get(name.removeprefix(ENDED)):
                     ended.append(ended_pair)
-                elif self._further:
-                    self._further.announce(name)
+                elif self._extra:
+                    self._extra.announce(name)
                 continue
             if name not in self._initial_names and len(self._streams) + len(SUFFIXES) > self._streams_max:
-                (self._further or self._start_extra([])).announce(name)
+                (self._extra or self._start_extra([])).announce(name)
                 continue
             if name not in self._initial_names:
                 self._add(name)
@@ -206,18 +206,18 @@ class Collector:
     def _start_extra(self, names: list[str]) -> ExtraCollector:
         if self._standby:
             self._standby.end()  # it could not take over our child processes
-        self._further = ExtraCollector(
+        self._extra = ExtraCollector(
             lambda: Collector(self._folder, self._lock, Marks()).run(names), self._folder, self._lock
         )
-        self._poll.register(self._further, select.EPOLLIN)
-        return self._further
+        self._poll.register(self._extra, select.EPOLLIN)
+        return self._extra
 
     def _read_extra(self, extra: ExtraCollector) -> None:
         lines = extra.receive()
         if lines is None and self._boot_alive:
             sys.exit("an additional output collector exited")  # boot starts all of them again
         if lines is None:
-            self._further = None
+            self._extra = None
         self.send(*(lines or ()))
 
     def send(self, *lines: str) -> None:
@@ -264,8 +264,8 @@ class Collector:
             self._make_room(pair)
         if not pair.move():
             self._stuck.add(pair)
-            if time.monotonic() - pair.stuck_since > GIVE_UP_S:
-                pair.give_up(self._nothing)
+            if time.monotonic() - pair.stuck_since > DISCARD_S:
+                pair.give_up(self._devnull)
             return False
         self._stuck.discard(pair)
         if turns:
@@ -348,7 +348,7 @@ class Collector:
             return self._packets(OUT, sizes[OUT]), self._packets(ERR, sizes[ERR])
         for stream in (OUT, ERR):
             while sizes[stream] > 0:
-                sizes[stream] -= os.splice(self._copies[stream][0], self._nothing, sizes[stream])
+                sizes[stream] -= os.splice(self._copies[stream][0], self._devnull, sizes[stream])
         return None
 
     def _packets(self, stream: int, missing: int) -> list[bytes]:
@@ -407,7 +407,7 @@ def acquire_lock(path: str, prepare: Callable[[], None]) -> int:
     return lock
 
 
-def sign(lock: int) -> None:
+def write_pid(lock: int) -> None:
     """Write our PID and start time to the lock file."""
     os.truncate(lock, 0)
     os.pwrite(lock, b"%d %d" % (os.getpid(), proc.stat(os.getpid())[3]), 0)
@@ -420,7 +420,7 @@ def main(path: str) -> None:
     def prepare() -> None:
         """Start receiving marks before the old collector is killed, and give it time to move older output."""
         standby.open(directory, streams_max() // len(SUFFIXES))
-        time.sleep(2 * REST_S_MAX)
+        time.sleep(2 * PAUSE_S_MAX)
 
     lock = acquire_lock(path, prepare)
     collector = Collector(directory, lock, marks, standby)

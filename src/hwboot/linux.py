@@ -64,7 +64,7 @@ def fork_with_descriptors() -> int:
     return int(libc_with_gil.syscall(ctypes.c_long(number), ctypes.c_long(_CLONE_FILES | signal.SIGCHLD), *[None] * 4))
 
 
-def own_descriptors() -> None:
+def unshare_files() -> None:
     """Give the calling thread a private copy of the descriptor table."""
     if _libc.syscall(_SYS_CLOSE_RANGE, _ALL, _ALL, _UNSHARE) < 0:  # Linux before 5.9
         _check_errno(_libc.unshare(_CLONE_FILES))

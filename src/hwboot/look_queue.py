@@ -10,7 +10,7 @@ from __future__ import annotations
 from itertools import takewhile
 from math import inf
 
-STEADY_LOOKS = 4  # reads without a long pause that make a program a steady writer
+STEADY_READS = 4  # reads without a long pause that make a program a steady writer
 
 
 class LookQueue:
@@ -41,7 +41,7 @@ class LookQueue:
             return True
         if now - self.looked_at(name) > self._wait_s_max:
             self._read_counts[name] = 0
-        if self._read_counts.get(name, 0) < STEADY_LOOKS:
+        if self._read_counts.get(name, 0) < STEADY_READS:
             return False
         self._due_at[name] = now + self.wait_s
         return True

@@ -374,7 +374,7 @@ class Runs:
             self.feed(run, "hopeless" if left_s < -KILL_TIMEOUT_S else "late")
         else:
             assert self._snapshot is not None  # `_leftovers` has just taken the snapshot
-            new = stop_targets.next_to_ask(run, leftovers, self._snapshot)
+            new = stop_targets.next_to_signal(run, leftovers, self._snapshot)
             proc.signal_all(new, signal_number(run.spec["stop"]["signal"]), signal.SIGCONT)
             wait_s = min(2 * waited_s, POLL_S_MAX)
             self.later(run, min(wait_s, left_s), self._poll_leftovers, wait_s)

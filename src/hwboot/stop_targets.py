@@ -23,7 +23,7 @@ def begin(run: Run, *, group: bool) -> None:
     run.asked.add((run.pid, run.start_ticks))
 
 
-def next_to_ask(run: Run, leftovers: list[tuple[int, int]], snapshot: Processes) -> list[tuple[int, int]]:
+def next_to_signal(run: Run, leftovers: list[tuple[int, int]], snapshot: Processes) -> list[tuple[int, int]]:
     """Return the live processes that need the signal now, and mark them as signalled."""
     run.asked_ticks = run.asked_ticks or ticks_now()
     run.asked.update(

@@ -64,5 +64,5 @@ class Thread:
 def _keep_only(descriptors: Container[int]) -> None:
     """Also blocks all signals, because the loop's wakeup descriptor is closed in this thread."""
     signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
-    linux.own_descriptors()
+    linux.unshare_files()
     linux.close_others(descriptors)

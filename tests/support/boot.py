@@ -57,7 +57,7 @@ class Node:
         return self.ask("hello")
 
     def ask(self, op: str, **fields: Any) -> dict[str, Any]:
-        return boot_client_blocking.ask(self.home, op, timeout_s=TIMEOUT_S, **fields)
+        return boot_client_blocking.send_request(self.home, op, timeout_s=TIMEOUT_S, **fields)
 
     def at_once(self, *requests: dict[str, Any]) -> list[dict[str, Any]]:
         """Send several requests in one piece, so that nothing can happen between them; return all that boot says."""

@@ -23,7 +23,7 @@ from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.client.connection import BrokerConnection
 from headworks.streams.client.consumer import Consumer as OwnMember
 from headworks.streams.client.embedded import EmbeddedClient
-from headworks.streams.client.interface import PATIENCE_S
+from headworks.streams.client.interface import RETRY_TIMEOUT_S
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol.frames import read_request_header
@@ -94,7 +94,7 @@ class Inside:
         self._loop.wake()
         return caller.answer.result(2 * TIMEOUT_S)
 
-    def cluster(self, patience_s: float = PATIENCE_S) -> EmbeddedClient:
+    def cluster(self, patience_s: float = RETRY_TIMEOUT_S) -> EmbeddedClient:
         """It, as our own client sees it."""
         return InsideCluster(self, patience_s)
 
@@ -104,7 +104,7 @@ class InsideConnection(BrokerConnection):
 
     def __init__(self, inside: Inside) -> None:
         self.address, self._inside, self._number = ADDRESS, inside, 0
-        self._ranges = self._look_around()
+        self._ranges = self._negotiate_versions()
 
     def _exchange(self, frames: Sequence[bytes], wait_s: float) -> list[bytes]:
         return [self._inside.exchange(frame) for frame in frames]

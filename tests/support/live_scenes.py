@@ -15,7 +15,7 @@ from headworks.cli.text import Display
 from headworks.cli.top.control import Effect, press
 from headworks.cli.top.listing import listing
 from headworks.cli.top.model import Choice, OutputLine, OutputText, PlatformState, Scene
-from headworks.cli.top.picture import picture
+from headworks.cli.top.picture import render_frame
 from headworks.client import name_of
 from headworks.foundation.control_characters import plain
 
@@ -87,7 +87,7 @@ def after(scene: Scene, *keys: str) -> Scene:
 
 def lines_of(scene: Scene, *, colour: bool = False) -> list[str]:
     """The screen."""
-    lines = picture(scene, Display(NOW, scene.columns, colour)).lines
+    lines = render_frame(scene, Display(NOW, scene.columns, colour)).lines
     return lines if colour else [plain(line).rstrip() for line in lines]
 
 

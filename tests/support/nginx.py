@@ -97,7 +97,7 @@ def module() -> str:
 
 def wrapper_in(folder: Path) -> str:
     """Create an `nginx` command that runs the unpacked package. Returns a PATH on which nodes find it."""
-    has_module = any(Path(modules, front.MODULE).exists() for modules in front.MODULE_FOLDERS)
+    has_module = any(Path(modules, front.MODULE).exists() for modules in front.MODULE_DIRECTORIES)
     directives = ("" if has_module else f"load_module {module()};") + ("" if os.geteuid() else "user root;")
     (folder / "nginx").write_text(f"""#!/bin/sh
 [ "$1" != -V ] || exec echo --with-stream >&2

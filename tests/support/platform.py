@@ -25,7 +25,7 @@ import msgspec
 
 from headworks.client.boot import pid_of
 from headworks.home import Layout
-from headworks.host.boot_client_blocking import ask
+from headworks.host.boot_client_blocking import send_request
 from headworks.host.boot_process import hello, install_boot, start_boot, stop_boot
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.triggers import OnStart
@@ -140,7 +140,7 @@ class Platform:
     def replace_system(self) -> None:
         """Have another system process take the place of this one, as after an update, and wait until it is up."""
         old = self.system_pid()
-        ask(self.home, "system", action="restart")
+        send_request(self.home, "system", action="restart")
         wait_for(lambda: self.system_pid() != old, "another system process")
 
     def boot_pid(self) -> int:

@@ -14,7 +14,7 @@ Used by tests/clients/broker/test_replaced_consumers.py and tests/support/consum
 from __future__ import annotations
 
 from headworks.streams.client.interface import START, KafkaClient
-from headworks.streams.client.topics import look_for
+from headworks.streams.client.topics import require_topics
 from headworks.streams.log.record_batch import Record
 
 KEYS = 100
@@ -39,7 +39,7 @@ class RecordFlow:
         self._client, self._source = client, source
         self._writing = client.another(client.patience_s)  # `write` may have a thread of its own
         self._writer = self._writing.producer()
-        client.persist(lambda: look_for(client, [source, target]))
+        client.persist(lambda: require_topics(client, [source, target]))
         parts = client.topics([target])[target].partitions
         self._places = client.offsets([(target, part.number) for part in parts], START)
         self.written = self.arrived = self.doubled = self.disordered = 0

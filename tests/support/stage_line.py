@@ -38,7 +38,7 @@ class Line:
         self._made: list[Delivery] = []
         patch.setenv("HEADWORKS_BOOTSTRAP", address)
         patch.setenv("HEADWORKS_APP", self.app)
-        patch.setattr(assemble, "PATIENCE_S", 0.0)  # a stage that has to wait lets the test go on
+        patch.setattr(assemble, "REQUEST_TIMEOUT_S", 0.0)  # a stage that has to wait lets the test go on
         patch.setattr("headworks.stage.delivery.READ_S", 0.0)
         without_window_delays(patch)
         with connect(address) as client:

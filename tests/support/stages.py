@@ -92,7 +92,7 @@ def stages_by_hand(bootstrap: str, patch: pytest.MonkeyPatch) -> Iterator[Callab
 
     for name, value in (("BOOTSTRAP", bootstrap), ("APP", "main"), ("UNIT", f"s{uuid.uuid4().hex[:8]}")):
         patch.setenv(f"HEADWORKS_{name}", value)
-    patch.setattr(assemble, "PATIENCE_S", 0.0)
+    patch.setattr(assemble, "REQUEST_TIMEOUT_S", 0.0)
     patch.setattr(delivery, "READ_S", 0.0)
     without_window_delays(patch)
     patch.setattr(assemble, "connect", lambda place, patience_s: connect(place.removeprefix(SCHEME), patience_s))
@@ -114,7 +114,7 @@ def without_window_delays(patch: pytest.MonkeyPatch) -> None:
 def catch_up(one: Delivery) -> Delivery:
     """Open it, and write all that there is."""
     one._open()
-    while any(one._source.behind(one._places).values()):
+    while any(one._source.behind(one._positions).values()):
         one._step()
     one._target.flush()
     return one

@@ -13,7 +13,7 @@ from kazoo.client import KazooClient
 
 from headworks.store import Store
 from headworks.store.zookeeper.engine import Zookeeper, ZookeeperOptions
-from headworks.store.zookeeper.log import FOLDER, Head
+from headworks.store.zookeeper.log import DIRECTORY, Head
 from support.store import LEASE_TTL_S_MIN
 from support.zookeeper import Ensemble, zookeeper
 
@@ -54,7 +54,7 @@ class ZookeeperEngines:
         root = f"/tests/{next(_numbers)}"
         with self.client() as client:
             _copy(client, self.root, root)
-            path = f"{root}/{FOLDER}/head"
+            path = f"{root}/{DIRECTORY}/head"
             head = msgspec.json.decode(client.get(path)[0], type=Head)
             client.set(path, msgspec.json.encode(msgspec.structs.replace(head, epoch=head.epoch + 1)))
         async with self.open(root) as store:

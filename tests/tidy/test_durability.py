@@ -22,7 +22,7 @@ WRITE = re.compile(
     r"|os\.(replace|link|symlink)|files\.link|shutil\.(copy|copy2|copyfile|copytree|move)"
 )
 REMOVAL = re.compile(r".*\.(unlink|rmdir|rmtree)|(os|files)\.remove")
-SYNC = re.compile(r"\b(fsync|fdatasync|sync|sync_tree|sync_folder|sync_file_system|remove_durably)\b")
+SYNC = re.compile(r"\b(fsync|fdatasync|sync|sync_tree|sync_directory|sync_file_system|remove_durably)\b")
 WRITE_MODE = re.compile(r"'([wax][bt+]*|rb?\+b?|w:\w+)'|.*O_CREAT.*")
 USER_REQUESTS = ("operations/plugin_packages.py", "operations/machine/", "cli/commands/", "system/api/")
 
@@ -43,7 +43,7 @@ UNSYNCED = {
     ),
     "locks, sockets and requests to a running process": (
         "cli/topics/manage.py:repair_topic", "host/boot_process.py:__init__", "host/launcher.py:locked",
-        "operations/releases/git_hooks.py:_one_at_a_time", "foundation/sockets.py:listen",
+        "operations/releases/git_hooks.py:_push_lock", "foundation/sockets.py:listen",
         "stage/archives/parquet.py:open",
         "stage/positions/parquet_slots.py:swap_claim",
         "streams/log/journal.py:_take_folder", "streams/log/log.py:open", "*/redo_replay.py:recover",
@@ -61,7 +61,7 @@ UNSYNCED = {
         "host/boot_process.py:_copy_file", "host/releases/build_records.py:copy_release", "host/releases/folders.py:*",
         "host/releases/sources.py:*", "operations/backup/restoring.py:_write", "operations/offsite/fetching.py:_move",
         "operations/releases/preparation.py:_link_shared", "operations/releases/rebuilding.py:_copy*",
-        "store/sqlite/tables.py:opened", "streams/log/log_cleaner.py:_new_file",
+        "store/sqlite/tables.py:open_database", "streams/log/log_cleaner.py:_new_file",
         "streams/log/recovery/quarantine.py:_create", "streams/hosted/segments.py:write_segments",
     ),
     "a durable write to the same directory follows": ("*:deploy_candidate", "streams/address.py:secure"),

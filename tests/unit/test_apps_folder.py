@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from headworks.home import Layout, apps_folder, watched_path
+from headworks.home import Layout, apps_directory, watched_path
 
 
 def test_the_apps_are_in_the_home_or_where_its_link_leads(tmp_path: Path) -> None:
-    assert apps_folder(tmp_path) == f"{tmp_path}/modules"
+    assert apps_directory(tmp_path) == f"{tmp_path}/modules"
     (tmp_path / Layout.APPS).symlink_to(tmp_path / "apps")
-    assert apps_folder(tmp_path) == f"{tmp_path}/apps"
+    assert apps_directory(tmp_path) == f"{tmp_path}/apps"
 
 
 def test_a_watched_folder_of_an_app_moves_with_the_apps(tmp_path: Path) -> None:
@@ -22,4 +22,4 @@ def test_a_watched_folder_of_an_app_moves_with_the_apps(tmp_path: Path) -> None:
 def test_a_relative_link_starts_at_the_home(tmp_path: Path) -> None:
     (home := tmp_path / "home").mkdir()
     (home / "modules").symlink_to("../apps")
-    assert apps_folder(home) == str(tmp_path / "apps")
+    assert apps_directory(home) == str(tmp_path / "apps")

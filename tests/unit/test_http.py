@@ -13,39 +13,39 @@ import pytest
 from headworks.client.calls import exchange
 from headworks.errors import Corrupt, Unavailable
 from headworks.foundation import http_client
-from headworks.foundation.http_client import HEAD_BYTES_MAX, answer_of
+from headworks.foundation.http_client import HEAD_BYTES_MAX, parse_response
 
 CHUNKED = b'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\n{"a"\r\n6;x=y\r\n: [1]}\r\n0\r\n\r\n'
 
 
 def test_an_answer_with_a_length() -> None:
-    assert answer_of(b"HTTP/1.1 404 Not Found\r\ncontent-length: 2\r\n\r\n{}rest") == (404, b"{}")
+    assert parse_response(b"HTTP/1.1 404 Not Found\r\ncontent-length: 2\r\n\r\n{}rest") == (404, b"{}")
 
 
 def test_an_answer_in_chunks() -> None:
-    assert answer_of(CHUNKED) == (200, b'{"a": [1]}')
+    assert parse_response(CHUNKED) == (200, b'{"a": [1]}')
 
 
 def test_an_answer_that_ends_with_the_connection() -> None:
-    assert answer_of(b"HTTP/1.1 200 OK\r\n\r\nall of it") == (200, b"all of it")
+    assert parse_response(b"HTTP/1.1 200 OK\r\n\r\nall of it") == (200, b"all of it")
 
 
 @pytest.mark.parametrize("end", range(1, len(CHUNKED) - 4, 7))
 def test_half_an_answer_is_no_answer(end: int) -> None:
     with pytest.raises(Unavailable):
-        answer_of(CHUNKED[:end])
+        parse_response(CHUNKED[:end])
 
 
 @pytest.mark.parametrize("received", [b"", b"SSH-2.0-x\r\n\r\n", b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nshort"])
 def test_anything_else_is_told(received: bytes) -> None:
     with pytest.raises(Unavailable):
-        answer_of(received)
+        parse_response(received)
 
 
 @pytest.mark.parametrize("length", [b"x", b"-1", b"", b"9" * 5000])
 def test_a_length_that_is_none_is_told(length: bytes) -> None:
     with pytest.raises(Unavailable):
-        answer_of(b"HTTP/1.1 200 OK\r\ncontent-length: %s\r\n\r\nbody" % length)
+        parse_response(b"HTTP/1.1 200 OK\r\ncontent-length: %s\r\n\r\nbody" % length)
 
 
 def test_an_early_refusal_of_a_large_body_is_read(tmp_path: Path) -> None:
@@ -112,7 +112,7 @@ def test_who_gives_up_does_so_at_once(tmp_path: Path) -> None:
 
 def test_a_head_has_a_limit() -> None:
     with pytest.raises(Unavailable):
-        answer_of(b"HTTP/1.1 200 OK\r\n" + b"a: b\r\n" * HEAD_BYTES_MAX + b"\r\n")
+        parse_response(b"HTTP/1.1 200 OK\r\n" + b"a: b\r\n" * HEAD_BYTES_MAX + b"\r\n")
 
 
 def test_the_whole_time_is_left_after_the_platform_is_back(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -156,7 +156,7 @@ def test_after_the_chunks_the_next_answer_can_be_read(fields: bytes) -> None:
 
 def test_an_answer_has_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_client, "PART_BYTES", 100)
-    monkeypatch.setattr(http_client, "ANSWER_BYTES_MAX", 1000)
+    monkeypatch.setattr(http_client, "RESPONSE_BYTES_MAX", 1000)
     client, server = socket.socketpair()
     with client, server:
         server.sendall(b"HTTP/1.1 200 OK\r\n\r\n" + bytes(1000))
@@ -173,17 +173,17 @@ def test_interim_answers_are_skipped() -> None:
         reader.feed_data(received)
         return (await http_client.receive_head(reader))[0]
 
-    assert answer_of(received) == (200, b'{"a": [1]}')
+    assert parse_response(received) == (200, b'{"a": [1]}')
     assert asyncio.run(status()) == 200
-    assert answer_of(b"HTTP/1.1 101 Switching Protocols\r\n\r\nframe") == (101, b"frame")
+    assert parse_response(b"HTTP/1.1 101 Switching Protocols\r\n\r\nframe") == (101, b"frame")
 
 
 @pytest.mark.parametrize("size", [b"", b"z", b"-1", b"f" * 20])
 def test_an_invalid_chunk_size_is_no_answer(size: bytes) -> None:
     with pytest.raises(Unavailable):
-        answer_of(CHUNKED.replace(b"\n4\r", b"\n%s\r" % size))
+        parse_response(CHUNKED.replace(b"\n4\r", b"\n%s\r" % size))
 
 
 def test_an_answer_with_two_lengths_is_an_error() -> None:
     with pytest.raises(Unavailable, match="conflicting content lengths"):
-        answer_of(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 1\r\n\r\n12")
+        parse_response(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 1\r\n\r\n12")

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.client.boot import wait_gone
+from headworks.client.boot import wait_for_exit
 from headworks.foundation import polling
 from headworks.host.releases.build_commands import BuildContext, run_command
 from support.waiting import TIMEOUT_S
@@ -78,9 +78,9 @@ def test_a_time_that_is_over_or_endless_is_no_error(pair: Pair) -> None:
 
 def test_a_client_waits_for_the_end_of_a_process() -> None:
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
-        assert not wait_gone(child.pid, 0)
+        assert not wait_for_exit(child.pid, 0)
         child.stdin.close()
-        assert wait_gone(child.pid, TIMEOUT_S)
+        assert wait_for_exit(child.pid, TIMEOUT_S)
 
 
 def test_the_output_of_a_build_is_read(tmp_path: Path) -> None:

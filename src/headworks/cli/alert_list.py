@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from headworks.cli.text import Display, age, cut, wrapped
+from headworks.cli.text import Display, age, cut, wrap_line
 from headworks.client.responses import Alerts, AlertShape
-from headworks.foundation.control_characters import without_controls
+from headworks.foundation.control_characters import strip_controls
 from headworks.names import short, short_names
 from headworks.operations.times import clock
 
@@ -22,12 +22,12 @@ def lines_of(alert: AlertShape, display: Display) -> list[str]:
     """Render one alert with its age and acknowledgement."""
     mark = display.paint("✗", "red" if alert["failed"] else "yellow")
     waiting = f"; blocking {alert['waiting']} more" if alert["waiting"] else ""
-    text = f"{short_names(without_controls(alert['text']))}{waiting}, for {age(alert['since_at'], display)}"
-    lines = wrapped(f"{mark} {text}", display.width, hang=2)
-    lines += [cut(f"  | {without_controls(line)}", display.width) for line in alert.get("output", ())[-OUTPUT_LINES:]]
+    text = f"{short_names(strip_controls(alert['text']))}{waiting}, for {age(alert['since_at'], display)}"
+    lines = wrap_line(f"{mark} {text}", display.width, hang=2)
+    lines += [cut(f"  | {strip_controls(line)}", display.width) for line in alert.get("output", ())[-OUTPUT_LINES:]]
     if alert["taken_by"]:
-        note = f": {without_controls(alert['note'])}" if alert["note"] else ""
+        note = f": {strip_controls(alert['note'])}" if alert["note"] else ""
         acknowledged = f"acknowledged by {alert['taken_by']} at {clock(alert['taken_at'], now=display.now)}{note}"
-        return [*lines, *wrapped(f"  {acknowledged}", display.width, hang=2)]
+        return [*lines, *wrap_line(f"  {acknowledged}", display.width, hang=2)]
     command = f"hw alert ack {short(alert['about'])}"
     return [*lines, f"  {display.paint(command, 'cyan')}"]

@@ -15,8 +15,8 @@ from typing import IO, Any
 
 import click
 
-from headworks.cli.text import Display, wrapped
-from headworks.client import AWAY_S, Client, Shape
+from headworks.cli.text import Display, wrap_line
+from headworks.client import OUTAGE_TIMEOUT_S, Client, Shape
 from headworks.client.find_home import find_home, label
 from headworks.client.responses import Unreachable
 from headworks.client.waiting import trouble_of
@@ -77,7 +77,7 @@ class CliContext:
         def waiting(reason: Unavailable) -> None:
             self.message(f"{reason.message}; waiting", "yellow")
 
-        return Client(self.home, away_s=AWAY_S, tell=waiting, **options)
+        return Client(self.home, away_s=OUTAGE_TIMEOUT_S, tell=waiting, **options)
 
     def all_nodes(self) -> Client:
         """A client for read-only commands, which queries all nodes or the one given by `--node`."""
@@ -106,9 +106,9 @@ class CliContext:
             lines: Iterable[str] = names(response)
         elif self.form in ("table", "wide", "name"):
             display = self.display()
-            lines = [part for line in view(response, display) for part in wrapped(line, display.width)]
+            lines = [part for line in view(response, display) for part in wrap_line(line, display.width)]
         else:
-            lines = format_answer(response, self.form, pretty=sys.stdout.isatty())
+            lines = format_response(response, self.form, pretty=sys.stdout.isatty())
         self.has_answered = True
         print_lines(lines)
         self.finish(response)
@@ -132,7 +132,7 @@ class CliContext:
     def message(self, text: str, colour: str = "") -> None:
         """Print progress or a warning, as a line on stderr."""
         sanitize, display = terminal_line if is_terminal(sys.stderr) else str, self.display(sys.stderr)
-        lines = [part for line in text.split("\n") for part in wrapped(sanitize(line), display.width)]
+        lines = [part for line in text.split("\n") for part in wrap_line(sanitize(line), display.width)]
         print(display.paint("\n".join(lines), colour), file=sys.stderr, flush=True)
 
 
@@ -158,7 +158,7 @@ def cannot_write(problem: str) -> str:
     )
 
 
-def format_answer(response: Mapping[str, Any], form: str, *, pretty: bool = False) -> list[str]:
+def format_response(response: Mapping[str, Any], form: str, *, pretty: bool = False) -> list[str]:
     """Serialize a response. `jsonl` yields one line for each entry of the response's list."""
     if form == "yaml":
         from headworks.cli.yaml_text import yaml_lines

@@ -30,7 +30,7 @@ from headworks.client.store_file import stored_units
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import Error
 from headworks.exit_codes import Exit
-from headworks.home import Layout, apps_folder
+from headworks.home import Layout, apps_directory
 from headworks.host.output.files import instances
 from headworks.host.output.follower import Follower
 from headworks.host.output.reader import LogQuery, read_logs
@@ -65,7 +65,7 @@ def check_names(names: Sequence[str], spec: PlatformSpec | None, home: Path) -> 
     if not names or (home / Layout.NODE_IDENTITY).exists():
         return
     units = [] if spec is None else list(spec.units.values())
-    deployed = {path.parent.name for path in Path(apps_folder(home)).glob("*/version")}
+    deployed = {path.parent.name for path in Path(apps_directory(home)).glob("*/version")}
     if spec is None or deployed:
         if not (stored := stored_units(home)):
             return

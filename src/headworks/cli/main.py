@@ -22,12 +22,12 @@ from typing import Any, NoReturn
 import click
 
 from headworks import deprecations
-from headworks.cli.context import CliContext, format_answer, is_terminal, print_lines, terminal_width, wants_colour
-from headworks.cli.options import of_node, of_platform
-from headworks.cli.text import wrapped
+from headworks.cli.context import CliContext, format_response, is_terminal, print_lines, terminal_width, wants_colour
+from headworks.cli.options import home_option, node_option
+from headworks.cli.text import wrap_line
 from headworks.errors import Denied, Error
 from headworks.exit_codes import Exit, OutputClosed
-from headworks.foundation.control_characters import without_controls
+from headworks.foundation.control_characters import strip_controls
 
 # group: {command: (module, short help)}
 COMMANDS: dict[str, dict[str, tuple[str, str]]] = {
@@ -214,8 +214,8 @@ def _apply_deprecations(name: str, command: click.Command) -> None:
 
 
 @click.command(cls=Commands, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
-@of_platform
-@of_node
+@home_option
+@node_option
 @click.version_option(package_name="headworks", prog_name="hw", message="%(prog)s %(version)s")
 def hw() -> None:
     """Headworks is a process supervisor, job scheduler, Kafka-compatible broker and deployment tool.
@@ -235,7 +235,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         _add_user_hint(cli, error)
         if cli.is_program and not cli.has_answered:
             with suppress(OSError):  # the exit status still reports the error
-                print_lines(format_answer({"schema": "hw.error/1", **error.to_dict()}, cli.form))
+                print_lines(format_response({"schema": "hw.error/1", **error.to_dict()}, cli.form))
         return report(error)
     except click.UsageError as error:
         _drop_deprecated_suggestions(error)
@@ -274,11 +274,11 @@ def _add_user_hint(cli: CliContext, error: Error) -> None:
 
 def _deleted_cwd_error(error: OSError) -> Error | None:
     """The underlying error, if the command failed because the working directory was deleted."""
-    from headworks.config.reading.applied_from import current_folder
+    from headworks.config.reading.applied_from import current_directory
 
     if isinstance(error, FileNotFoundError) and not os.path.isabs(error.filename or ""):
         try:
-            current_folder()
+            current_directory()
         except Error as cause:
             return cause
     return None
@@ -314,9 +314,9 @@ def report(error: Error) -> int:
         text = render(error, terminal_width(sys.stderr))
     else:
         lines = [f"{red}hw: {error.message}{end}", *(f"  {line}" for line in error.hint.splitlines())]
-        text = "\n".join(part for line in lines for part in wrapped(line, terminal_width(sys.stderr)))
+        text = "\n".join(part for line in lines for part in wrap_line(line, terminal_width(sys.stderr)))
     with suppress(OSError):  # the exit status still reports the error
-        print(without_controls(text) if is_terminal(sys.stderr) else text, file=sys.stderr, flush=True)
+        print(strip_controls(text) if is_terminal(sys.stderr) else text, file=sys.stderr, flush=True)
     return int(error.detail.get("exit_code", error.exit_code))
 
 

@@ -85,7 +85,7 @@ def unit_name(*, required: bool = True) -> Callable[[Function], Function]:
     return click.argument("name", required=required, shell_complete=known_names)
 
 
-def of_platform(function: Function) -> Function:
+def home_option(function: Function) -> Function:
     """Adds `--home`, for every command that talks to a platform."""
     return click.option(
         "--home",
@@ -102,7 +102,7 @@ def _keep_node(context: click.Context, _: click.Parameter, name: str | None) -> 
         context.ensure_object(CliContext).home_given = str(home_with_node(name))
 
 
-def of_node(function: Function) -> Function:
+def node_option(function: Function) -> Function:
     """Adds `--node`, for machines with several nodes."""
     text = "Local node to use, if this machine has several (default: HEADWORKS_NODE)."
     return click.option("--node", metavar="NAME", expose_value=False, callback=_keep_node, help=text)(function)
@@ -136,9 +136,9 @@ def timeout(function: Function) -> Function:
     return click.option("--timeout", "timeout_s", type=Seconds(min=0), metavar="SECONDS", help=text)(function)
 
 
-def answer_options(function: Function) -> Function:
+def output_options(function: Function) -> Function:
     """Adds `--home`, `-o` and `--json`, for every command that queries a platform."""
-    return of_platform(format_options(function))
+    return home_option(format_options(function))
 
 
 def allow_move(function: Function) -> Function:
@@ -154,7 +154,7 @@ def upgrade_options(function: Function) -> Function:
         click.option("--plan", "only_plan", is_flag=True, help="Show the plan without applying it."),
     ):
         function = option(function)
-    return timeout(answer_options(function))
+    return timeout(output_options(function))
 
 
 def format_options(function: Function) -> Function:

@@ -137,7 +137,7 @@ def print_output_of_cause(cli: CliContext, client: Client, name: str) -> None:
             cli.message(f"  {one_line(text[:LINE_CHARS_MAX])}")
 
 
-def rest_s(asked_at: float, least_s: float) -> float:
+def poll_delay_s(asked_at: float, least_s: float) -> float:
     """The delay before polling all units again. Listing thousands of them is expensive for the system process."""
     return min(max(least_s, PAUSE_FACTOR * (time.monotonic() - asked_at)), POLL_S_MAX)
 
@@ -163,7 +163,7 @@ def until_closed(cli: CliContext, client: Client, request: Request, *, timeout_s
             if request["status"] == "open":
                 asked_at = time.monotonic()
                 units = client.units()
-                poll_s = rest_s(asked_at, POLL_S)
+                poll_s = poll_delay_s(asked_at, POLL_S)
                 check_writable(
                     units, f"free disk space; request {request['id']} is recorded and then resumes automatically"
                 )

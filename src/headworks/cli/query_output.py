@@ -14,7 +14,7 @@ from typing import Any
 from headworks.cli.context import CliContext, is_terminal, print_lines
 from headworks.cli.text import cells
 from headworks.errors import Refused
-from headworks.foundation.control_characters import spelled
+from headworks.foundation.control_characters import escape_controls
 from headworks.operations.query.engine import NESTED, Result
 
 ROWS_MAX, CHARACTERS_MAX = 100_000, 32_000_000  # of a table or JSON result
@@ -37,7 +37,7 @@ def print_csv(result: Result) -> None:
             )
         spool.seek(0)
         if is_terminal(sys.stdout):
-            print_lines(spelled(line.rstrip("\r\n")) for line in spool)
+            print_lines(escape_controls(line.rstrip("\r\n")) for line in spool)
         else:
             sys.stdout.buffer.writelines(line.encode() for line in spool)
 
@@ -56,7 +56,7 @@ def show(cli: CliContext, result: Result) -> None:
             message = f"cannot print the result: it exceeds {ROWS_MAX:,} rows or {CHARACTERS_MAX:,} characters"
             raise Refused(message, hint="add a LIMIT clause, or use --csv")
     if not cli.is_program:
-        lines = [["NULL" if text is None else spelled(text) for text in row] for row in (result.names, *rows)]
+        lines = [["NULL" if text is None else escape_controls(text) for text in row] for row in (result.names, *rows)]
         widths = [min(PADDING_MAX, max(map(cells, column))) for column in zip(*lines, strict=True)]
         print_lines(
             "  ".join(text + " " * (width - cells(text)) for text, width in zip(line, widths, strict=True)).rstrip()

@@ -21,7 +21,7 @@ from headworks.client import Client
 from headworks.client.calls import connect
 from headworks.client.responses import Opened
 from headworks.client.waiting import retry_unavailable
-from headworks.config.reading.applied_from import current_folder
+from headworks.config.reading.applied_from import current_directory
 from headworks.errors import Error, Unavailable
 from headworks.host.processes import stat
 
@@ -41,7 +41,7 @@ class SessionConnection:
         self.id = ""
         self.ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._client, self._on_message, self._report = client, on_message, report
-        self._token, self._directory = "", current_folder()
+        self._token, self._directory = "", current_directory()
         self._pending: dict[str, tuple[str, asyncio.Future[int]]] = {}  # by ID: input line and exit status
         self._request_id = 0
         self._names: asyncio.Future[Message] | None = None

@@ -18,7 +18,7 @@ from headworks.foundation.control_characters import (
 )
 from headworks.foundation.durations import span
 from headworks.foundation.regexes import regex
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 
 CELL_MIN, LAST_MIN = 20, 30  # minimum column widths on a narrow terminal
 _COLOURS = {"red": 31, "green": 32, "yellow": 33, "blue": 34, "magenta": 35, "cyan": 36, "dim": 2, "bold": 1}
@@ -88,7 +88,7 @@ def columns(
         while (excess := _overflow(widths, display.width)) > 0 and max(widths[:-1], default=0) > CELL_MIN:
             widest = widths.index(max(widths[:-1]))
             widths[widest] = max(CELL_MIN, widths[widest] - excess)
-        table = [[*map(shortened, row, widths[:-1]), row[-1]] for row in table]
+        table = [[*map(elide_middle, row, widths[:-1]), row[-1]] for row in table]
     lines = []
     for row in table:
         padded = [cell + " " * (widths[index] - cells(cell)) for index, cell in enumerate(row[:-1])]
@@ -101,7 +101,7 @@ def _overflow(widths: Sequence[int], width: int) -> int:
     return sum(widths[:-1]) + 2 * len(widths[:-1]) + min(widths[-1], LAST_MIN) - width
 
 
-def shortened(cell: str, width: int) -> str:
+def elide_middle(cell: str, width: int) -> str:
     """Shorten a cell by eliding its middle, because names often differ at the end."""
     if cells(cell) <= width:
         return cell
@@ -128,7 +128,7 @@ def cut(line: str, width: int | None) -> str:
     return "".join(kept) + "…" + ("\x1b[0m" if "\x1b" in line else "")
 
 
-def wrapped(line: str, width: int | None, hang: int | None = None) -> list[str]:
+def wrap_line(line: str, width: int | None, hang: int | None = None) -> list[str]:
     """Wrap a line between words.
 
     Continuation lines start at column `hang`, or align with the text after the line's label. A long word is never
@@ -155,7 +155,7 @@ def age(at: float | None, display: Display) -> str:
 
 def times(count: int | None) -> str:
     """Format a count as `none`, `1 time` or `3 times`. A bare number next to a PID would look like one."""
-    return "-" if count is None else many(count, "time") if count else "none"
+    return "-" if count is None else pluralize(count, "time") if count else "none"
 
 
 def scalar(text: str) -> Any:

@@ -58,12 +58,12 @@ READ_S = 10.0  # a system process that is silent for this long counts as unavail
 REMOTE_S = 30.0  # added for a request to one other node, which may have a slow link
 CHANGE_S = 60.0
 SHORT_S = 3.0  # minimum wait for a starting process, even if the caller does not wait
-TELL_S = 3.0  # delay before the reason for waiting is reported
+NOTICE_DELAY_S = 3.0  # delay before the reason for waiting is reported
 UNIT_S = 0.05  # added per unit of a new configuration, for slow or busy machines
-AWAY_S = 60.0  # how long a command waits for an unavailable system process
-AGAIN_S = 0.1
+OUTAGE_TIMEOUT_S = 60.0  # how long a command waits for an unavailable system process
+RETRY_S = 0.1
 ANY_BYTES = "surrogateescape"  # Python's error handler for arguments that are not valid UTF-8
-TWICE_IS_ONCE = ("/v1/requests", "/v1/topics", "/v1/values", "/v1/store/")  # idempotent: by ID, or last write wins
+IDEMPOTENT_PATHS = ("/v1/requests", "/v1/topics", "/v1/values", "/v1/store/")  # idempotent: by ID, or last write wins
 
 
 class Client:
@@ -134,11 +134,11 @@ class Client:
             try:
                 return exchange(path, method, target, body or b"", timeout_s=read_s, is_away=system_wait.silent)
             except Unavailable as error:
-                is_unsafe = method != "GET" and not target.startswith(TWICE_IS_ONCE)
+                is_unsafe = method != "GET" and not target.startswith(IDEMPOTENT_PATHS)
                 if system_wait.over or (is_unsafe and "unsent" not in error.detail):
                     raise
                 system_wait.refused(error)
-            time.sleep(AGAIN_S)
+            time.sleep(RETRY_S)
 
     # -- queries
 
@@ -263,9 +263,9 @@ class Client:
 
     def _expand(self, name: str) -> tuple[str, ...]:
         """Like `_resolve_for_output`, for one name. A full instance name needs no request, and may have no logs."""
-        from headworks.host.output.files import has_folder, was_unit
+        from headworks.host.output.files import has_directory, was_unit
 
-        if is_instance(name) and (has_folder(self.home, name) or not was_unit(self.home, name)):
+        if is_instance(name) and (has_directory(self.home, name) or not was_unit(self.home, name)):
             return (name,)
         return self._resolve_for_output([name])
 
@@ -448,6 +448,6 @@ class SystemWait:
         if not may_recover or waited_s >= wait_s:
             self.over = True
             raise reason from None
-        if waited_s >= TELL_S and not self._has_reported:
+        if waited_s >= NOTICE_DELAY_S and not self._has_reported:
             self._has_reported = True
             self._notify(reason)

@@ -16,7 +16,7 @@ from headworks.home import Layout
 from headworks.host.boot_client_blocking import BootConnection
 from headworks.host.processes import is_running, running_pid, stat
 
-LOOK_S = 0.05
+POLL_S = 0.05
 
 
 def connect_to_boot(home: Path, *, timeout_s: float = 10.0) -> BootConnection:
@@ -37,7 +37,7 @@ def pid_of(home: Path, process: str = "boot") -> int | None:
     return running_pid(home / Layout.RUNTIME / process / "pid")
 
 
-def wait_gone(pid: int, timeout_s: float) -> bool:
+def wait_for_exit(pid: int, timeout_s: float) -> bool:
     """Wait for a process that is not our child to exit. Returns False if it is still running after `timeout_s`."""
     try:
         descriptor = os.pidfd_open(pid)
@@ -52,12 +52,12 @@ def wait_gone(pid: int, timeout_s: float) -> bool:
 
 
 def _poll_until_exit(pid: int, timeout_s: float) -> bool:
-    """`wait_gone` by polling."""
+    """`wait_for_exit` by polling."""
     deadline, start = time.monotonic() + timeout_s, stat(pid).start_ticks
     while is_running(pid, start):
         if time.monotonic() > deadline:
             return False
-        time.sleep(LOOK_S)
+        time.sleep(POLL_S)
     return True
 
 

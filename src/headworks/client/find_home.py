@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 LISTED_MAX = 8  # platforms listed in an error
 SERVICE = Path("/var/lib/headworks")  # the home of the machine's service, if it has one
-OTHER_FOLDER = "other_folder"  # error code for a home that belongs to another directory
+OTHER_DIRECTORY = "other_folder"  # error code for a home that belongs to another directory
 
 
 def find_home(given: str | None = None, *, folder: Path | None = None, env: Mapping[str, str] | None = None) -> Path:
@@ -174,7 +174,7 @@ def home_for(platform: str, folder: str | Path, env: Mapping[str, str] | None = 
         raise _renamed_error(running, platform, folder, env)
     if own:
         return own[0]
-    check_folder(default, folder, env)
+    check_directory(default, folder, env)
     return default
 
 
@@ -208,11 +208,11 @@ def _renamed_error(running: list[Path], platform: str, directory: str | Path, en
         f"cannot use the platform {platform} in {directory}: it was previously named "
         f"{' and '.join(shown_name(home) for home in running)}, and {name} is still running",
         hint="\n".join(filter(None, options)),
-        code=OTHER_FOLDER,
+        code=OTHER_DIRECTORY,
     )
 
 
-def check_folder(home: Path, folder: str | Path, env: Mapping[str, str] | None = None) -> None:
+def check_directory(home: Path, folder: str | Path, env: Mapping[str, str] | None = None) -> None:
     """Raise Refused if the home belongs to another directory, since applying this one would stop its units."""
     owner = applied_from(home)
     if not owner.is_there or _belongs_to(owner, folder):
@@ -223,7 +223,7 @@ def check_folder(home: Path, folder: str | Path, env: Mapping[str, str] | None =
         f"cannot use the platform {name} in {folder}: it belongs to {owner.folder}",
         hint=f"`hw up {path} --home {alternative}` starts a separate platform\n`hw up {path} --move` moves {name} to "
         f"this directory and shows the changes\n`hw --home {name} ps` shows the platform in {owner.folder}",
-        code=OTHER_FOLDER,
+        code=OTHER_DIRECTORY,
     )
 
 

@@ -28,15 +28,15 @@ from headworks.errors import Error, NotFound, Unavailable, from_dict
 from headworks.foundation import http_client, polling
 from headworks.host.output.follower import Follower
 from headworks.host.output.lines import Line
-from headworks.host.output.stream import whole_frames
+from headworks.host.output.stream import pop_frames
 from headworks.names import split_node
 from headworks.nodes.calls import call, context_of, open_tls, unreachable
 from headworks.nodes.identity import Identity, Peer, load
 
 OPEN_S = 3.0  # time allowed for a node to start responding
 SILENT_S = 15.0  # silence after which a node's liveness is probed
-AGAIN_S = 2.0  # reconnection interval
-LOOK_S = 1.0
+RECONNECT_S = 2.0  # reconnection interval
+POLL_S = 1.0
 PART_BYTES = 1 << 18
 OK = 200
 Wanted = Mapping[str, Any]  # fields of `WantedOutput` (`host/output/stream.py`)
@@ -89,7 +89,7 @@ class NodeOutput:
     def past(self) -> Iterator[Line]:
         """Yield the existing lines that match. Raises Unavailable if the node is lost before the last one."""
         while True:
-            for frame in whole_frames(self._received):
+            for frame in pop_frames(self._received):
                 if frame is None:
                     return
                 yield from frame
@@ -113,7 +113,7 @@ class NodeOutput:
             raise unreachable(error, self.source.node) from error
         if time.monotonic() > self._received_at + SILENT_S:
             self.check_alive()
-        return [line for frame in whole_frames(self._received) for line in frame or ()]
+        return [line for frame in pop_frames(self._received) for line in frame or ()]
 
     def check_alive(self) -> None:
         """Raise Unavailable if the node does not respond. Silence alone may just be a long search."""
@@ -247,7 +247,7 @@ class AllFollower:
     def _reconnect(self, source: Source) -> None:
         """Retry until the node responds, and resume from the last line received from it."""
         while not self._is_closed:
-            time.sleep(AGAIN_S)
+            time.sleep(RECONNECT_S)
             since = self._last_at.get(source.node.name)
             resume = {"tail": 0} if since is None else {"tail": None, "since": since}
             with suppress(Error):
@@ -256,7 +256,7 @@ class AllFollower:
 
     def wait(self, timeout_s: float) -> None:
         """Block until there may be new lines, for at most `timeout_s` or one second."""
-        self._epoll.poll(min(timeout_s, LOOK_S))
+        self._epoll.poll(min(timeout_s, POLL_S))
 
     def fileno(self) -> int:
         """For `select`: readable when there may be new lines."""

@@ -17,7 +17,7 @@ from headworks.home import Layout
 from headworks.host.processes import running_pid
 from headworks.names import app_of, instance_of, number_of, run_number, unit_of, without_app
 
-FOUND = {"running": "unknown", "ended": "inactive"}  # boot's states → ours; all others mean "stopping"
+BOOT_STATES = {"running": "unknown", "ended": "inactive"}  # boot's states → ours; all others mean "stopping"
 HELD = "system_held"  # error code while a command holds the system process down
 
 
@@ -111,7 +111,7 @@ def _latest_runs(runs: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
 def entry_of(run: dict[str, Any]) -> dict[str, Any]:
     """Convert a run from boot's list to a `hw.ps/1` entry."""
     state, ended = run.get("state", ""), run.get("ended")
-    actual = "ready" if run.get("ready") and state == "running" else FOUND.get(state, "stopping")
+    actual = "ready" if run.get("ready") and state == "running" else BOOT_STATES.get(state, "stopping")
     entry = _default_entry(instance_of(run["run"]))
     entry.update(
         found=actual,

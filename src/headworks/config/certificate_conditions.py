@@ -15,7 +15,7 @@ from headworks.config.cluster_connection import connection_of
 from headworks.connectors.table import parse_address
 from headworks.errors import Error
 from headworks.foundation.durations import span
-from headworks.foundation.file_timeouts import each_in_time
+from headworks.foundation.file_timeouts import map_with_timeout
 from headworks.home import Layout
 from headworks.model.conditions import Condition, Kind
 from headworks.model.proxy import certificate_secret
@@ -24,7 +24,7 @@ from headworks.names import short
 
 READ_TIMEOUT_S = 2.0  # a file may be on a hung network mount
 WARNING_S = 14 * 86_400.0
-WARNING_SHARE = 0.25  # of the lifetime, if that is shorter: short-lived certificates are renewed late
+WARNING_FRACTION = 0.25  # of the lifetime, if that is shorter: short-lived certificates are renewed late
 
 
 class _Use(NamedTuple):
@@ -40,13 +40,13 @@ def certificate_conditions(home: Path, spec: PlatformSpec | None, now: float) ->
     """Report certificates that clients reject, or soon will. Reads files."""
     uses = list({use.id: use for use in _uses(home, spec)}.values())
     for use, certificate in zip(
-        uses, each_in_time(read_certificate, [use.file for use in uses], READ_TIMEOUT_S), strict=True
+        uses, map_with_timeout(read_certificate, [use.file for use in uses], READ_TIMEOUT_S), strict=True
     ):
         if not isinstance(certificate, Certificate):
             continue  # the component that loads it reports an unreadable file
         left_s, lifetime_s = certificate.not_after - now, certificate.not_after - certificate.not_before
         problem = certificate.problem(use.host, now)
-        if problem or left_s < min(WARNING_S, lifetime_s * WARNING_SHARE):
+        if problem or left_s < min(WARNING_S, lifetime_s * WARNING_FRACTION):
             yield Condition(
                 f"certificate:{use.id}",
                 f"the certificate of {use.label} {problem or f'expires in {span(left_s)}'}",

@@ -44,7 +44,7 @@ from headworks.config.schema.units import Service
 from headworks.config.schema.validate import ValidationContext, find_node, report_variable
 from headworks.config.secrets import referenced_secrets
 from headworks.errors import NotFound, Refused
-from headworks.home import Layout, apps_folder
+from headworks.home import Layout, apps_directory
 from headworks.model.bindings import provisions_of
 from headworks.model.installations import Installation
 from headworks.model.limits import NAME, RELEASE
@@ -209,7 +209,7 @@ class _AppLoading(Loading):
         sources.apps = {MAIN: _platform_tree(platform, checks), app: sources.apps[app]}
         super().__init__(sources, report, checks)
         self.binder, self.generates_secrets = Binder(provisions_of(platform.units)), around.generates_secrets
-        self.constants = {"data_dir": f"{apps_folder(around.home)}/{app}/data", "root_dir": platform.root}
+        self.constants = {"data_dir": f"{apps_directory(around.home)}/{app}/data", "root_dir": platform.root}
         self.names = {name for name, unit in platform.units.items() if unit.app != app}
         self.topics_around = {
             name: topic for name, topic in platform.topics.items() if not topic.origin.startswith(app_prefix)
@@ -322,10 +322,10 @@ class _Movable:
     """Replaces release paths with variables, so that specs remain valid when the home is moved."""
 
     def __init__(self, directory: Path, home: str, app: str, shared: Sequence[str]) -> None:
-        variables = {str(directory): "${version_dir}", f"{apps_folder(home)}/{app}/data": "${data_dir}"}
+        variables = {str(directory): "${version_dir}", f"{apps_directory(home)}/{app}/data": "${data_dir}"}
         self._names = variables
         self._pattern = re.compile(f"({'|'.join(map(re.escape, variables))})(?![\\w.+-])")
-        self._apps = f"{apps_folder(home)}/"
+        self._apps = f"{apps_directory(home)}/"
         inner = [name.rstrip("/") for name in shared]
         self._shared = {f"{directory}/{name}/": f"{self._apps}{app}/data/{name}/" for name in inner}
 

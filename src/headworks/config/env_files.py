@@ -14,7 +14,7 @@ from headworks.config.reading.env_file_syntax import EnvFileError, parse_env
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import Reference, VariableError, expand
 from headworks.errors import Error
-from headworks.foundation.file_timeouts import each_in_time
+from headworks.foundation.file_timeouts import map_with_timeout
 from headworks.model.specs import EnvFile, UnitSpec
 from headworks.names import number_of
 
@@ -40,7 +40,7 @@ def read_env_files(files: Iterable[EnvFile], known: Mapping[str, str]) -> dict[s
 
 def read_beforehand(each: Sequence[tuple[EnvFile, ...]]) -> Iterator[dict[str, str] | Error]:
     """Yield each unit's variables, or the error that would prevent its start: Unavailable if a read times out."""
-    return each_in_time(_read_now, each, PRELOAD_S_MAX)
+    return map_with_timeout(_read_now, each, PRELOAD_S_MAX)
 
 
 def _read_now(files: tuple[EnvFile, ...]) -> dict[str, str]:

@@ -20,10 +20,10 @@ from headworks.config.env_files import PRELOAD_S_MAX, env_files_of, read_beforeh
 from headworks.config.reading.private_values import possible_secrets, private_values
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import VariableError, late_references
-from headworks.config.run_environment import release_folders
+from headworks.config.run_environment import release_directories
 from headworks.config.secret_history import Revision, secret_history
 from headworks.errors import Error
-from headworks.foundation.file_timeouts import each_in_time
+from headworks.foundation.file_timeouts import map_with_timeout
 from headworks.foundation.redact import Redactor
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec
@@ -94,24 +94,24 @@ def _configured_secrets(home: str, units: list[UnitSpec], *, all_variables: bool
         yield from private_values(unit.env) if all_variables else ()
     for variables in read_beforehand(list({files for unit in units for files in env_files_of(unit, home)})):
         if not isinstance(variables, Error):
-            yield from secret_rules.in_env_file(variables)
+            yield from secret_rules.scan_env_file(variables)
             yield from possible_secrets(variables.values()) if all_variables else ()
     paths = list({path for unit in units for path in _referenced_files(home, unit)})
-    for content in each_in_time(_read_regular_file, paths, PRELOAD_S_MAX):
+    for content in map_with_timeout(_read_regular_file, paths, PRELOAD_S_MAX):
         if isinstance(content, str):
             yield from possible_secrets([content, *secret_rules.in_text(content)])
     engines = list({unit.streams for unit in units})
-    for cluster in each_in_time(lambda engine: connection_of(home, engine), engines, PRELOAD_S_MAX):
+    for cluster in map_with_timeout(lambda engine: connection_of(home, engine), engines, PRELOAD_S_MAX):
         if cluster is not None and not isinstance(cluster, Error):
             yield from cluster.secrets
 
 
 def _literal_secrets(unit: UnitSpec) -> Iterator[str]:
-    yield from secret_rules.in_variables({**unit.vars, **unit.env})
-    yield from secret_rules.in_command(unit.command)
-    yield from secret_rules.in_command(unit.stop.command)
-    yield from secret_rules.in_probes([unit.ready.probe, unit.health, *(unit.upgrade.smoke if unit.upgrade else ())])
-    yield from secret_rules.in_stage(unit.stage) if unit.stage else ()
+    yield from secret_rules.scan_variables({**unit.vars, **unit.env})
+    yield from secret_rules.scan_command(unit.command)
+    yield from secret_rules.scan_command(unit.stop.command)
+    yield from secret_rules.scan_probes([unit.ready.probe, unit.health, *(unit.upgrade.smoke if unit.upgrade else ())])
+    yield from secret_rules.scan_stage(unit.stage) if unit.stage else ()
 
 
 def _referenced_files(home: str, unit: UnitSpec) -> Iterator[Path]:
@@ -123,7 +123,7 @@ def _referenced_files(home: str, unit: UnitSpec) -> Iterator[Path]:
                 if kind == "secret":
                     yield Path(home, Layout.SECRETS, name)
                 else:
-                    yield Path(name.replace("${version_dir}", release_folders(home, unit).get("version_dir", "")))
+                    yield Path(name.replace("${version_dir}", release_directories(home, unit).get("version_dir", "")))
 
 
 def _read_regular_file(path: Path) -> str | None:

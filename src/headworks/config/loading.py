@@ -57,7 +57,7 @@ from headworks.config.schema.platform import Application, ConfigFile, Platform
 from headworks.config.schema.stages import Stage
 from headworks.config.schema.units import Class, Service, Task
 from headworks.config.schema.validate import ValidationContext, report_variable, validate_section, warn_of_passwords
-from headworks.config.schema.yaml_snippets import as_list, command_words
+from headworks.config.schema.yaml_snippets import as_list, command_argv
 from headworks.home import Layout
 from headworks.model import bindings
 from headworks.model.limits import DISK_LIMIT_MIN, NAME
@@ -284,7 +284,7 @@ class Loading:
     def _app(self, name: str, tree: MappingNode) -> LoadingApp:
         parent = MappingNode(_NOWHERE) if name == MAIN else self.main
         parts = [merge(_mapping(parent.get(key)), _mapping(tree.get(key)), key) for key in ("vars", "classes")]
-        directory = self.report.folder_of(tree.location.file)
+        directory = self.report.directory_of(tree.location.file)
         below_units = _mapping(merge(parent.only(_UNIT_WIDE_KEYS), tree.only(_UNIT_WIDE_KEYS)))
         volumes = {
             volume: volume_reference(f"{app}/{volume}")
@@ -544,7 +544,7 @@ class Loading:
 
 def _not_a_map_error(kind: Kind, name: str, node: Node) -> tuple[str, str]:
     """The message and hint for a unit that is not a map. The value is usually meant as its command."""
-    words = [text_of(item) for item in node.items] if isinstance(node, SequenceNode) else command_words(text_of(node))
+    words = [text_of(item) for item in node.items] if isinstance(node, SequenceNode) else command_argv(text_of(node))
     if not words:
         return f"the {kind} `{name}` is empty", "add `command: [program, argument]`"
     message = f"the {kind} `{name}` must be a map with a `command` key"

@@ -32,10 +32,10 @@ from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import EARLY, LATE, Reference, VariableError, expand
 from headworks.config.secrets import read_password, read_secret
 from headworks.errors import Refused
-from headworks.home import apps_folder
+from headworks.home import apps_directory
 from headworks.model.containers import Container
 from headworks.model.specs import EnvFile, Probe, Ready, UnitSpec
-from headworks.model.stages import StageSpec, quoted
+from headworks.model.stages import StageSpec, quote_password
 from headworks.names import number_of
 from headworks.streams.kafka.connection import SERVERS, SHARED_PREFIX, ClusterConnection, variable
 
@@ -45,7 +45,7 @@ _READS_ARGUMENTS = re.compile(
     r"|(?<!\$)\$\{[A-Za-z]"  # expanded before the start, to an unknown value
 )
 _LOOPBACK_URL = r"http://(?:127\.0\.0\.1|localhost|\[::1\])"
-OWN_PROGRAMS = (".venv/bin", "venv/bin", "node_modules/.bin")  # relative to a release; prepended to its units' PATH
+RELEASE_BIN_DIRS = (".venv/bin", "venv/bin", "node_modules/.bin")  # relative to a release; prepended to its units' PATH
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
@@ -156,11 +156,11 @@ def expand_unit(spec: UnitSpec, facts: RunFacts, find: Finder | None = None) -> 
     )
     secrets = (
         *expander.secrets,
-        *secret_rules.in_variables(variables),
-        *(secret_rules.in_env_file(from_files) if from_files else ()),
-        *secret_rules.in_command(argv),
-        *secret_rules.in_command(stop_command),
-        *secret_rules.in_probes([launch.ready.probe, launch.health, *launch.smoke]),
+        *secret_rules.scan_variables(variables),
+        *(secret_rules.scan_env_file(from_files) if from_files else ()),
+        *secret_rules.scan_command(argv),
+        *secret_rules.scan_command(stop_command),
+        *secret_rules.scan_probes([launch.ready.probe, launch.health, *launch.smoke]),
         *(facts.cluster.secrets if facts.cluster else ()),
         *(facts.shared_cluster.secrets if facts.shared_cluster else ()),
     )
@@ -240,20 +240,20 @@ def _defaults(spec: UnitSpec, facts: RunFacts) -> dict[str, str]:
     """The variables that every run has, unless the unit overrides them."""
     path = search_path(facts.interpreter_dir, facts.path)
     if spec.content:
-        path = search_path(own_programs(release_folders(facts.home, spec)["version_dir"]), path)
+        path = search_path(release_bin_path(release_directories(facts.home, spec)["version_dir"]), path)
     values = (path, facts.account.home, facts.account.name, "C.UTF-8", spec.zone)
     return dict(zip(DEFAULT_NAMES, values, strict=True))
 
 
-def release_folders(home: str, spec: UnitSpec) -> dict[str, str]:
+def release_directories(home: str, spec: UnitSpec) -> dict[str, str]:
     """The values of `${version_dir}` and `${data_dir}` for a deployed unit; empty for other units."""
-    app = f"{apps_folder(home)}/{spec.app}"
+    app = f"{apps_directory(home)}/{spec.app}"
     return {"version_dir": f"{app}/version/{spec.version}", "data_dir": f"{app}/data"} if spec.content else {}
 
 
-def own_programs(release: str) -> str:
+def release_bin_path(release: str) -> str:
     """The program directories of a release, in PATH format."""
-    return ":".join(f"{release}/{directory}" for directory in OWN_PROGRAMS)
+    return ":".join(f"{release}/{directory}" for directory in RELEASE_BIN_DIRS)
 
 
 def search_path(interpreter_dir: str, path: str = SYSTEM_PATH) -> str:
@@ -315,7 +315,7 @@ class _Expander:
         self.secrets: list[str] = []
         self.has_read_secret = False
         self._file_contents: list[str] = []
-        directories = release_folders(facts.home, spec)
+        directories = release_directories(facts.home, spec)
         self.app_dir = directories.get("version_dir") or facts.app_dir or facts.root_dir
         timestamp = facts.now if facts.nominal_at is None else facts.nominal_at
         run_date, run_time = _date_and_time(int(timestamp), spec.zone)
@@ -376,12 +376,12 @@ class _Expander:
         )
         lookups = {name: self.confidential(text, is_address=True) for name, text in stage.lookups.items()}
         expanded = msgspec.structs.replace(expanded, lookups=lookups)
-        self.secrets += secret_rules.in_stage(expanded)
+        self.secrets += secret_rules.scan_stage(expanded)
         return msgspec.json.encode(expanded).decode()
 
     def _lookup_quoted(self, ref: Reference) -> str | None:
         value = self._lookup(ref, read_password)
-        return quoted(value.rstrip("\r\n")) if value is not None and ref.kind in ("secret", "file") else value
+        return quote_password(value.rstrip("\r\n")) if value is not None and ref.kind in ("secret", "file") else value
 
     def probe(self, probe: Probe | None) -> Probe | None:
         if probe is None or probe.kind == "log":  # a pattern

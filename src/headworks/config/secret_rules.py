@@ -35,7 +35,7 @@ _AUTHORIZATION = regex(r"(?:^|[Aa]uthorization: *)(?:Bearer|Basic|Token) +([\w.~
 _SHELL_EXPANSION = regex(r"\$(?:\w+$|[{(])")
 
 
-def in_variables(variables: Mapping[str, str]) -> Iterator[str]:
+def scan_variables(variables: Mapping[str, str]) -> Iterator[str]:
     """Find secrets in environment variables, HTTP headers or other named values."""
     for name, value in variables.items():
         if _is_secret(name, value):
@@ -43,16 +43,16 @@ def in_variables(variables: Mapping[str, str]) -> Iterator[str]:
         yield from in_text(value)
 
 
-def in_env_file(variables: Mapping[str, str]) -> Iterator[str]:
+def scan_env_file(variables: Mapping[str, str]) -> Iterator[str]:
     """Find secrets in an `env_file:`. Such files exist to hold credentials, so unrecognized names count as secret."""
-    yield from in_variables(variables)
+    yield from scan_variables(variables)
     yield from possible_secrets(
         value for name, value in variables.items() if len(value) >= AMBIGUOUS_CHARS_MIN and not _ORDINARY.search(name)
     )
 
 
 @lru_cache(maxsize=256)  # the instances of a unit usually share their command
-def in_command(argv: tuple[str, ...]) -> tuple[str, ...]:
+def scan_command(argv: tuple[str, ...]) -> tuple[str, ...]:
     """Find secrets in a command line, such as the argument of `--password`."""
     secrets: list[str] = []
     for word, following in pairwise([*argv, ""]):
@@ -63,21 +63,21 @@ def in_command(argv: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(secrets)
 
 
-def in_probes(probes: Iterable[Probe | None]) -> Iterator[str]:
+def scan_probes(probes: Iterable[Probe | None]) -> Iterator[str]:
     """Find secrets in readiness checks, health checks and smoke tests."""
     for probe in probes:
         if probe is not None and probe.kind != "log":
-            yield from in_text(probe.target) if isinstance(probe.target, str) else in_command(probe.target)
+            yield from in_text(probe.target) if isinstance(probe.target, str) else scan_command(probe.target)
             yield from in_text(probe.address)
-            yield from in_variables(probe.headers)
+            yield from scan_variables(probe.headers)
 
 
-def in_stage(stage: StageSpec) -> Iterator[str]:
+def scan_stage(stage: StageSpec) -> Iterator[str]:
     """Find secrets in the addresses, options and program of a stage."""
     for address in stage.addresses:
         yield from in_text(address)
-    yield from in_variables(stage.options)
-    yield from in_command(stage.program)
+    yield from scan_variables(stage.options)
+    yield from scan_command(stage.program)
 
 
 def in_text(text: str) -> Iterator[str]:

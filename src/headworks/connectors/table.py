@@ -13,7 +13,7 @@ from headworks.connectors.declaration import (
     interval,
     split_path,
 )
-from headworks.foundation.addresses import without_login
+from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
 from headworks.model.stages import SHARED, Address, StageSpec, shared_name
 
@@ -66,7 +66,7 @@ def shown_address(address: str) -> str:
     try:
         return parse_address(address).shown
     except ValueError:
-        return without_login(address)
+        return strip_credentials(address)
 
 
 def connectors_of(stage: StageSpec) -> Iterator[tuple[str, Address, Connector]]:

@@ -20,7 +20,7 @@ from headworks.console.guard import Guard, OwnHosts
 from headworks.console.server import Server, listen
 from headworks.console.settings import Settings
 from headworks.errors import Error
-from headworks.foundation.addresses import bracketed
+from headworks.foundation.addresses import bracket_ipv6
 from headworks.foundation.sd_notify import Notify
 
 OUTAGE_S = 10.0  # how long to wait for a system process that is being replaced
@@ -35,7 +35,7 @@ async def main(home: Path, settings: Settings) -> None:
     loop.add_signal_handler(signal.SIGTERM, end.set)
     listener = listen(home, settings.listen)
     host, port = listener.getsockname()[:2]
-    hosts = OwnHosts(settings, bracketed(host), port)
+    hosts = OwnHosts(settings, bracket_ipv6(host), port)
     application = Application(Client(home, away_s=OUTAGE_S), settings)
     server = Server(Guard(application.asgi(), settings, hosts))
     await server.listen(listener)

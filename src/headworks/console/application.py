@@ -98,7 +98,7 @@ class Application:
             return self._pages.answer(http)
         try:
             async with asyncio.timeout(AUTH_TIMEOUT_S):
-                visitor = await self._visitors.who(http)
+                visitor = await self._visitors.authenticate(http)
         except (Error, TimeoutError):
             return self._pages.index(http, b"")
         self._changes.start()  # the page is about to connect to `live`
@@ -106,7 +106,7 @@ class Application:
 
     async def session(self, http: Request) -> Response:
         """Return the current user."""
-        visitor = await self._visitors.who(http)
+        visitor = await self._visitors.authenticate(http)
         self._changes.start()  # the page is about to connect to `live`
         return json_response(self._hello(visitor, http))
 
@@ -136,11 +136,11 @@ class Application:
 
     async def read(self, http: Request) -> Response:
         """Proxy a read request to the platform."""
-        return await platform_calls.read(self._responses, self._secrets, http, await self._visitors.who(http))
+        return await platform_calls.read(self._responses, self._secrets, http, await self._visitors.authenticate(http))
 
     async def names(self, http: Request) -> Response:
         """Return the names of the matching units, including those on unreachable nodes."""
-        await self._visitors.who(http)
+        await self._visitors.authenticate(http)
         params = http.query_params
         query, node = UnitQuery(params.get("filter", ""), params.get("show", "all")), params.get("node", "")
         query.check()
@@ -152,39 +152,39 @@ class Application:
 
     async def download(self, http: Request) -> Response:
         """Serve a unit's output as a file."""
-        await self._visitors.who(http)
+        await self._visitors.authenticate(http)
         return await output.download(self._client, self._secrets, http, self._zone_of(http))
 
     async def chart(self, http: Request) -> Response:
         """Return the series of a topic or an archive."""
-        await self._visitors.who(http)
+        await self._visitors.authenticate(http)
         status, body = await self._charts.ask(http.query_params.get("request", ""))
         await self._secrets.refresh()
         return Response(self._secrets.body(body), status, media_type="application/json")
 
     async def zones(self, http: Request) -> Response:
         """Return the selectable time zones and the default."""
-        await self._visitors.who(http)
+        await self._visitors.authenticate(http)
         return json_response({"default": self._zone, "zones": () if self._is_zone_fixed else zones_to_choose()})
 
     async def status(self, http: Request) -> Response:
         """Serve the status page. It needs no login if framing is allowed, since cross-site frames get no cookies."""
         if not self._is_public:
-            await self._visitors.who(http)
+            await self._visitors.authenticate(http)
         return await self._status.answer()
 
     async def change(self, http: Request) -> Response:
         """Proxy a change to the platform. Browsers must send `Origin`, and programs a token."""
         if "origin" not in http.headers and "authorization" not in http.headers:
             raise Denied("cannot verify the origin of this request", code="bad_origin")
-        return await platform_calls.change(self._client, self._secrets, http, await self._visitors.who(http))
+        return await platform_calls.change(self._client, self._secrets, http, await self._visitors.authenticate(http))
 
     async def live(self, line: WebSocket) -> None:
         """Push updates until the tab is closed."""
         try:
             if "origin" not in line.headers and "authorization" not in line.headers:
                 raise Denied("cannot verify the origin of this request", code="bad_origin")
-            visitor = await self._visitors.who(line)
+            visitor = await self._visitors.authenticate(line)
         except Error:
             await line.close(1008)
             return

@@ -46,7 +46,7 @@ class Visitors:
         self._cookie_seed = crc32(bytes(client.home) + settings.public_host.encode())
         self._cache: dict[str, tuple[float, Visitor]] = {}  # by digest, with the time of the lookup
 
-    async def who(self, http: HTTPConnection) -> Visitor:
+    async def authenticate(self, http: HTTPConnection) -> Visitor:
         """Return the visitor. Raises Denied for an unknown one, or Unavailable if the platform cannot be queried."""
         if (proxy_user := _proxy_user(self._proxy, http)) is not None:
             return proxy_user
@@ -64,7 +64,7 @@ class Visitors:
             while True:
                 await asyncio.sleep(FRESH_S)
                 try:
-                    await self.who(http)
+                    await self.authenticate(http)
                 except Unavailable:
                     continue
 

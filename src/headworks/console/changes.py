@@ -34,9 +34,9 @@ RETRY_DELAY_S = 0.5
 LINGER_S = 10.0  # keep following after the last tab closes, in case the page is reloading
 USAGE_FIRST_S = 1.0  # let the first page load first
 USAGE_INTERVAL_S = 5.0
-USAGE_SHARE = 0.05  # largest fraction of time spent polling usage
+USAGE_TIME_FRACTION = 0.05  # largest fraction of time spent polling usage
 BATCH_WINDOW_S = 0.1  # shortest window for batching changes into one message
-TABS_SHARE = 0.25  # the window grows so that all tabs together use at most this fraction of a CPU
+TABS_CPU_FRACTION = 0.25  # the window grows so that all tabs together use at most this fraction of a CPU
 NAMES_MAX = 20  # changed units named in one message
 OMITTED_FIELDS = frozenset({"version", "exit", "run", "ready", "node", "here"})  # no list shows them
 EMPTY_VALUES = (None, "", False, 0, msgspec.UNSET)
@@ -161,7 +161,7 @@ class Changes:
     @property
     def batch_window_s(self) -> float:
         """The window for batching changes into one message."""
-        return max(BATCH_WINDOW_S, self._cost_s * len(self._tabs) / TABS_SHARE)
+        return max(BATCH_WINDOW_S, self._cost_s * len(self._tabs) / TABS_CPU_FRACTION)
 
     def record_cost(self, cost_s: float) -> None:
         """Record how long a tab took to compute its updates."""
@@ -270,4 +270,4 @@ class Changes:
                     self._publish_usage(msgspec.json.decode(body, type=_UsageAnswer).units)
             except Error:
                 pass  # `_follow` reports the error
-            await asyncio.sleep(max(USAGE_INTERVAL_S, (time.monotonic() - started_at) / USAGE_SHARE))
+            await asyncio.sleep(max(USAGE_INTERVAL_S, (time.monotonic() - started_at) / USAGE_TIME_FRACTION))

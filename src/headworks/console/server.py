@@ -14,11 +14,11 @@ from typing import Any
 
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
-from headworks.foundation.addresses import bracketed
+from headworks.foundation.addresses import bracket_ipv6
 from headworks.foundation.http_server import HttpServer
 from headworks.home import Layout
 
-OWN_HOST = "127.0.0.1"
+LOOPBACK_HOST = "127.0.0.1"
 PORT_FIRST, PORTS = 8470, 500  # a machine's first platform usually gets the first port
 CONNECTIONS_MAX = 1000
 MESSAGE_BYTES_MAX = 4096  # tabs send only short messages
@@ -38,7 +38,7 @@ def listen(home: Path, address: str) -> socket.socket:
     else:
         listener = _bind_any(home)
     bound = listener.getsockname()
-    host = bracketed(bound[0])
+    host = bracket_ipv6(bound[0])
     files.replace(home / Layout.CONSOLE_ADDRESS, f"{host}:{bound[1]}\n".encode(), durable=True)
     return listener
 
@@ -69,12 +69,12 @@ def _bind_any(home: Path) -> socket.socket:
         previous_port = int((home / Layout.CONSOLE_ADDRESS).read_text().rpartition(":")[2])
     for port in [*([previous_port] if previous_port else []), *range(PORT_FIRST, PORT_FIRST + PORTS)]:
         try:
-            return _bind(OWN_HOST, port)
+            return _bind(LOOPBACK_HOST, port)
         except Unavailable as error:
             if error.code != "port_taken":
                 raise
     raise Unavailable(
-        f"cannot find a free port on {OWN_HOST}", hint="choose a port with `console: {listen: HOST:PORT}`"
+        f"cannot find a free port on {LOOPBACK_HOST}", hint="choose a port with `console: {listen: HOST:PORT}`"
     )
 
 

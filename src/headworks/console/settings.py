@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo, available_timezones
 
 import msgspec
 
-from headworks.foundation.addresses import bracketed
+from headworks.foundation.addresses import bracket_ipv6
 from headworks.schedules import zones
 
 BEFORE_S, AFTER_S = 3 * 366 * 86400, 366 * 86400
@@ -59,7 +59,7 @@ def host_of(url: str) -> str:
         name, port = (parts.hostname or "").encode("idna").decode(), parts.port
     except ValueError:
         return ""
-    name = bracketed(name)
+    name = bracket_ipv6(name)
     return name if port in (None, USUAL_PORTS.get(parts.scheme)) else f"{name}:{port}"
 
 

@@ -5,7 +5,7 @@ raises an alert. A unit that will not be retried alerts at once (`failed_after`)
 alert resolves after a healthy period of `after`, so a flapping unit raises only one.
 
 `system/health/alerts.py` passes the current problems to `judge`, which returns an `AlertsSeen` event. `fold.py` applies
-it with `seen`, so the state and the events are committed together.
+it with `record_changes`, so the state and the events are committed together.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ def judge(
     return AlertsSeen(tuple(raised), tuple(repeated), solved) if raised or repeated or solved else None
 
 
-def next_look_s(alerts: Mapping[str, Alert], memory: Memory, settings: AlertSettings, now: Now) -> float | None:
+def next_check_s(alerts: Mapping[str, Alert], memory: Memory, settings: AlertSettings, now: Now) -> float | None:
     """Seconds until `judge` may return a new result for unchanged findings, or None. Past deadlines are ignored."""
     due = [at + settings.after_s - now.steady for at in memory.well.values()]
     pending = ((subject, at) for subject, at in memory.wrong.items() if subject not in alerts)
@@ -94,7 +94,7 @@ def _remind_in_s(alert: Alert, settings: AlertSettings, now: Now) -> float:
     return settings.remind_s - elapsed_s if elapsed_s > -settings.remind_s else 0.0
 
 
-def seen(draft: Draft, event: AlertsSeen, now: Now) -> None:
+def record_changes(draft: Draft, event: AlertsSeen, now: Now) -> None:
     """Store the alert changes and record their events, which trigger notification tasks."""
     for alert in event.raised:
         if (subject := alert.problem.about) not in draft.alerts:
@@ -115,7 +115,7 @@ def seen(draft: Draft, event: AlertsSeen, now: Now) -> None:
             )
 
 
-def taken(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
+def acknowledge(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
     """Acknowledge an alert, which suppresses reminders, or withdraw the acknowledgement."""
     alert = draft.alerts.get(event.about)
     if alert is None or (event.released and not alert.taken_by):

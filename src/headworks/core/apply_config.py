@@ -69,7 +69,7 @@ def use_spec(draft: Draft, spec: PlatformSpec, now: Now) -> None:
     changed = {name for name in old.keys() | new.keys() if old.get(name) != new.get(name)}
     draft.spec = spec
     draft.index, draft.rolling = dependencies.index(spec), set(new)
-    draft.pools = pools.counted(draft)
+    draft.pools = pools.rebuild_pools(draft)
     draft.touched.update(pools.with_turn(draft))
     draft.writes.update({PLATFORM_KEY, *(spec_key(name) for name in changed)})
     desired_up = {instance.unit for instance in draft.instances.values() if instance.up}
@@ -255,7 +255,7 @@ def with_derived(entries: State) -> State:
     state = entries.copy()
     if state.spec is not None:
         state.index, state.rolling = dependencies.index(state.spec), set(state.spec.units)
-        state.pools = pools.counted(state)
+        state.pools = pools.rebuild_pools(state)
         state.claim_holders = renamed_units.claim_holders(state)
         rollout.without_turns(state)
     for request in state.requests.values():

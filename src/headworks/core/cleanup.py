@@ -67,7 +67,7 @@ def log_bytes_max(sizes: Iterable[int], excess: int, least: int) -> int:
     return max(allowed, least)
 
 
-def next_look_s(used: int, before: int, passed_s: float, limit: int, took_s: float) -> float:
+def next_check_s(used: int, before: int, passed_s: float, limit: int, took_s: float) -> float:
     """Seconds until the next measurement; fewer if the disk fills quickly. `before` is the usage `passed_s` ago."""
     per_s = (used - before) / passed_s if passed_s > 0 else 0.0
     headroom = max(0, int(limit * HIGH_WATERMARK) - used)

@@ -66,7 +66,7 @@ def pending_effects(state: State, names: Collection[str]) -> Iterator[Effect]:
         if run.pid is None:
             if run.route is None or run.route.port:
                 yield Spawn(run.id, name)
-        elif run.stop_at is not None and not run.is_draining and not dependencies.outlived(state, instance):
+        elif run.stop_at is not None and not run.is_draining and not dependencies.awaits_dependents(state, instance):
             spec = state.unit(instance.unit)
             if spec is None or run.digest != state.index.digests.get(instance.unit):
                 yield End(run.id, run.stop_signal)  # the spec has changed, so use the run's own stop settings

@@ -446,7 +446,7 @@ _HANDLERS: dict[type, Callable[[Draft, Any, Now], None]] = {
     PortAssigned: routing.port_assigned,
     RunRouted: _run_routed,
     RunDrained: routing.drained,
-    AlertsSeen: alerts.seen,
-    AlertAcknowledged: alerts.taken,
+    AlertsSeen: alerts.record_changes,
+    AlertAcknowledged: alerts.acknowledge,
     e.HistoryEvent: lambda draft, event, _: draft.events.append(event),
 }

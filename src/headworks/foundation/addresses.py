@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 
-def bracketed(host: str) -> str:
+def bracket_ipv6(host: str) -> str:
     """Bracket an IPv6 address for use in a URL or before a port: `[::1]` for `::1`."""
     return f"[{host}]" if ":" in host else host
 
 
-def joined(host: str, port: int) -> str:
+def join_host_port(host: str, port: int) -> str:
     """Format as `HOST:PORT`."""
-    return f"{bracketed(host)}:{port}"
+    return f"{bracket_ipv6(host)}:{port}"
 
 
-def without_login(url: str) -> str:
+def strip_credentials(url: str) -> str:
     """Strip credentials: `db/plant` for `postgresql://writer:secret@db/plant?sslmode=require`.
 
     The query is removed too, since it may contain a password. A URL without a user keeps its scheme.

@@ -58,6 +58,6 @@ class ClientTls(NamedTuple):
         return context
 
 
-def reason_of(error: ssl.SSLError) -> str:
+def rejection_reason(error: ssl.SSLError) -> str:
     """A readable reason for a certificate being rejected by either side."""
     return getattr(error, "verify_message", "") or (error.reason or str(error)).replace("_", " ").lower()

@@ -24,7 +24,7 @@ def plain(text: str) -> str:
     return SGR.sub("", text)
 
 
-def without_controls(text: str) -> str:
+def strip_controls(text: str) -> str:
     """Remove control sequences other than colours. The remainder can never form a new sequence."""
     return _BIDI_CONTROLS.sub("", _CONTROL.sub(lambda match: match[1] or "", text))
 
@@ -33,7 +33,7 @@ def last_state(line: str) -> str:
     """The last non-blank state of a line that a progress bar or spinner has redrawn."""
     if "\r" not in line and "\b" not in line:
         return line
-    state = next((segment for segment in reversed(line.split("\r")) if plain(without_controls(segment)).strip()), "")
+    state = next((segment for segment in reversed(line.split("\r")) if plain(strip_controls(segment)).strip()), "")
     kept: list[str] = []
     for char in state:
         if char == "\b":
@@ -45,7 +45,7 @@ def last_state(line: str) -> str:
 
 def terminal_line(line: str) -> str:
     """Sanitize a line for a terminal, and reset its colours so that it cannot hide or colour later output."""
-    line = without_controls(line)
+    line = strip_controls(line)
     return line + "\x1b[0m" if SGR.findall(line)[-1:] not in ([], ["\x1b[0m"]) else line
 
 
@@ -54,16 +54,16 @@ def one_line(text: str) -> str:
     return _LINE_BREAKS.sub(lambda match: repr(match[0])[1:-1], text)
 
 
-def spelled(text: str) -> str:
+def escape_controls(text: str) -> str:
     """Escape control characters and undecodable bytes in the form `\\x1b`."""
     return _UNPRINTABLE.sub(lambda match: f"\\x{ord(match[0]) & 0xFF:02x}", text)
 
 
 def json_text(value: object, indent: int | None = None) -> str:
     """Encode as readable JSON that is safe to print to a terminal."""
-    return spelled_json(json.dumps(value, ensure_ascii=False, indent=indent))
+    return escape_json_controls(json.dumps(value, ensure_ascii=False, indent=indent))
 
 
-def spelled_json(encoded: str) -> str:
+def escape_json_controls(encoded: str) -> str:
     """Escape the control characters that remain in encoded JSON."""
     return _ESCAPED_IN_JSON.sub(lambda match: f"\\u{ord(match[0]):04x}", encoded)

@@ -61,7 +61,7 @@ def replace(path: Path, data: bytes, *, durable: bool, shared: bool = False) -> 
     try:
         files.replace(path, data, durable=durable, shared=shared)
     except OSError as error:
-        temporary = files.own_name(path)
+        temporary = files.temporary_path(path)
         if error.errno not in DISK_FULL or not take(temporary, len(data)):
             raise
         try:

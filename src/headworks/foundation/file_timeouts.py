@@ -19,15 +19,15 @@ T = TypeVar("T")
 A = TypeVar("A")
 
 
-def in_time(work: Callable[[], T], timeout_s: float) -> T:
+def call_with_timeout(work: Callable[[], T], timeout_s: float) -> T:
     """Return the result of `work`, or raise Unavailable on timeout. A hung thread does not block process exit."""
-    [result] = each_in_time(lambda _: (work(),), [None], timeout_s)  # in a tuple: `work` may return an exception
+    [result] = map_with_timeout(lambda _: (work(),), [None], timeout_s)  # in a tuple: `work` may return an exception
     if isinstance(result, Error):
         raise result
     return result[0]
 
 
-def each_in_time(work: Callable[[A], T], items: Sequence[A], timeout_s: float) -> Iterator[T | Error]:
+def map_with_timeout(work: Callable[[A], T], items: Sequence[A], timeout_s: float) -> Iterator[T | Error]:
     """Yield the result or Error of `work` for each item, with a timeout per item.
 
     One thread processes all items. If it hangs, a new thread continues with the next item.

@@ -43,7 +43,7 @@ def creating(
 
     Unless `overwrite` is set, raises FileExistsError if the file exists when the block exits.
     """
-    new = new or own_name(path)
+    new = new or temporary_path(path)
     remove(new)
     return _atomic_write(path, new, mode, True, os.replace if overwrite else _rename_without_replacing)
 
@@ -95,12 +95,12 @@ def link(path: str | Path, target: str, *, shared: bool = False) -> None:
 
 def _temporary_path(path: str | Path, shared: bool) -> str | Path:
     if shared:
-        return own_name(Path(path))
+        return temporary_path(Path(path))
     fits = len(os.fsencode(os.path.basename(path))) + len(".new") <= NAME_BYTES_MAX  # false for the longest topic names
     return f"{path if fits else os.path.splitext(path)[0]}.new"
 
 
-def own_name(path: Path) -> Path:
+def temporary_path(path: Path) -> Path:
     """A temporary sibling path that is unique to this process and thread."""
     prefix = os.fsencode(path.name)[:200].decode(sys.getfilesystemencoding(), "ignore")
     return path.with_name(f".{prefix}.{os.getpid()}.{threading.get_ident()}")

@@ -23,7 +23,7 @@ from headworks.errors import Corrupt, Unavailable
 if TYPE_CHECKING:
     from asyncio import StreamReader
 
-ANSWER_BYTES_MAX = 1 << 30
+RESPONSE_BYTES_MAX = 1 << 30
 HEAD_BYTES_MAX = LINE_BYTES_MAX = 1 << 16
 PART_BYTES = 1 << 18
 POLL_INTERVAL_S = 0.25  # idle time before the client checks on the platform; doubles after each check
@@ -79,12 +79,12 @@ def exchange(
         connection.settimeout(timeout_s)
         while chunk := connection.recv(PART_BYTES):
             received += chunk
-            if len(received) > ANSWER_BYTES_MAX:
+            if len(received) > RESPONSE_BYTES_MAX:
                 raise Corrupt("cannot read the response: it exceeds 1 GiB")
     except ConnectionError:  # a reset may follow an early rejection, so keep the data received
         if not received:
             raise
-    return answer_of(bytes(received))
+    return parse_response(bytes(received))
 
 
 def _call_with_timeout(
@@ -105,7 +105,7 @@ def _call_with_timeout(
             interval_s *= 2
 
 
-def answer_of(received: bytes) -> tuple[int, bytes]:
+def parse_response(received: bytes) -> tuple[int, bytes]:
     """Parse a complete response into status and body."""
     file = BytesIO(received)
     status, fields = read_head(file)
@@ -118,7 +118,7 @@ def answer_of(received: bytes) -> tuple[int, bytes]:
     return status, body[: int(length)]
 
 
-def status_of(line: bytes) -> int | None:
+def parse_status(line: bytes) -> int | None:
     """The code in a status line, or None if the line is not HTTP."""
     words = line.split(None, 2)
     return int(words[1]) if len(words) > 1 and words[0].startswith(b"HTTP/") and words[1].isdigit() else None
@@ -142,7 +142,7 @@ def _next_head(file: IOBase) -> tuple[int, Fields]:
     while (line := file.readline(remaining_bytes)) not in (b"\r\n", b""):
         lines.append(line)
         remaining_bytes -= len(line)
-    if not line or not lines or (status := status_of(lines[0])) is None:
+    if not line or not lines or (status := parse_status(lines[0])) is None:
         raise _truncation_error()
     if len({line.partition(b":")[2].strip() for line in lines if line.lower().startswith(b"content-length:")}) > 1:
         raise Unavailable("cannot read the response: conflicting content lengths", hint="try again")
@@ -204,7 +204,7 @@ def read_chunks(file: BufferedIOBase, part_bytes_max: int = sys.maxsize) -> Iter
             yield part
 
 
-async def receive_chunks(reader: StreamReader, part_bytes_max: int = ANSWER_BYTES_MAX) -> AsyncIterator[bytes]:
+async def receive_chunks(reader: StreamReader, part_bytes_max: int = RESPONSE_BYTES_MAX) -> AsyncIterator[bytes]:
     """`read_chunks` for asyncio. Also consumes the trailer, so the connection can be reused.
 
     Raises EOFError or ValueError if the body is truncated.

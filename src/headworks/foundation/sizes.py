@@ -40,6 +40,6 @@ def batches(items: Iterable[T], size_of: Callable[[T], int], bytes_max: int, cou
         yield batch
 
 
-def many(count: int, noun: str) -> str:
+def pluralize(count: int, noun: str) -> str:
     """`1 unit`, `2 units`."""
     return f"{count} {noun}" + ("" if count == 1 else "s")

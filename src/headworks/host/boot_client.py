@@ -23,15 +23,15 @@ from typing import Any
 import msgspec
 
 from headworks import errors
-from headworks.host.boot_protocol import FRAME_BYTES_MAX, encode, framed, open_connection, result_of, unreachable
+from headworks.host.boot_protocol import FRAME_BYTES_MAX, encode, frame_request, open_connection, result_of, unreachable
 
 REPLY_BYTES_MAX = 64 << 20
 SPECS_PER_FRAME_MAX = 50  # boot serves other clients between frames
-ANSWER_S = 60.0
+RESPONSE_TIMEOUT_S = 60.0
 
 
 async def _open(home: str | Path) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    return await asyncio.open_unix_connection(sock=open_connection(home, ANSWER_S), limit=REPLY_BYTES_MAX)
+    return await asyncio.open_unix_connection(sock=open_connection(home, RESPONSE_TIMEOUT_S), limit=REPLY_BYTES_MAX)
 
 
 def _encode(value: Any) -> bytes:
@@ -70,17 +70,17 @@ class BootClient:
         """Send a request and return the fields of the reply, or raise the error that boot returned."""
         self._request_id += 1
         number = self._request_id
-        frame = framed(_encode({"id": number, "op": op, **fields}))
+        frame = frame_request(_encode({"id": number, "op": op, **fields}))
         if self._disconnect_error:
             raise self._disconnect_error
         future = self._pending[number] = asyncio.get_running_loop().create_future()
         try:
             self._writer.write(frame)
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
                 await self._writer.drain()
                 reply = await future
         except OSError as problem:  # a TimeoutError has no message
-            raise unreachable(self._home, str(problem) or f"no response within {ANSWER_S:g} s") from None
+            raise unreachable(self._home, str(problem) or f"no response within {RESPONSE_TIMEOUT_S:g} s") from None
         finally:
             self._pending.pop(number, None)
         return result_of(reply)

@@ -93,7 +93,7 @@ class BootConnection:
                 self._lines.extend(lines)
 
 
-def ask(
+def send_request(
     home: str | Path, op: str, held: socket.socket | None = None, timeout_s: float = 10.0, **fields: Any
 ) -> dict[str, Any]:
     """Send one request on a new connection."""
@@ -103,7 +103,7 @@ def ask(
 
 def take_listener(home: str | Path, name: str) -> socket.socket:
     """Duplicate one of boot's listening sockets, so that `return_listener` can pass it to the next boot process."""
-    listener = ask(home, "listen", name=name, duplicate=True).get("socket")
+    listener = send_request(home, "listen", name=name, duplicate=True).get("socket")
     if not isinstance(listener, socket.socket):
         raise unreachable(home, f"listener {name} is missing from the response")
     return listener
@@ -111,4 +111,4 @@ def take_listener(home: str | Path, name: str) -> socket.socket:
 
 def return_listener(home: str | Path, name: str, listener: socket.socket) -> str:
     """Pass a listening socket of the previous boot process to the new one. Returns its address."""
-    return str(ask(home, "listen", listener, name=name, returned=True)["address"])
+    return str(send_request(home, "listen", listener, name=name, returned=True)["address"])

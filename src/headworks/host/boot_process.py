@@ -28,7 +28,7 @@ from headworks import errors
 from headworks.foundation import disk_reserve, files
 from headworks.foundation.timeline import timeline_above
 from headworks.home import Layout
-from headworks.host.boot_client_blocking import ask
+from headworks.host.boot_client_blocking import send_request
 from headworks.host.processes import all_pids, arguments, is_running, running_pid, stat
 
 PRESERVED_ENVIRONMENT = ("PATH", "HOME", "USER", "LANG", "LC_ALL", "TZ", "TMPDIR")
@@ -124,7 +124,7 @@ def _copy_package(link: Path) -> None:
     copy = modules / f"hwboot-{hashlib.sha256(content).hexdigest()[:16]}"
     modules.mkdir(mode=0o700, exist_ok=True)
     if not _has_content([copy / file.name for file in sources], content):
-        new = files.own_name(copy)
+        new = files.temporary_path(copy)
         shutil.rmtree(new, ignore_errors=True)
         new.mkdir()
         _compile(source, sources)
@@ -254,7 +254,7 @@ class BootStart:
 def hello(home: str | Path) -> dict[str, Any] | None:
     """Boot's status and that of the system process, or None if boot does not respond."""
     try:
-        return ask(home, "hello", wire=1, timeout_s=HELLO_S)
+        return send_request(home, "hello", wire=1, timeout_s=HELLO_S)
     except errors.Unavailable:
         return hello(home) if _resume_if_suspended(home) else None
 
@@ -376,7 +376,7 @@ def stop_boot(home: str | Path, timeout_s: float = 120.0) -> bool:
     reply = hello(home)
     if reply:
         pid = int(reply["pid"])
-        ask(home, "shutdown")
+        send_request(home, "shutdown")
     elif _was_not_taken_down(Path(home) / Layout.PLATFORM_START):
         pid = _launch(home, "down")
     else:

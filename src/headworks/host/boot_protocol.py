@@ -35,10 +35,10 @@ def open_connection(home: str | Path, timeout_s: float) -> socket.socket:
 
 def encode(number: int, op: str, fields: Mapping[str, Any]) -> bytes:
     """Encode a request as a frame. Raises `Refused` if it is too long."""
-    return framed(json.dumps({"id": number, "op": op, **fields}, separators=(",", ":")).encode())
+    return frame_request(json.dumps({"id": number, "op": op, **fields}, separators=(",", ":")).encode())
 
 
-def framed(request: bytes) -> bytes:
+def frame_request(request: bytes) -> bytes:
     """Frame a JSON-encoded request. Raises `Refused` if it is too long."""
     frame = request + b"\n"
     if len(frame) > FRAME_BYTES_MAX:

@@ -29,7 +29,7 @@ import msgspec
 from headworks.errors import Refused
 from headworks.foundation import files
 from headworks.home import Layout
-from headworks.host.containers.owned_files import reclaim, unshared
+from headworks.host.containers.owned_files import reclaim, run_unshared
 from headworks.model.specs import UnitSpec
 from headworks.model.volumes import volume_path
 from headworks.names import short
@@ -75,7 +75,7 @@ class DataDirectory:
             return True
         except PermissionError:
             search = ("-mindepth", "1", "-maxdepth", "1", "!", "-name", LOST_AND_FOUND, "-print", "-quit")
-            if (entry := unshared(self.home, "find", f"{self.path.absolute()}/", *search)) is None:
+            if (entry := run_unshared(self.home, "find", f"{self.path.absolute()}/", *search)) is None:
                 raise
             return not entry
 
@@ -165,7 +165,7 @@ class DataDirectory:
         try:
             files.sync_file_system(self.path)
         except PermissionError:
-            if unshared(self.home, "sync", "--file-system", self.path.absolute()) is None:
+            if run_unshared(self.home, "sync", "--file-system", self.path.absolute()) is None:
                 raise
 
     def _create(self, run: str) -> None:

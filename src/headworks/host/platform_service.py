@@ -44,7 +44,7 @@ def service_of(home: Path) -> Service | None:
     """The service that starts this home's boot process, if any. Matched by path, since names are not unique."""
     if not systemd.is_running():
         return None
-    for directory in dict.fromkeys((systemd.SYSTEM_UNITS, systemd.units_folder())):
+    for directory in dict.fromkeys((systemd.SYSTEM_UNITS, systemd.units_directory())):
         with suppress(OSError):
             for file in sorted(directory.glob("headworks*.service")):
                 if _starts_home(file, home):
@@ -62,13 +62,13 @@ def _starts_home(file: Path, home: Path) -> bool:
 
 
 def keep_right_to_start(home: Path) -> None:
-    """Spawn the helper before root drops privileges. It exits on `give_up_right` or when this process does."""
+    """Spawn the helper before root drops privileges. It exits on `dismiss_helper` or when this process does."""
     if home not in _of_root and (service := service_of(home)):
         with suppress(OSError):
             _of_root[home] = _spawn_starter(service)
 
 
-def give_up_right(home: Path) -> None:
+def dismiss_helper(home: Path) -> None:
     """Dismiss the helper, once boot is running or will not be started."""
     if child := _of_root.pop(home, None):
         child.communicate()

@@ -26,7 +26,7 @@ from headworks.foundation.procfs import TcpSocket, tcp_sockets
 from headworks.home import Layout
 from headworks.host.cgroups.interface_files import read_value
 from headworks.host.cgroups.run_group import group_of
-from headworks.host.processes import all_pids, arguments, environment, family, running_pid, stat
+from headworks.host.processes import all_pids, arguments, environment, process_tree, running_pid, stat
 from hwboot.spawn import LOCK_FD
 
 LISTENING = "0A"  # TCP_LISTEN in /proc/net/tcp
@@ -79,7 +79,7 @@ def foreign_listener(ports: Collection[int], home: str, runs: Sequence[CheckedRu
         return None
     runs = [run._replace(pid=0) if _is_copied(run) else run for run in runs]
     running = [run for run in runs if run.pid]
-    open_files = {name for pid in family(*(run.pid for run in running)) for name in _open_files(pid) or ()}
+    open_files = {name for pid in process_tree(*(run.pid for run in running)) for name in _open_files(pid) or ()}
     for listener in listeners:
         if (name := f"socket:[{listener.inode}]") in open_files:
             continue
@@ -198,7 +198,7 @@ class Processes:
     def has(self, inode: int) -> bool | None:
         """Whether a process of the run has this socket; None when we may not inspect it."""
         name, hidden = {f"socket:[{inode}]"}, False
-        for pid in family(self._checked.pid):
+        for pid in process_tree(self._checked.pid):
             holds = _holds(pid, name)
             if holds:
                 return True
@@ -222,7 +222,7 @@ class Processes:
 
     def _may_forward(self, sockets: Iterable[TcpSocket]) -> bool:
         """Whether the run listens on another address, in which case the responding process may be its proxy."""
-        open_files = {name for pid in family(self._checked.pid) for name in _open_files(pid) or ()}
+        open_files = {name for pid in process_tree(self._checked.pid) for name in _open_files(pid) or ()}
         ports = {tcp.port for tcp in sockets if tcp.state == LISTENING and f"socket:[{tcp.inode}]" in open_files}
         if any(tcp.state != LISTENING and tcp.port in ports for tcp in sockets):
             return True
@@ -232,7 +232,7 @@ class Processes:
         return False
 
     def _uids(self) -> set[int]:
-        return {uid for pid in family(self._checked.pid) if (uid := _uid(pid)) is not None}
+        return {uid for pid in process_tree(self._checked.pid) if (uid := _uid(pid)) is not None}
 
 
 def _open_files(pid: int) -> set[str] | None:

@@ -32,10 +32,10 @@ from headworks.foundation.http_client import (
     header_problem,
     is_chunked,
     is_interim,
+    parse_status,
     receive_chunks,
     receive_fields,
     request_head,
-    status_of,
 )
 from headworks.host.port_owners import CheckedRun, Processes, foreign_listener
 from headworks.host.process_exit import wait_for_exit
@@ -191,7 +191,7 @@ async def _http(probe: Probe, connection: socket.socket, *, reads_text: bool = F
         path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         fields = _request_headers(probe, parts.netloc.rpartition("@")[2])
         writer.write(request_head("GET", quote(path, safe=punctuation), fields))
-        while (code := status_of(await reader.readuntil(b"\n"))) and is_interim(code) and code != status:
+        while (code := parse_status(await reader.readuntil(b"\n"))) and is_interim(code) and code != status:
             await receive_fields(reader)
         if code is None:
             return ProbeResult(False, "invalid HTTP response")

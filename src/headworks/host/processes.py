@@ -90,7 +90,7 @@ def all_pids() -> list[int]:
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]
 
 
-def family(*pids: int) -> set[int]:
+def process_tree(*pids: int) -> set[int]:
     """These processes and their descendants, across all threads."""
     members, pending = set[int](), list(pids)
     while pending:

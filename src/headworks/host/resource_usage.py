@@ -12,7 +12,7 @@ import os
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from headworks.host.processes import Stat, all_pids, family, stat
+from headworks.host.processes import Stat, all_pids, process_tree, stat
 
 SELECTIVE_SCAN_RATIO = 20  # above this many processes per run, it is faster to read only the runs' processes
 _HAS_CHILDREN = os.path.exists("/proc/thread-self/children")  # not in every kernel
@@ -49,7 +49,7 @@ def sample(pids: Iterable[int]) -> dict[int, Usage]:
 
 def _session_processes(leaders: set[int], live_pids: list[int]) -> set[int]:
     """These processes, those of their sessions, and all their descendants. Reads no file of any other process."""
-    return family(*(pid for pid in live_pids if pid in leaders or _session(pid) in leaders))
+    return process_tree(*(pid for pid in live_pids if pid in leaders or _session(pid) in leaders))
 
 
 def _session(pid: int) -> int:

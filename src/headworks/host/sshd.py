@@ -74,7 +74,7 @@ def _configured_addresses(program: str) -> list[tuple[str, str]]:
     return []
 
 
-def answers(address: Address) -> bool:
+def is_responding(address: Address) -> bool:
     """Whether an SSH server responds. Sends its banner first, because nginx on port 443 waits for the client."""
     with suppress(OSError), socket.create_connection(address, TIMEOUT_S) as connection:
         connection.sendall(b"SSH-2.0-Headworks\r\n")

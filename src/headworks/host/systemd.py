@@ -20,7 +20,7 @@ def is_running() -> bool:
     return os.path.isdir("/run/systemd/system")
 
 
-def units_folder() -> Path:
+def units_directory() -> Path:
     """The system unit directory for root, otherwise the user's."""
     if os.geteuid() == 0:
         return SYSTEM_UNITS
@@ -33,7 +33,7 @@ def lingers(user: str) -> bool:
 
 
 def scope() -> list[str]:
-    """The systemctl option that selects the manager of `units_folder`."""
+    """The systemctl option that selects the manager of `units_directory`."""
     return [] if os.geteuid() == 0 else ["--user"]
 
 
@@ -52,7 +52,7 @@ def by_hand(*words: str) -> str:
 
 
 def systemctl(*words: str) -> str:
-    """Run systemctl against the manager of `units_folder` and return its stdout. Raises Refused on failure."""
+    """Run systemctl against the manager of `units_directory` and return its stdout. Raises Refused on failure."""
     environment = {**os.environ, **missing_variable()}
     argv = ["systemctl", *scope(), *words]
     result = subprocess.run(argv, env=environment, capture_output=True, text=True, check=False)
@@ -64,5 +64,5 @@ def systemctl(*words: str) -> str:
 def set_enabled(unit: str, *, enabled: bool) -> None:
     """Enable or disable a unit durably: systemctl does not sync the links that it changes."""
     systemctl("enable" if enabled else "disable", unit)
-    for directory in (*units_folder().glob("*.target.wants"), units_folder()):
+    for directory in (*units_directory().glob("*.target.wants"), units_directory()):
         files.sync(directory)

@@ -41,7 +41,7 @@ def open_terminal() -> tuple[int, int]:
     return master, slave
 
 
-def with_long_lines_whole(master: int, typed: bytes, column: int) -> tuple[bytes, int]:
+def split_long_lines(master: int, typed: bytes, column: int) -> tuple[bytes, int]:
     """Split long input lines with Ctrl-D, which in mid-line flushes to the program without signalling EOF.
 
     `column` is the length of the current line so far. Returns the bytes to write and the new column.
@@ -70,7 +70,7 @@ def relay(master: int) -> None:
         readable, writable, _ = select.select(reading, writing, [])  # noqa: TID251 (this process has few files)
         if 0 in readable:
             with suppress(BlockingIOError):
-                typed, column = with_long_lines_whole(master, os.read(0, PART_BYTES), column)
+                typed, column = split_long_lines(master, os.read(0, PART_BYTES), column)
                 inputs = inputs if typed else []
         if writable:
             with suppress(OSError):

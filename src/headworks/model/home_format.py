@@ -8,7 +8,7 @@ version that finds a higher number refuses to start and reports both numbers.
 (`system/startup/version_trial.py`). Until then the API rejects anything that needs the new format (`needs_newer`).
 
 To add something: increment `FORMAT`; write it only if `store.limits.format` is high enough; list new literal values in
-`NEW_WORDS`; add a row to docs/reference/compatibility.md. tests/unit/core/test_home_format.py detects omissions.
+`NEW_VALUES`; add a row to docs/reference/compatibility.md. tests/unit/core/test_home_format.py detects omissions.
 
 Version 0.1.0 would silently ignore the `EXTENDED_FIELDS` of a unit, and run it without its limits, for example. A home
 has `EXTENDED_FORMAT` only while it stores such a unit, so other homes can still return to that version.
@@ -34,7 +34,7 @@ EXTENDED_FIELDS = (
     "more_ports", "peer_ports", "replica_of", "access",
 )  # fmt: skip
 CHUNKED_FORMAT = 2  # the first format with chunked entries of any size
-NEW_WORDS = {  # field values that versions with a lower format reject
+NEW_VALUES = {  # field values that versions with a lower format reject
     2: frozenset({"Probe.kind log"}),
     3: frozenset({"Probe.kind sql", "Probe.kind jmx"}),
 }
@@ -77,8 +77,8 @@ def stored_units(state: State) -> Iterator[UnitSpec]:
 
 
 def needs_newer(value: Any, format: int) -> str:
-    """The first of the `NEW_WORDS` in a value that this format does not allow, or an empty string."""
-    new = {word for number, words in NEW_WORDS.items() if number > format for word in words}
+    """The first of the `NEW_VALUES` in a value that this format does not allow, or an empty string."""
+    new = {word for number, words in NEW_VALUES.items() if number > format for word in words}
     return next((word for word in _words(value) if word in new), "") if new else ""
 
 

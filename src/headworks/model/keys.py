@@ -23,7 +23,7 @@ PLATFORM_KEY = "/platform/head"
 ALERTS_KEY = "/platform/alerts"
 OUTBOX = "/outbox"
 CHUNKS = "/platform/chunks"  # parts of values that are too large for one entry
-OWN = ("/platform", "/app", "/request", OUTBOX)  # prefixes reserved for the platform's state
+RESERVED_PREFIXES = ("/platform", "/app", "/request", OUTBOX)  # prefixes reserved for the platform's state
 
 _FORBIDDEN = regex("[\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff]")
 

@@ -52,7 +52,7 @@ def merged_errors(responses: Mapping[str, Any], local_node: str) -> str:
     )
 
 
-def counted(query: Mapping[str, str], name: str) -> int | None:
+def int_parameter(query: Mapping[str, str], name: str) -> int | None:
     """An integer query parameter that each node has already validated; None if it is absent."""
     text = query.get(name, "")
     return int(text) if text.isdecimal() else None

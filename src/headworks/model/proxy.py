@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 
 PORT_VARIABLE = "$PORT"  # replaced in the commands and checks of a run
 PRIVATE_PORTS = range(61000, 65536)  # above the ephemeral ports of Linux
@@ -56,7 +56,9 @@ class ServiceProxy(msgspec.Struct, frozen=True, omit_defaults=True):
         """`SCHEME://HOST[:PORT]` for each name. Without a name, a wildcard address is shown as loopback."""
         address = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self.host, self.host)
         scheme, default_port = ("https", ":443") if self.tls else ("http", ":80")
-        return [f"{scheme}://{joined(name or address, self.port)}".removesuffix(default_port) for name in self.names]
+        return [
+            f"{scheme}://{join_host_port(name or address, self.port)}".removesuffix(default_port) for name in self.names
+        ]
 
     @property
     def url(self) -> str:

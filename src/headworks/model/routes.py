@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.model.proxy import ServiceProxy
 from headworks.model.specs import UnitSpec
 
@@ -35,7 +35,7 @@ class Route(NamedTuple):
     @property
     def address(self) -> str:
         """`HOST:PORT`."""
-        return joined(self.host, self.port)
+        return join_host_port(self.host, self.port)
 
     def conflicts_with(self, other: Route) -> bool:
         """Whether nginx cannot serve both. Sharing a port requires the same interface and protocol."""

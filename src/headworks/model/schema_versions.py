@@ -22,7 +22,7 @@ VERSION = re.compile(r"(\d{1,6})\.(\d{1,6})", re.ASCII)
 Converter = TypeVar("Converter")
 
 
-def ordered(version: str) -> tuple[int, int] | None:
+def parse_version(version: str) -> tuple[int, int] | None:
     """Parse a version into a comparable tuple; None if it is invalid."""
     match = VERSION.fullmatch(version)
     return (int(match[1]), int(match[2])) if match else None
@@ -30,10 +30,10 @@ def ordered(version: str) -> tuple[int, int] | None:
 
 def converters_for(version: str, converters: Mapping[str, Converter]) -> list[Converter]:
     """The converters to apply to a record of this version, in order. `converters` is keyed by version."""
-    version_key = ordered(version)
+    version_key = parse_version(version)
     if version_key is None:
         return []
     later = sorted(
-        (parsed, key) for key in converters if (parsed := ordered(key)) is not None and parsed >= version_key
+        (parsed, key) for key in converters if (parsed := parse_version(key)) is not None and parsed >= version_key
     )
     return [converters[key] for _, key in later] if later and later[0][0][0] == version_key[0] else []

@@ -7,7 +7,7 @@ from typing import Literal
 
 import msgspec
 
-from headworks.foundation.addresses import without_login
+from headworks.foundation.addresses import strip_credentials
 from headworks.model.stages import Address
 
 SourceChange = Literal["none", "address", "table"]
@@ -35,4 +35,4 @@ def plain_table(address: Address) -> str:
 
 def plain_location(address: Address) -> str:
     """The server or path, normalized and without credentials."""
-    return posixpath.normpath(without_login(address.place).removeprefix(f"{address.kind}://"))
+    return posixpath.normpath(strip_credentials(address.place).removeprefix(f"{address.kind}://"))

@@ -18,14 +18,14 @@ from urllib.parse import quote
 
 import msgspec
 
-from headworks.foundation.addresses import without_login
+from headworks.foundation.addresses import strip_credentials
 from headworks.model.alert_rules import Alarms, RuleSpec
 
 Start = Literal["oldest", "newest"]
 PayloadFormat = Literal["json", "text", "form", "influx"]
 SHARED = "shared"  # in place of a cluster
 READS_HERE = "stage"  # the first word of the offset metadata that marks a stage's position
-HANDS_OVER = ("leaving", "paused", "joining")  # likewise, while its chain is being changed
+HANDOVER_STATES = ("leaving", "paused", "joining")  # likewise, while its chain is being changed
 READS_NO_MORE = ("left", "closed", "retired")  # likewise, after its chain was changed: `stage/kafka/notes.py`
 FORMAT_FIELD = "$format"  # a new attribute of `StageSpec` would change the digest of every stage
 _TO = ".to."  # between stage and target
@@ -163,7 +163,7 @@ class Address(NamedTuple):
         """A short name without secrets, for use in consumer group names."""
         if self.kind == "topic":
             return self.name
-        place = without_login(self.place).removeprefix(f"{self.kind}://")
+        place = strip_credentials(self.place).removeprefix(f"{self.kind}://")
         return _OTHER.sub("-", ".".join(filter(None, (self.kind, place.strip("/"), self.name))))
 
     @property
@@ -171,7 +171,7 @@ class Address(NamedTuple):
         """The address for display, without credentials and options."""
         if self.kind == "topic":
             return self.name
-        place = without_login(self.place).removeprefix(f"{self.kind}://")
+        place = strip_credentials(self.place).removeprefix(f"{self.kind}://")
         if self.kind == "kafka":
             return f"{SHARED}:{self.name}" if self.is_shared else f"kafka://{place}/{self.name}"
         return (
@@ -192,7 +192,7 @@ def stage_of_group(group: str) -> str:
 
 def is_position(group: str, metadata: str) -> bool:
     """Whether a committed offset with this group and metadata is the position of a stage."""
-    return _TO in group and metadata.partition(" ")[0] in (READS_HERE, *HANDS_OVER)
+    return _TO in group and metadata.partition(" ")[0] in (READS_HERE, *HANDOVER_STATES)
 
 
 def is_of_other_topic(group: str, metadata: str, topic_id: str) -> bool:
@@ -237,6 +237,6 @@ def without_topic_options(address: str) -> str:
     return name if is_topic(name.removeprefix(f"{SHARED}:")) else address
 
 
-def quoted(secret: str) -> str:
+def quote_password(secret: str) -> str:
     """Percent-encode a password for use in an address."""
     return quote(secret, safe="")

@@ -70,7 +70,7 @@ def open_tls(context: ssl.SSLContext, platform: str, node: Peer, timeout_s: floa
 
 
 def _connect(address: str, timeout_s: float) -> socket.socket:
-    connection = host_addresses.connected(*host_and_port(address), timeout_s)
+    connection = host_addresses.create_connection(*host_and_port(address), timeout_s)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection
 
@@ -113,10 +113,10 @@ def _tune_for_edge(connection: socket.socket) -> None:
 
 def context_of(identity: Identity) -> ssl.SSLContext:
     """The TLS client context of this node. Raises Unavailable."""
-    return with_own_keys(client_context(""), identity)
+    return load_node_keys(client_context(""), identity)
 
 
-def with_own_keys(context: ssl.SSLContext, identity: Identity) -> ssl.SSLContext:
+def load_node_keys(context: ssl.SSLContext, identity: Identity) -> ssl.SSLContext:
     """Load a node's CA, certificate and key into `context`. Raises Unavailable, naming the unusable file."""
     names = Layout.NODE_AUTHORITY, Layout.NODE_CERTIFICATE, Layout.NODE_KEY
     authority, certificate, key = (Path(identity.home, name) for name in names)

@@ -29,10 +29,10 @@ def looked_up(host: str, port: int) -> list[str]:
     addresses = (
         socket.getnameinfo(sockaddr, socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)[0] for sockaddr in sockaddrs
     )
-    return in_order(host, port, dict.fromkeys(addresses))
+    return sort_addresses(host, port, dict.fromkeys(addresses))
 
 
-def in_order(host: str, port: int, numbers: Iterable[str]) -> list[str]:
+def sort_addresses(host: str, port: int, numbers: Iterable[str]) -> list[str]:
     """Sort a host's addresses so that the one that last succeeded comes first."""
     return sorted(numbers, key=lambda address: address != _answered.get((host, port)))
 
@@ -44,7 +44,7 @@ def remember(host: str, port: int, number: str) -> None:
     _answered[host, port] = number
 
 
-def chosen(host: str, port: int) -> tuple[str, bool]:
+def choose_address(host: str, port: int) -> tuple[str, bool]:
     """Choose a single address for a host, and return whether it is confirmed: it is the only one, or it accepted a
     connection. Raises OSError if the host has none.
     """
@@ -58,7 +58,7 @@ def chosen(host: str, port: int) -> tuple[str, bool]:
     return addresses[0], len(addresses) == 1
 
 
-def connected(host: str, port: int, timeout_s: float) -> socket.socket:
+def create_connection(host: str, port: int, timeout_s: float) -> socket.socket:
     """Like `socket.create_connection`, but the timeout covers all addresses together."""
     connection, address = _connect_first(looked_up(host, port), port, timeout_s)
     remember(host, port, address)

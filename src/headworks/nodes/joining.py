@@ -113,7 +113,7 @@ def authority_of(invitation: Invitation, timeout_s: float = REQUEST_TIMEOUT_S) -
     raise Denied(text, hint=hint or other, code="wrong_authority")
 
 
-def ask_to_join(invitation: Invitation, authority: str, **fields: Any) -> dict[str, Any]:
+def request_join(invitation: Invitation, authority: str, **fields: Any) -> dict[str, Any]:
     """Send a join request, and return the response or raise its error."""
     common = {"token": invitation.token.hex(), "machine": _machine_id(), "reached": invitation.address}
     message = http_client.request("POST", NODES_PATH, json.dumps({**common, "knows_edges": True, **fields}).encode())

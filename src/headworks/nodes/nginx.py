@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from headworks.errors import NotFound
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.home import Layout
 from headworks.nodes.identity import Identity, host_and_port, server_name
 
@@ -35,7 +35,7 @@ CONNECTIONS_MAX = 16384  # per worker; a client takes two per hop
 BROWSERS_MAX = 12_000  # browser connections; the rest is reserved for nodes and SSH
 CLIENT_CONNECTIONS_MAX = 1000  # per address, which a whole site may share
 MODULE = "ngx_stream_module.so"
-MODULE_FOLDERS = ("/usr/lib/nginx/modules", "/usr/lib64/nginx/modules", "/etc/nginx/modules")
+MODULE_DIRECTORIES = ("/usr/lib/nginx/modules", "/usr/lib64/nginx/modules", "/etc/nginx/modules")
 VERSION_MIN = 1, 20  # for `-e` and `ssl_reject_handshake`; Ubuntu 22.04 has 1.18
 HTTP2_DIRECTIVE_SINCE = 1, 26  # the first stable release that deprecates `listen … http2`
 PACKAGES = "apt-get install nginx libnginx-mod-stream"
@@ -116,7 +116,7 @@ stream {{
 def listener_address(identity: Identity) -> str:
     """The local address of the node's listener."""
     host, port = host_and_port(identity.listen)
-    return joined("127.0.0.1" if host in ("", "0.0.0.0", "::") else host, port)
+    return join_host_port("127.0.0.1" if host in ("", "0.0.0.0", "::") else host, port)
 
 
 NODES, BROWSERS = -1, -2  # the listeners of published ports, as offsets from the node's listen port
@@ -126,7 +126,7 @@ DETOUR = -3  # where another web server on port 443 adds the PROXY header
 def internal_address(identity: Identity, whom: int) -> str:
     """The local address of one of the platform nginx's listeners. `whom` is its port offset."""
     host, port = host_and_port(listener_address(identity))
-    return joined(host, port + whom)
+    return join_host_port(host, port + whom)
 
 
 def program() -> tuple[str, str]:
@@ -134,7 +134,7 @@ def program() -> tuple[str, str]:
     executable = _find_executable()
     if executable is None:
         raise NotFound("cannot find nginx", hint=PACKAGES)
-    module = next((file for directory in MODULE_FOLDERS if (file := Path(directory, MODULE)).exists()), "")
+    module = next((file for directory in MODULE_DIRECTORIES if (file := Path(directory, MODULE)).exists()), "")
     build_info = _build_info(executable)
     if (installed := _version_in(build_info)) < VERSION_MIN:
         hint = "install nginx 1.20 or newer, available in Debian 12, Ubuntu 24.04 and from nginx.org"

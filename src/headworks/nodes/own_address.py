@@ -13,7 +13,7 @@ from pathlib import Path
 
 from headworks.errors import Refused
 from headworks.foundation.files import lines_of
-from headworks.nodes.host_addresses import chosen
+from headworks.nodes.host_addresses import choose_address
 from headworks.nodes.identity import PORT, host_and_port
 
 SIOCGIFADDR = 0x8915
@@ -26,7 +26,7 @@ def source_address_for(address: str) -> str:
     reachable one is used.
     """
     name, port = host_and_port(address)
-    host, _ = chosen(name, port or PORT)
+    host, _ = choose_address(name, port or PORT)
     family, kind, protocol, _, sockaddr = socket.getaddrinfo(host, port or PORT, type=socket.SOCK_DGRAM)[0]
     with socket.socket(family, kind, protocol) as probe:
         probe.connect(sockaddr)  # on a datagram socket, this only selects the route

@@ -31,14 +31,14 @@ from headworks.errors import Error, NotFound
 from headworks.foundation.sd_notify import Notify
 from headworks.home import Layout
 from headworks.nodes import identity as identities
-from headworks.nodes.calls import EDGE_TIMEOUT_S, with_own_keys
+from headworks.nodes.calls import EDGE_TIMEOUT_S, load_node_keys
 from headworks.nodes.identity import Identity, certified_node, host_and_port
 from headworks.nodes.topic_calls import OPEN_S, PROTOCOL, LinkSettings, calling_context, keep_alive, open_link
 from headworks.streams import handover
 from headworks.streams.access import BrokerUser, ChangingFile
 from headworks.streams.address import bind
 from headworks.streams.broker.server.peer_user import owner
-from headworks.streams.broker.server.server import allow_many_descriptors
+from headworks.streams.broker.server.server import raise_descriptor_limit
 from headworks.streams.handover import NodeClient
 from headworks.streams.relay import CHUNK_BYTES, Streams, relay
 
@@ -55,7 +55,7 @@ class TopicLink:
         self._identity, self._home = identity, Path(identity.home)
         self._file, self._settings = ChangingFile(self._home / Layout.LINK_SETTINGS), LinkSettings()
         self._client_context = calling_context(identity)
-        self._server_context = with_own_keys(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), identity)
+        self._server_context = load_node_keys(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), identity)
         self._server_context.minimum_version, self._server_context.verify_mode = (
             ssl.TLSVersion.TLSv1_2,
             ssl.CERT_REQUIRED,
@@ -227,7 +227,7 @@ async def serve(home: Path, addresses: list[str]) -> None:
 
 if __name__ == "__main__":
     logging.getLogger("asyncio").setLevel(logging.CRITICAL)  # any client could fill the disk with its warnings
-    allow_many_descriptors()
+    raise_descriptor_limit()
     try:
         asyncio.run(serve(Path(sys.argv[1]), sys.argv[2:]))
     except Error as failure:

@@ -101,7 +101,7 @@ def read(home: str | os.PathLike[str]) -> TopicLocation:
 
 
 @lru_cache(maxsize=16)
-def remembered(home: str) -> TopicLocation:
+def read_cached(home: str) -> TopicLocation:
     """A cached `read`, for the process that writes the file and needs it at every start of a unit."""
     return read(home)
 
@@ -109,13 +109,13 @@ def remembered(home: str) -> TopicLocation:
 def save(home: str | os.PathLike[str], location: TopicLocation) -> None:
     """Save the location durably."""
     files.replace(Path(home, Layout.NODE_TOPICS), msgspec.json.encode(location), durable=True)
-    remembered.cache_clear()
+    read_cached.cache_clear()
 
 
 def remove(home: str | os.PathLike[str]) -> None:
     """Delete the file when the node leaves the cluster."""
     files.remove_durably(Path(home, Layout.NODE_TOPICS))
-    remembered.cache_clear()
+    read_cached.cache_clear()
 
 
 def role_of(node: str, local_node: str, chosen: Choice, *, has_records: bool) -> Role:

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from headworks.foundation.control_characters import last_state, one_line, plain, without_controls
+from headworks.foundation.control_characters import last_state, one_line, plain, strip_controls
 from headworks.model.trigger_input import EVENTS_TOPIC
 from headworks.names import instance_of, short, short_names
 
@@ -215,4 +215,4 @@ def _shorten(alert: Alert, items_max: int, lines_max: int) -> Alert:
 
 def _sanitized(text: str) -> str:
     """One line without colours and control characters."""
-    return one_line(plain(without_controls(text)))[:LINE_CHARACTERS_MAX]
+    return one_line(plain(strip_controls(text)))[:LINE_CHARACTERS_MAX]

@@ -43,7 +43,7 @@ def note_files(home: Path, loaded: Loaded) -> None:
     }
     if recipe_files := loaded.provisioning.user_files():
         record["recipe_files"] = list(map(as_typed, recipe_files))
-    if watched := folders_of(units):
+    if watched := watched_directories(units):
         record |= {"folders": watched, "patterns": patterns_of(units)}
     if reads := files_read(home, units):
         record |= {"reads": reads, "states": _states(reads)}
@@ -62,10 +62,10 @@ def note_states(home: Path) -> None:
 
 def _states(paths: Iterable[str]) -> dict[str, FileState]:
     """The metadata of these files, omitting those on an unresponsive network drive."""
-    from headworks.foundation.file_timeouts import each_in_time  # slow to import
+    from headworks.foundation.file_timeouts import map_with_timeout  # slow to import
 
     path_list = list(paths)
-    states = each_in_time(state_of, path_list, FILE_S_MAX)
+    states = map_with_timeout(state_of, path_list, FILE_S_MAX)
     return {path: state for path, state in zip(path_list, states, strict=True) if isinstance(state, FileState)}
 
 
@@ -141,7 +141,7 @@ def files_read(home: Path, units: Iterable[UnitSpec]) -> dict[str, list[str]]:
     return readers
 
 
-def folders_of(units: Iterable[UnitSpec]) -> dict[str, list[str]]:
+def watched_directories(units: Iterable[UnitSpec]) -> dict[str, list[str]]:
     """Map each directory that units watch for files to the full names of those units."""
     from headworks.model.triggers import File
 

@@ -31,13 +31,13 @@ from headworks.config.reading.applied_from import (
     state_of,
 )
 from headworks.errors import Error, Refused
-from headworks.home import Layout, apps_folder
+from headworks.home import Layout, apps_directory
 from headworks.host import installed_code
 from headworks.host.processes import running_pid
 from headworks.names import short
 from headworks.operations.applied_files import FILE_S_MAX, edited, files_read
 from headworks.operations.listener import Reporter
-from headworks.operations.machine_hints import missing_folders, other_cases
+from headworks.operations.machine_hints import missing_directories, other_cases
 
 NAMES_SHOWN_MAX = 5
 STARTUP_GRACE_S = 10.0  # a younger process may not have recorded its code digest yet
@@ -72,7 +72,7 @@ def outdated(client: Client, restarted: Collection[str] = ()) -> list[str]:
 
 def _read_by_apps(client: Client) -> dict[str, list[str]]:
     """`files_read` for deployed apps, without the files of releases, which only a deployment changes."""
-    releases = tuple(f"{path}/" for path in Path(apps_folder(str(client.home.absolute()))).glob("*/version"))
+    releases = tuple(f"{path}/" for path in Path(apps_directory(str(client.home.absolute()))).glob("*/version"))
     if not releases:
         return {}
     import msgspec
@@ -87,14 +87,14 @@ def _read_by_apps(client: Client) -> dict[str, list[str]]:
 
 def sentences(applied: AppliedFrom, units: Iterable[UnitShape], restarted: Collection[str]) -> Iterator[str]:
     """The warnings of `outdated` for these entries of `hw.ps/1`."""
-    from headworks.foundation.file_timeouts import each_in_time  # slow to import
+    from headworks.foundation.file_timeouts import map_with_timeout  # slow to import
 
     started: dict[str, float] = {}  # the earliest start among each unit's running instances
     for unit in units:
         name, at = f"{unit['app']}/{unit['name']}", float(unit["started_at"] or 0)
         if unit["pid"] and at and name not in restarted:
             started[name] = min(at, started.get(name, at))
-    states = each_in_time(state_of, list(applied.reads), FILE_S_MAX)
+    states = map_with_timeout(state_of, list(applied.reads), FILE_S_MAX)
     for (path, readers), state in zip(applied.reads.items(), states, strict=True):
         if isinstance(state, Error):
             return  # a network drive is unresponsive; do not wait for each of its files
@@ -111,9 +111,9 @@ def sentences(applied: AppliedFrom, units: Iterable[UnitShape], restarted: Colle
             )
 
 
-def without_folder(home: Path, unit: str = "") -> list[str]:
+def missing_directory_warnings(home: Path, unit: str = "") -> list[str]:
     """A warning for each missing directory that applied units watch for files."""
-    return list(missing_folders(applied_from(home).folders, unit))
+    return list(missing_directories(applied_from(home).folders, unit))
 
 
 def missed_files(home: Path, unit: str) -> list[str]:

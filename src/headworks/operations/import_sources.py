@@ -32,7 +32,7 @@ SPOOLS = ("/var/spool/cron/crontabs", "/var/spool/cron")  # Debian, other distri
 CRONTAB, CRON_FOLDER = Path("/etc/crontab"), Path("/etc/cron.d")
 
 
-def evaluated(file: str) -> str:
+def evaluate_javascript(file: str) -> str:
     """The exports of a JavaScript file, as JSON. This executes the file, so the user must opt in."""
     with tempfile.NamedTemporaryFile("r", prefix="hw-import-", encoding="utf-8") as result:
         command = ["node", "-e", EXPORTED, os.path.abspath(file), result.name]

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from headworks.config.reading.applied_from import shortest_path
 from headworks.names import short
-from headworks.operations.applied_files import folders_of
+from headworks.operations.applied_files import watched_directories
 
 if TYPE_CHECKING:
     from headworks.config import Loaded
@@ -27,13 +27,13 @@ NAMES_SHOWN_MAX = 5
 _SHELL_SYNTAX = re.compile(r"/(~|\$(\w+))/")
 
 
-def missing_folders(folders: Mapping[str, Sequence[str]], unit: str = "") -> Iterator[str]:
+def missing_directories(folders: Mapping[str, Sequence[str]], unit: str = "") -> Iterator[str]:
     """A hint for each directory that does not exist, optionally limited to one unit."""
-    from headworks.foundation.file_timeouts import each_in_time  # slow to import
+    from headworks.foundation.file_timeouts import map_with_timeout  # slow to import
 
     selected = [directory for directory, names in folders.items() if not unit or unit in names]
     for directory, exists in zip(
-        selected, each_in_time(os.path.isdir, selected, STAT_TIMEOUT_S) if selected else (), strict=True
+        selected, map_with_timeout(os.path.isdir, selected, STAT_TIMEOUT_S) if selected else (), strict=True
     ):
         if exists is False:
             names = [short(name) for name in folders[directory]]
@@ -48,9 +48,9 @@ def missing_folders(folders: Mapping[str, Sequence[str]], unit: str = "") -> Ite
 
 def other_cases(patterns: Iterable[tuple[str, str]]) -> Iterator[str]:
     """A hint for each pattern that misses a file only because of letter case, as is common with devices and Windows."""
-    from headworks.foundation.file_timeouts import each_in_time  # slow to import
+    from headworks.foundation.file_timeouts import map_with_timeout  # slow to import
 
-    for mismatch in each_in_time(_case_mismatch, list(patterns), STAT_TIMEOUT_S):
+    for mismatch in map_with_timeout(_case_mismatch, list(patterns), STAT_TIMEOUT_S):
         if isinstance(mismatch, str) and mismatch:
             yield f"{mismatch}; set `ignore_case: true` on the trigger to match it"
 
@@ -67,7 +67,7 @@ def _case_mismatch(trigger: tuple[str, str]) -> str:
 
 def hints(loaded: Loaded) -> Iterator[str]:
     """The hints for a configuration that is being planned or applied."""
-    yield from missing_folders(folders_of(loaded.spec.units.values()))
+    yield from missing_directories(watched_directories(loaded.spec.units.values()))
     if not any(re.search(r"^zone:", Path(file).read_text("utf-8", "replace"), re.MULTILINE) for file in loaded.files):
         local, others = other_zones(loaded.spec.units.values())
         if others:

@@ -85,7 +85,7 @@ def begin_boot(home: Path) -> BootStart:
         hint = "free 1 MB on its disk, then try again" if is_in_use else "choose another with --home"
         raise Refused(f"cannot use {home} as a home directory: {reason}", hint=hint) from error
     finally:
-        platform_service.give_up_right(home)
+        platform_service.dismiss_helper(home)
 
 
 def warn_if_outside_service(report: Reporter, home: Path) -> None:
@@ -140,7 +140,7 @@ class EarlyBoot:
             return int(start.wait()["platform_start"]) if start else None
         return None
 
-    def take_back(self) -> None:
+    def roll_back(self) -> None:
         """Stop boot and remove the new directories, unless another command has since applied a configuration."""
         from headworks.host.boot_process import stop_boot
 
@@ -157,7 +157,7 @@ class EarlyBoot:
 
 
 @contextmanager
-def nothing_left(home: Path, early: EarlyBoot | None) -> Iterator[None]:
+def rollback_on_failure(home: Path, early: EarlyBoot | None) -> Iterator[None]:
     """If this block fails, stop the platform again, provided that it was down before and has no configuration."""
     was_down = pid_of(home) is None
     try:
@@ -167,7 +167,7 @@ def nothing_left(home: Path, early: EarlyBoot | None) -> Iterator[None]:
 
         with suppress(Error, OSError):  # report the original error
             if early is not None:
-                early.take_back()
+                early.roll_back()
             elif was_down and _has_units(home) is False:
                 stop_boot(home)
         if isinstance(error, Error):

@@ -136,7 +136,7 @@ def _tree(home: Path) -> Iterator[str]:
 def _logs(home: Path, redactor: Redactor) -> Iterator[tuple[str, str]]:
     """The last lines of every instance, except for runs that received a value unknown to the redactor."""
     from headworks.host import secret_fingerprints
-    from headworks.host.output.files import folder_of, instances
+    from headworks.host.output.files import directory_of, instances
     from headworks.host.output.reader import LogQuery, read_logs
     from headworks.names import run_number
 
@@ -148,7 +148,7 @@ def _logs(home: Path, redactor: Redactor) -> Iterator[tuple[str, str]]:
         except Error as error:
             yield f"logs/{name}.txt", str(error)
             continue
-        changes = secret_fingerprints.read(folder_of(home, name))
+        changes = secret_fingerprints.read(directory_of(home, name))
         old = {
             run
             for run in {line.run for line in lines}

@@ -46,8 +46,8 @@ class Session:
         self.executor = Executor(self.state, self.builtins, context)
         self.scheduler = Scheduler(home, self.state, self.executor, clock)
         self.frontend = Frontend(context, os.environ.get("HEADWORKS_TOKEN", ""))
-        self.builtins.found, self.builtins.seen = self.scheduler.resolve, self.scheduler.start_position
-        self.builtins.planned = self.scheduler.planned
+        self.builtins.resolve, self.builtins.start_position = self.scheduler.resolve, self.scheduler.start_position
+        self.builtins.plans_changed = self.scheduler.plans_changed
         self.builtins.publish = self.publish
         self.executor.on_output, self.executor.on_finished = self.frontend.send_output, self.frontend.send_result
         self.frontend.submit, self.frontend.cancel, self.frontend.names = self.submit, self.executor.cancel, self.names

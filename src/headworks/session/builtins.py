@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 
 from headworks.errors import NotFound, Refused
 from headworks.host.clock import Clock
-from headworks.session.grammar import Assign, Do, Line, Plan, Watch, filled
+from headworks.session.grammar import Assign, Do, Line, Plan, Watch, expand_variables
 from headworks.session.plans import timer, trigger
 from headworks.session.state import SessionState
 
@@ -36,15 +36,15 @@ exit                         end the session and its timers and triggers
 class Builtins:
     """The built-in commands of a session.
 
-    The owner sets four callbacks. `found` resolves the subject of a new trigger, and `seen` returns its start position.
-    `publish(name, value)` publishes a variable, or withdraws it if None. `planned()` is called after each command, as
-    timers or triggers may have changed.
+    The owner sets four callbacks. `resolve` resolves the subject of a new trigger, and `start_position` returns its
+    start position. `publish(name, value)` publishes a variable, or withdraws it if None. `plans_changed()` is called
+    after each command, as timers or triggers may have changed.
     """
 
-    found: Callable[[Watch], Awaitable[Watch]]
-    seen: Callable[[Watch], Awaitable[dict[str, int]]]
+    resolve: Callable[[Watch], Awaitable[Watch]]
+    start_position: Callable[[Watch], Awaitable[dict[str, int]]]
     publish: Callable[[str, str | None], Awaitable[None]]
-    planned: Callable[[], None]
+    plans_changed: Callable[[], None]
 
     def __init__(self, state: SessionState, clock: Clock) -> None:
         self._state, self._clock = state, clock
@@ -73,7 +73,7 @@ class Builtins:
             output = "" if command == "unset" else self._handlers[command](rest)
         else:
             output = await (self._assign(line) if isinstance(line, Assign) else self._schedule(line))
-        self.planned()
+        self.plans_changed()
         return output
 
     async def _schedule(self, line: Plan | Watch) -> str:
@@ -86,9 +86,9 @@ class Builtins:
             id = self._state.new_id("t")
             self._state.put_timer(id, timer(id, line, self._clock.now()))
         else:
-            line = await self.found(line)
+            line = await self.resolve(line)
             id = self._state.new_id("g")
-            self._state.put_trigger(id, trigger(id, line, await self.seen(line)))
+            self._state.put_trigger(id, trigger(id, line, await self.start_position(line)))
         return f"{id}: {line.when}: {line.text}\n"
 
     async def _assign(self, line: Assign) -> str:
@@ -97,7 +97,11 @@ class Builtins:
             raise NotFound(f"cannot publish {line.name}: it is not set", hint=f"publish {line.name} = …")
         if line.name not in variables and len(variables) >= VARIABLES_MAX:
             raise Refused(f"cannot define more than {VARIABLES_MAX} variables")
-        value = str(variables[line.name]["value"]) if line.value is None else filled(line.value, self._state.values())
+        value = (
+            str(variables[line.name]["value"])
+            if line.value is None
+            else expand_variables(line.value, self._state.values())
+        )
         published = line.publish or bool(variables.get(line.name, {}).get("published"))
         self._state.put_variable(line.name, value, published=published)
         if not published:

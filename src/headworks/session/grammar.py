@@ -162,7 +162,7 @@ _PLAN_PARSERS: dict[str, Callable[[str, str], Line]] = {
 }
 
 
-def filled(text: str, variables: Mapping[str, object]) -> str:
+def expand_variables(text: str, variables: Mapping[str, object]) -> str:
     """Expand the variables in `text`; `$$` is a literal dollar. Raises `Refused` for an unset variable.
 
     Shell commands are not expanded. They get the variables in their environment, so that no value is parsed as code.
@@ -182,14 +182,14 @@ def filled(text: str, variables: Mapping[str, object]) -> str:
 
 
 def command_of(text: str, variables: Mapping[str, object]) -> tuple[str, str]:
-    """Like `filled`, for a command that is later split into words. Also returns a hint if a value became several.
+    """Like `expand_variables`, for a command later split into words. Also returns a hint if a value became several.
 
     Inside quotes, a value is preserved exactly. Outside, it is split as if typed, so it can yield several arguments.
     """
     hints: list[str] = []
 
     def substitute(match: re.Match[str]) -> str:
-        expanded, quote = filled(match[0], variables), _open_quote(text[: match.start()])
+        expanded, quote = expand_variables(match[0], variables), _open_quote(text[: match.start()])
         if match[1]:
             return expanded
         if quote:

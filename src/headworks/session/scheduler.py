@@ -20,7 +20,7 @@ import msgspec
 from headworks import names
 from headworks.errors import Error, NotFound
 from headworks.host.clock import Clock
-from headworks.host.output.files import folder_of, instances
+from headworks.host.output.files import directory_of, instances
 from headworks.host.output.lines import to_line
 from headworks.model.state import REQUEST_TTL
 from headworks.session.executor import PLANNED_S_MAX, Executor
@@ -46,7 +46,7 @@ class Scheduler:
         self._session = state.folder.name
         self._changed = asyncio.Event()
 
-    def planned(self) -> None:
+    def plans_changed(self) -> None:
         """Wake the loops after the timers or triggers have changed."""
         self._changed.set()
         self._changed = asyncio.Event()
@@ -211,7 +211,7 @@ class Scheduler:
                 yield line.offset, line.data
 
     def _open_log(self, name: str) -> JournalReader:
-        return JournalReader(folder_of(self._home, name) / "log")
+        return JournalReader(directory_of(self._home, name) / "log")
 
     def _matching_instances(self, about: str) -> list[str]:
         return [name for name in instances(self._home) if about in names.spellings(name)]

@@ -9,7 +9,7 @@ from typing import Any
 
 from headworks.client.calls import connect
 from headworks.errors import Unavailable, from_dict
-from headworks.foundation.http_client import ANSWER_BYTES_MAX, answer_of, request, with_query
+from headworks.foundation.http_client import RESPONSE_BYTES_MAX, parse_response, request, with_query
 from headworks.home import Layout
 
 CONNECT_TIMEOUT_S = 5.0
@@ -27,11 +27,11 @@ class SystemClient:
         payload = b"" if body is None else json.dumps(body).encode()
         message = request(method, with_query(path, {**query, "wait": wait_s or None}), payload)
         connection = connect(self._socket, CONNECT_TIMEOUT_S)
-        reader, writer = await asyncio.open_unix_connection(sock=connection, limit=ANSWER_BYTES_MAX)
+        reader, writer = await asyncio.open_unix_connection(sock=connection, limit=RESPONSE_BYTES_MAX)
         try:
             async with asyncio.timeout(wait_s + RESPONSE_TIMEOUT_S):
                 writer.write(message)
-                status, received = answer_of(await reader.read())
+                status, received = parse_response(await reader.read())
         except OSError as error:
             raise Unavailable("cannot get a response from the platform", hint="try again") from error
         finally:

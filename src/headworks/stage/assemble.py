@@ -46,7 +46,7 @@ from headworks.streams.typed_records import NO_TYPES
 from headworks.unit.calls import Endpoint, call, variable
 from headworks.unit.topics import Topics
 
-PATIENCE_S = 5.0  # request timeout; the delivery then reports why it is waiting, and retries
+REQUEST_TIMEOUT_S = 5.0  # request timeout; the delivery then reports why it is waiting, and retries
 
 
 def deliveries_of(spec: StageSpec, number: int, stopping: threading.Event) -> list[Delivery]:
@@ -156,7 +156,7 @@ def transform_of(
 
 def wiring_of(spec: StageSpec) -> Wiring:
     """The chain's current desired wiring. Other stages may have changed since this process started."""
-    endpoint = Endpoint(patience_s=PATIENCE_S)
+    endpoint = Endpoint(patience_s=REQUEST_TIMEOUT_S)
     if not (endpoint.path and endpoint.token):
         return spec.wiring
     return dict(json.loads(call(endpoint, "GET", "/v1/self/stage"))["wiring"])
@@ -190,7 +190,7 @@ def _construct(connector: Connector, address: Address, route: Route) -> object:
 
 def _dead_letters_of(route: Route) -> DeadLetters:
     """Dead letters go to the cluster of a source topic, otherwise to that of the platform."""
-    client = connect(cluster_of(route.source) or own_cluster(), PATIENCE_S)
+    client = connect(cluster_of(route.source) or platform_cluster(), REQUEST_TIMEOUT_S)
     is_external = ClusterConnection.from_environment() is not None
     is_unlisted = route.source.kind == "kafka" or (is_external and route.source.name not in Topics().specs)
     report = route.report if is_unlisted else None
@@ -202,13 +202,13 @@ def cluster_of(address: Address) -> ClusterAddress | None:
     """The Kafka cluster of a topic, or None if the address is not a topic."""
     if address.is_shared:
         migrated = ClusterConnection.from_environment(prefix=SHARED_PREFIX)
-        return migrated or os.environ.get("HEADWORKS_SHARED_BOOTSTRAP") or own_cluster()
+        return migrated or os.environ.get("HEADWORKS_SHARED_BOOTSTRAP") or platform_cluster()
     if address.kind == "kafka":
         return address.place
-    return own_cluster() if address.kind == "topic" else None
+    return platform_cluster() if address.kind == "topic" else None
 
 
-def own_cluster() -> ClusterAddress:
+def platform_cluster() -> ClusterAddress:
     """The Kafka cluster that holds the platform's topics."""
     return ClusterConnection.from_environment() or os.environ.get("HEADWORKS_BOOTSTRAP", "")
 
@@ -217,6 +217,6 @@ def client_of(address: Address) -> KafkaClient:
     """A client for the cluster of a topic. Each thread needs its own."""
     cluster = cluster_of(address)
     assert cluster is not None, address
-    client = connect(cluster, PATIENCE_S)
-    client.compression = address.options.get("compression", "none" if cluster == own_cluster() else UPLINK_CODEC)
+    client = connect(cluster, REQUEST_TIMEOUT_S)
+    client.compression = address.options.get("compression", "none" if cluster == platform_cluster() else UPLINK_CODEC)
     return client

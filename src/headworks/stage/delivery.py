@@ -40,7 +40,7 @@ from headworks.unit.storing_node import StoringNode
 
 READ_S = 0.5  # the usual read timeout, which also bounds the delay of a stop
 IDLE_S_MAX = 20.0  # the wait of an idle delivery grows to this
-LOOK_S = 5.0  # between backlog measurements
+MEASURE_INTERVAL_S = 5.0  # between backlog measurements
 USUAL_S = 10.0
 STALLED_S = 30.0  # a step that takes longer is reported
 BACKOFF_S, BACKOFF_S_MAX = 0.5, 30.0
@@ -48,7 +48,7 @@ SMALL_RECORDS_MAX, SMALL_BYTES_MAX = 500, 128 * 1024  # a source with a backlog 
 SLOW_S = 20.0  # a slower write shrinks the next ones, because Kafka aborts a transaction after a minute
 FULL_RECORDS = 1000  # with such a backlog, a pause would not make the next write larger
 LOGGED_LETTERS_MAX = 10  # per batch
-NOTHING = Backlog(0)
+EMPTY_BACKLOG = Backlog(0)
 log = logging.getLogger("headworks")
 
 
@@ -63,7 +63,7 @@ class Progress:
     dead: int = 0
     lost: int = 0
     late: int = 0
-    waiting: Backlog = NOTHING
+    waiting: Backlog = EMPTY_BACKLOG
     problem: str = ""
 
 
@@ -77,7 +77,7 @@ class Delivery:
         self._every_s = ends.every_s
         self._acknowledge = ends.source.acknowledge if isinstance(ends.source, Acknowledging) else lambda _: None
         self._responder = ends.responder
-        self._places: dict[int, Position] = {}
+        self._positions: dict[int, Position] = {}
         self._measured_at = 0.0
         self._busy_since: float | None = None  # None between two attempts
         self._is_resumed = False  # source and target agree on the position
@@ -161,19 +161,19 @@ class Delivery:
         current, self._source = self._source, former
         try:
             self._resume(self._target.open(former.name, former.open()))
-            former.announce({number: self._target.written[number] for number in self._places}, self._reached())
+            former.announce({number: self._target.written[number] for number in self._positions}, self._reached())
             self._reopen()
-            while any(former.behind(self._places).values()):
+            while any(former.behind(self._positions).values()):
                 self._step()
             self._flush()
             self._reopen()  # readers of the target see the last transaction by then
-            former.leave(self._places)
+            former.leave(self._positions)
         finally:
             self._source = current
 
     def _reached(self) -> dict[int, int]:
         """The offset after the newest delivered record, by partition."""
-        return {number: position.offset for number, position in self._places.items()}
+        return {number: position.offset for number, position in self._positions.items()}
 
     def _flush(self) -> None:
         """Write all buffered records."""
@@ -181,9 +181,9 @@ class Delivery:
 
     def _resume(self, known: Mapping[int, Position]) -> None:
         """Resume from the target's positions, unless the source overrides them."""
-        self._places = self._source.resume(known)
+        self._positions = self._source.resume(known)
         self._report_loss()  # before the position moves past the evidence
-        moved = {number: position for number, position in self._places.items() if known.get(number) != position}
+        moved = {number: position for number, position in self._positions.items() if known.get(number) != position}
         if moved:  # store them first, so that the target remains the only authority on the position
             self._target.write([], moved)
             self._target.flush()
@@ -195,7 +195,7 @@ class Delivery:
             with self._writing():
                 self._deliver_all(batches)
             self._dead_lettered.clear()
-            self._places |= {batch.partition: batch.following for batch in batches}
+            self._positions |= {batch.partition: batch.following for batch in batches}
         self._write_due()
         self._acknowledge(self._target.written)
         self._respond(batches)
@@ -212,7 +212,7 @@ class Delivery:
         self.is_idle = self._can_idle()
         idle_s = min(now - self._active_at, IDLE_S_MAX) if self.is_idle else 0.0
         self._busy_since = now + idle_s
-        batches = self._source.read(self._places, max(READ_S, idle_s))
+        batches = self._source.read(self._positions, max(READ_S, idle_s))
         if batches:
             self._busy_since = min(self._busy_since, time.monotonic())
             self._note_activity()
@@ -222,11 +222,11 @@ class Delivery:
 
     def _can_idle(self) -> bool:
         """Whether the target has every record that was read, and the reported backlog shows that."""
-        if not (self._may_idle and self._is_resumed and self._places) or self._measured_at <= self._active_at:
+        if not (self._may_idle and self._is_resumed and self._positions) or self._measured_at <= self._active_at:
             return False
         written = self._target.written
         is_written = all(
-            number in written and written[number].offset == at.offset for number, at in self._places.items()
+            number in written and written[number].offset == at.offset for number, at in self._positions.items()
         )
         return is_written and not (self.progress.problem or self.progress.waiting.records)
 
@@ -254,24 +254,24 @@ class Delivery:
             blocked = self._blocked_at.get(partition, position)
             if position.offset > blocked.offset or position.note != blocked.note:
                 return True
-        return self._places.items() <= written.items() and not any(self._source.behind(self._places).values())
+        return self._positions.items() <= written.items() and not any(self._source.behind(self._positions).values())
 
     def _respond(self, batches: Sequence[Batch] = ()) -> None:
         if self._responder is not None and self._is_resumed:
-            self._responder.step(self._places, batches)
+            self._responder.step(self._positions, batches)
 
     def _run_interval(self, stopping: threading.Event) -> None:
         """Deliver the current backlog, or else the next records, and pause for `every`."""
-        remaining = self._source.backlog(self._places).records
+        remaining = self._source.backlog(self._positions).records
         while not stopping.is_set():
             if batches := self._step():
                 remaining -= sum([len(batch.records) for batch in batches])
-                if remaining <= 0 or not any(self._source.behind(self._places).values()):
+                if remaining <= 0 or not any(self._source.behind(self._positions).values()):
                     break
-        if stopping.is_set() or self._source.backlog(self._places).records >= FULL_RECORDS:
+        if stopping.is_set() or self._source.backlog(self._positions).records >= FULL_RECORDS:
             return
         resume_at, self._busy_since = time.monotonic() + self._every_s, None
-        while (left_s := resume_at - time.monotonic()) > 0 and not stopping.wait(min(left_s, LOOK_S)):
+        while (left_s := resume_at - time.monotonic()) > 0 and not stopping.wait(min(left_s, MEASURE_INTERVAL_S)):
             self._target.tick()
             self._respond()
             self._measured_at = 0.0  # also notices a source that was replaced during the pause
@@ -372,9 +372,9 @@ class Delivery:
         """Reopen the target after a rejected write. Raises Conflict if another process has advanced it."""
         if self._target.delay_s:  # it has no transaction to abort, and would lose its buffered records
             return
-        before = {number: position for number, position in self._target.written.items() if number in self._places}
+        before = {number: position for number, position in self._target.written.items() if number in self._positions}
         self._target.close()
-        if self._target.open(self._source.name, list(self._places)) != before:
+        if self._target.open(self._source.name, list(self._positions)) != before:
             raise Conflict("another process of this stage wrote to the target concurrently")
 
     def _decoding(self, batch: Batch) -> Callable[[Record], Record] | None:
@@ -399,12 +399,12 @@ class Delivery:
     def _measure_backlog(self, *, at_once: bool = False) -> None:
         """Periodically measure the backlog and check for changed partitions."""
         now = time.monotonic()
-        if at_once or now - self._measured_at > LOOK_S:
+        if at_once or now - self._measured_at > MEASURE_INTERVAL_S:
             self._measured_at = now
             self._source.keep(self._target.written)
             self._update_progress(waiting=self._source.backlog(self._target.written))
             self._report_loss()
-            if not at_once and self._source.open() != list(self._places):
+            if not at_once and self._source.open() != list(self._positions):
                 raise Unavailable(f"the partitions of {self._source.name} have changed")
 
     def _report(self, error: Error, failures: int) -> None:

@@ -16,12 +16,12 @@ from headworks.unit.calls import Endpoint, call
 
 PATH = "/v1/self/stage/memory"
 SESSION = "session"  # the key for the note of a live source
-PATIENCE_S, RETRY_S = 5.0, 10.0
+RETRY_TIMEOUT_S, RETRY_S = 5.0, 10.0
 
 
 def recall(key: str) -> str:
     """A remembered value; empty if there is none, or no platform. Raises Unavailable."""
-    endpoint = Endpoint(patience_s=PATIENCE_S)
+    endpoint = Endpoint(patience_s=RETRY_TIMEOUT_S)
     if not (endpoint.path and endpoint.token):
         return ""
     facts = current_run().facts

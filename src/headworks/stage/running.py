@@ -154,19 +154,21 @@ def state(name: str, progress: Progress, now: float, delay_s: float) -> str:
     parts = []
     waiting = progress.waiting
     if waiting.records and (progress.problem or now - waiting.since > delay_s):
-        parts.append(f"{many(waiting.records)} waiting for {name}, the oldest since {clock(waiting.since, now)}")
+        parts.append(
+            f"{format_record_count(waiting.records)} waiting for {name}, the oldest since {clock(waiting.since, now)}"
+        )
     if progress.problem:
         parts.append(f"{name}: {progress.problem}")
     if progress.dead:
-        parts.append(f"{many(progress.dead)} for {name} dead-lettered")
+        parts.append(f"{format_record_count(progress.dead)} for {name} dead-lettered")
     if progress.late:
-        parts.append(f"{many(progress.late)} for {name} arrived after the window closed")
+        parts.append(f"{format_record_count(progress.late)} for {name} arrived after the window closed")
     if progress.lost:
-        parts.append(f"{many(progress.lost)} deleted before delivery to {name}")
+        parts.append(f"{format_record_count(progress.lost)} deleted before delivery to {name}")
     return "; ".join(parts)
 
 
-def many(count: int) -> str:
+def format_record_count(count: int) -> str:
     """Format a record count."""
     return f"{count:,} record{'' if count == 1 else 's'}"
 

@@ -39,7 +39,7 @@ from headworks.stage.run_context import RunContext, run_context
 from headworks.stage.running import END_S, run_stage, tune_garbage_collector
 from headworks.unit import Unit
 from headworks.unit.calls import run_variables
-from headworks.unit.channel import LAST_WORDS_S
+from headworks.unit.channel import EXIT_FLUSH_S
 
 STAGES_MAX = 40
 OPEN_FILES_MAX = 512  # with more, it accepts no further stage: drivers that use select(2) fail above 1,023
@@ -103,7 +103,7 @@ class HostedStage:
         except Exception:
             logging.exception("the stage has failed")
         self.over.set()
-        unit.flush(LAST_WORDS_S)
+        unit.flush(EXIT_FLUSH_S)
         unit.close()
         self.is_stuck = not threads.join(THREADS_S)
         if self.is_stuck:

@@ -23,7 +23,7 @@ from headworks.store.move import unseal
 from headworks.store.move_state import STATE, Step, StoreEndpoint, next_step, state_of
 from headworks.store.replaceable import Replaceable
 
-AGAIN_S = 1.0
+RETRY_S = 1.0
 REOPEN_DELAY_S = 3.0
 
 
@@ -75,7 +75,7 @@ class StoreFollower:
                     raise
                 except Unavailable as error:  # the engine reconnects automatically
                     self._fail(error)
-                    await self._wait(AGAIN_S)
+                    await self._wait(RETRY_S)
                 else:
                     await self._wait(None)
         finally:
@@ -115,7 +115,7 @@ class StoreFollower:
                         if batch.events or is_first:
                             self._check_requested.set()
                         is_first = False
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
 
     async def _wait(self, wait_s: float | None) -> None:
         tasks = [asyncio.create_task(event.wait()) for event in (self._check_requested, self.engine.has_moved)]

@@ -17,7 +17,7 @@ from headworks.store.errors import LeaseNotFound
 from headworks.store.kept_lease import KeptLease, boottime
 
 MARGIN_S_MIN = 0.5
-MARGIN_SHARE = 0.1
+MARGIN_FRACTION = 0.1
 
 
 class Lease:
@@ -36,7 +36,7 @@ class Lease:
     @classmethod
     async def grant(cls, engine: Engine, ttl_s: float, *, keep: bool = True) -> Lease:
         """Request a lease of at least `ttl_s`. With `keep=False`, the caller must send the keepalives."""
-        lease = cls(await KeptLease.grant(engine, ttl_s, MARGIN_S_MIN, MARGIN_SHARE))
+        lease = cls(await KeptLease.grant(engine, ttl_s, MARGIN_S_MIN, MARGIN_FRACTION))
         if keep:
             lease._keeper = asyncio.create_task(lease._keep_alive(), name=f"lease {lease.id}")
         return lease

@@ -39,7 +39,7 @@ from headworks.store.types import (
     TxnResult,
 )
 
-ANSWER_BYTES_MAX = 16 << 20
+RESPONSE_BYTES_MAX = 16 << 20
 REQUESTS_MAX = 64  # in flight per client; lease requests have a separate limit of the same size
 WATCHES_MAX = 4096  # per client
 NUMBER_MAX = 1 << 62
@@ -107,7 +107,7 @@ LISTED = msgspec.msgpack.Decoder(Response[ListResult])
 DONE = msgspec.msgpack.Decoder(Response[TxnResult])
 LEASED = msgspec.msgpack.Decoder(Response[GrantedLease])
 BATCH = msgspec.msgpack.Decoder(Response[Batch])
-NOTHING = msgspec.msgpack.Decoder(Response[None])
+EMPTY_RESPONSE = msgspec.msgpack.Decoder(Response[None])
 
 _ERRORS: dict[str, type[Error]] = {
     kind.code: kind

@@ -50,7 +50,7 @@ REVISION_GAP = 1_000_000_000  # more than the source can gain during the copy
 PAGE = 50
 OPS_MAX, BYTES_MAX = 60, 300_000  # per transaction
 LEASED_MAX = 500  # entries per lease
-AGAIN_S = 0.5
+RETRY_S = 0.5
 
 
 class Journey(Struct, frozen=True):
@@ -135,7 +135,7 @@ async def _has_moved(old: Engine, journey: Journey) -> bool:
             seal = (await state_of(old)).seal
             return seal is not None and (seal.move, seal.stage) == (journey.id, "moved")
         except Unavailable:
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
 
 
 async def unseal(engine: Engine, move: str) -> None:
@@ -156,7 +156,7 @@ async def rename(engine: Engine, endpoint: StoreEndpoint) -> None:
         raise Conflict(f"cannot use the store at {endpoint}: it is being moved", hint="try again")
 
 
-async def start_over(engine: Engine, endpoint: StoreEndpoint) -> None:
+async def reinitialize(engine: Engine, endpoint: StoreEndpoint) -> None:
     """Turn a sealed location into an empty store. Its new id keeps a later move from overwriting the original."""
     for part in _parts([Delete(entry.key) async for entry in _entries(engine)]):
         await _write(engine, (), part)

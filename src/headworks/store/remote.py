@@ -34,11 +34,11 @@ from headworks.store.errors import HistoryLost, NotSent, TooLarge, Unknown
 from headworks.store.link import Connection, Ended, close
 from headworks.store.messages import (
     DONE,
+    EMPTY_RESPONSE,
     GOT,
     LEASED,
     LIMITS,
     LISTED,
-    NOTHING,
     REQUESTS_MAX,
     STATUS,
     WATCHES_MAX,
@@ -68,13 +68,13 @@ from headworks.store.types import (
 )
 
 CONNECT_S_MAX = 5.0
-AGAIN_S_MIN = 0.1  # initial reconnection delay, which doubles with each attempt
+RECONNECT_S_MIN = 0.1  # initial reconnection delay, which doubles with each attempt
 RECONNECT_S_MAX = 3.0
 STEADY_S = 10.0  # a connection that lasts this long resets the backoff
 READ_S_MAX = 60.0  # allows for a long list over a slow link
-ANSWER_S = 0.5  # lets the server report a write timeout before the caller gives up
+RESPONSE_MARGIN_S = 0.5  # lets the server report a write timeout before the caller gives up
 WAITING_MAX = 10_000
-PLACE_S = 5.0  # interval for checking watches or, if there are none, polling the revision
+POLL_S = 5.0  # interval for checking watches or, if there are none, polling the revision
 CLOSE_S_MAX = 2.0
 SLOW_TIMEOUT_S = 30.0  # for connecting and for each request on a slow link
 SLOW_RECONNECT_S_MAX = 10.0
@@ -133,7 +133,7 @@ class Remote:
         return await self._request(ask, LEASED, self.limits.timeout_s, self.limits.timeout_s)
 
     async def compact(self, rev: int) -> None:
-        await self._request(Compact(rev), NOTHING, self.limits.timeout_s, self.limits.timeout_s)
+        await self._request(Compact(rev), EMPTY_RESPONSE, self.limits.timeout_s, self.limits.timeout_s)
 
     async def status(self) -> Status:
         return await self._read(AskStatus(), STATUS)
@@ -192,7 +192,7 @@ class Remote:
                 connection = await self._connected()
             if isinstance(call.request, Transact):
                 left_s = deadline - time.monotonic()
-                call.request = Transact(call.request.txn, left_s - min(ANSWER_S, left_s / 10))
+                call.request = Transact(call.request.txn, left_s - min(RESPONSE_MARGIN_S, left_s / 10))
             try:
                 return await connection.ask(call, decoder)
             except Ended as ended:
@@ -274,7 +274,7 @@ class Remote:
             except Exception as error:
                 self._problem, self._hint = str(error) or type(error).__name__, TRY_LATER
             failures = 1 if time.monotonic() - began_at >= STEADY_S else failures + 1
-            delay_s = backoff_s(failures, AGAIN_S_MIN, SLOW_RECONNECT_S_MAX if self._slow_link else RECONNECT_S_MAX)
+            delay_s = backoff_s(failures, RECONNECT_S_MIN, SLOW_RECONNECT_S_MAX if self._slow_link else RECONNECT_S_MAX)
             await asyncio.sleep(random.uniform(0.5, 1.0) * delay_s)  # jitter
 
     async def _use_one_connection(self) -> None:
@@ -297,13 +297,13 @@ class Remote:
                 self._connection = connection
                 self._changed.set()
             while not running.done():
-                await asyncio.wait([running], timeout=PLACE_S)
+                await asyncio.wait([running], timeout=POLL_S)
                 if self._relay_problem:
                     raise Ended(self._relay_problem)
                 if self._slow_link:
                     continue
                 watches = connection.renew_stalled_watches(self._token.rev if self._token else 0)
-                if not watches and time.monotonic() - self._token_at >= PLACE_S:
+                if not watches and time.monotonic() - self._token_at >= POLL_S:
                     await self._locate(connection, AskStatus())
             await running
         except TimeoutError:

@@ -18,9 +18,9 @@ import msgspec
 from headworks.errors import Error, Unavailable
 from headworks.store.link import Connection, Ended, Link, Pace
 from headworks.store.messages import (
-    ANSWER_BYTES_MAX,
     BATCH,
     REQUESTS_MAX,
+    RESPONSE_BYTES_MAX,
     Compact,
     Request,
     Response,
@@ -33,7 +33,7 @@ from headworks.store.messages import (
 from headworks.store.types import Batch, Grant, KeepAlive, Revoke, Token
 from headworks.store.watches import Watcher
 
-PACE = Pace(pulse_s=2.2, silence_s=4.0, unfinished_bytes_max=REQUESTS_MAX * ANSWER_BYTES_MAX)
+PACE = Pace(pulse_s=2.2, silence_s=4.0, unfinished_bytes_max=REQUESTS_MAX * RESPONSE_BYTES_MAX)
 SLOW_PACE = Pace(pulse_s=14.0, silence_s=60.0, unfinished_bytes_max=PACE.unfinished_bytes_max)
 STALLS_MAX = 3  # consecutive checks that a watch may lag behind the store before it is reopened
 WRITES = (Transact, Grant, Revoke, Compact)

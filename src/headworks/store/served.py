@@ -25,9 +25,9 @@ from headworks.store.engine import Engine
 from headworks.store.errors import TooLarge, Unknown
 from headworks.store.link import Connection, Ended, Link, Pace, close
 from headworks.store.messages import (
-    ANSWER_BYTES_MAX,
     LIMITS,
     REQUESTS_MAX,
+    RESPONSE_BYTES_MAX,
     WATCHES_MAX,
     AskStatus,
     Compact,
@@ -224,7 +224,7 @@ def _outcome(running: asyncio.Task[None]) -> tuple[int, str]:
 
 
 def _response_body(request: Request | Refused, value: Any) -> bytes:
-    if (size_bytes := _size_of(value)) <= ANSWER_BYTES_MAX:
+    if (size_bytes := _size_of(value)) <= RESPONSE_BYTES_MAX:
         return encode(Response(value))
     if isinstance(request, Transact) and any(isinstance(result, int) for result in value.results):
         raise Unknown(
@@ -249,10 +249,10 @@ def _size_of(value: Any) -> int:
 def _batch_body(batch: Batch) -> bytes:
     """Encode a batch, omitting the previous entries if it would otherwise be too large."""
     body = encode(Response(batch))
-    if len(body) <= ANSWER_BYTES_MAX:
+    if len(body) <= RESPONSE_BYTES_MAX:
         return body
     body = encode(Response(_without_previous(batch)))
-    if len(body) > ANSWER_BYTES_MAX:
+    if len(body) > RESPONSE_BYTES_MAX:
         raise TooLarge(f"cannot send the changes of revision {batch.rev}: they are too large ({len(body)} bytes)")
     return body
 

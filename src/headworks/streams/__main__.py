@@ -21,7 +21,7 @@ from headworks.streams.address import listen, secure
 from headworks.streams.broker.broker import Broker
 from headworks.streams.broker.server.event_loop import READ, EventLoop
 from headworks.streams.broker.server.external_listener import ExternalListener
-from headworks.streams.broker.server.server import Server, allow_many_descriptors
+from headworks.streams.broker.server.server import Server, raise_descriptor_limit
 from headworks.streams.broker.usage import Limit, Usage, UsageFile
 from headworks.streams.handover import NodeClients
 from headworks.streams.log.log import Log
@@ -72,7 +72,7 @@ def serve(home: Path, host: str | None, port: int, partitions: int = 1) -> None:
     notify, loop = Notify(), EventLoop()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: loop.stop())
-    allow_many_descriptors()
+    raise_descriptor_limit()
     _reuse_large_buffers()
     with Log.open(home, wake=loop.wake, soon=loop.last) as log:
         log.partitions_default = partitions

@@ -25,12 +25,12 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from headworks.errors import Corrupt, Unavailable
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.foundation.files import replace
 from headworks.home import Layout
 
 SCHEMA = "hw.broker/1"
-OWN_HOST = "127.0.0.1"
+LOOPBACK_HOST = "127.0.0.1"
 PORT_FIRST, PORTS = 20_000, 12_000
 BACKLOG = 1024
 HINT = "set a fixed address with `engines: {streams: 'embedded://HOST:PORT'}`"
@@ -48,7 +48,7 @@ class Address(Struct, frozen=True):
     own_port: int
 
     def __str__(self) -> str:
-        return joined(self.host, self.port)
+        return join_host_port(self.host, self.port)
 
 
 def path_of(home: Path) -> Path:
@@ -98,7 +98,7 @@ def _read_copy(home: Path) -> Address | None:
 def secure(home: Path, address: Address) -> str:
     """Restore a missing or corrupt address file or backup, and describe any corruption. Called by the broker."""
     path, problem = path_of(home), ""
-    with folder_lock(home):
+    with directory_lock(home):
         try:
             stored = _read(path)
         except Corrupt as error:
@@ -126,7 +126,7 @@ def bootstrap_of(home: str, engine: str) -> str:
 def listen(home: Path, host: str | None = None, port: int = 0) -> tuple[socket.socket, Address]:
     """Listen on the home's address. `host` and `port` change it permanently."""
     stored = read(home)
-    host = host or (stored.host if stored else OWN_HOST)
+    host = host or (stored.host if stored else LOOPBACK_HOST)
     desired_port = port or (stored.port if stored else 0)
     listener = bind(host, desired_port) if desired_port else _bind_any(host, home)
     bound_port = listener.getsockname()[1]
@@ -140,7 +140,7 @@ def choose(home: Path, host: str = "", port: int = 0) -> Address:
     stored = read(home)
     if stored is not None and stored == _choose_address(home, stored, host, port):
         return stored
-    with folder_lock(home):  # several threads race here at a home's first start
+    with directory_lock(home):  # several threads race here at a home's first start
         stored = read(home)
         address = _choose_address(home, stored, host, port)
         _save_if_changed(home, stored, address)
@@ -150,14 +150,14 @@ def choose(home: Path, host: str = "", port: int = 0) -> Address:
 def _choose_address(home: Path, stored: Address | None, host: str, port: int) -> Address:
     own_port = stored.own_port if stored else 0
     if not port and not own_port:
-        listener = _bind_any(OWN_HOST, home)
+        listener = _bind_any(LOOPBACK_HOST, home)
         own_port = listener.getsockname()[1]
         listener.close()
-    return Address(host if port else OWN_HOST, port or own_port, _cluster(stored), own_port)
+    return Address(host if port else LOOPBACK_HOST, port or own_port, _cluster(stored), own_port)
 
 
 @contextmanager
-def folder_lock(home: Path) -> Iterator[None]:
+def directory_lock(home: Path) -> Iterator[None]:
     """Lock the broker's directory, in which both the system process and the broker replace files."""
     directory = path_of(home).parent
     directory.mkdir(parents=True, exist_ok=True)
@@ -208,7 +208,7 @@ def first_port(home: Path) -> int:
 
 def free_port(home: Path) -> int:
     """A second free port for this home, far from that of its broker."""
-    with _bind_any(OWN_HOST, home, PORTS // 2) as listener:
+    with _bind_any(LOOPBACK_HOST, home, PORTS // 2) as listener:
         return int(listener.getsockname()[1])
 
 

@@ -13,7 +13,7 @@ import msgspec
 
 from headworks.home import Layout
 
-RISK_SHARE = 0.5  # of a topic's time or size limit
+RISK_FRACTION = 0.5  # of a topic's time or size limit
 
 
 class Loss(msgspec.Struct, frozen=True):

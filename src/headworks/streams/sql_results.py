@@ -30,7 +30,7 @@ from headworks.model.wire_format import VALUE_ID_HEADER
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.streams.sql_expressions import UNKNOWN, Origin, result_origins
 from headworks.streams.sql_rows import Batch, Layout, headers_column
-from headworks.streams.sql_statements import ALONE, OWN
+from headworks.streams.sql_statements import ALONE, METADATA_COLUMNS
 from headworks.streams.typed_records import (
     DEPTH_MAX,
     DOUBLE_DIGITS,
@@ -94,7 +94,7 @@ class ResultPlan:
             sources = tuple(
                 (layout.columns.index(name), layout.fields[name]) for name in candidates if name in layout.fields
             )
-            if column.casefold() in OWN:
+            if column.casefold() in METADATA_COLUMNS:
                 self._metadata.append(_Output(column.casefold(), indexes[0], sources, origin))
                 continue
             field = layout.fields.get(column, _field_name(column))
@@ -250,7 +250,7 @@ def _positions(columns: Sequence[str], inputs: Sequence[str]) -> dict[str, list[
 
 
 def _field_name(column: str) -> str:
-    return column.removeprefix("value_") if column.casefold().removeprefix("value_") in OWN else column
+    return column.removeprefix("value_") if column.casefold().removeprefix("value_") in METADATA_COLUMNS else column
 
 
 def _has_schema_id(record: Record) -> bool:

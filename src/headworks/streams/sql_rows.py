@@ -28,7 +28,7 @@ from headworks.streams.sql_aggregates import Aggregates
 from headworks.streams.sql_expressions import compared_columns, usage_of
 from headworks.streams.sql_functions import QueryDatabase
 from headworks.streams.sql_state import PREVIOUS, StateReferences
-from headworks.streams.sql_statements import ALONE, OWN, columns_of, missing_columns
+from headworks.streams.sql_statements import ALONE, METADATA_COLUMNS, columns_of, missing_columns
 from headworks.streams.sql_text import normalized
 from headworks.streams.sql_timestamps import TimeOperand
 from headworks.streams.typed_records import (
@@ -131,7 +131,7 @@ class RowReader:
         if self._usage.miscompares_datetime:
             self.warn("datetime() is compared as a string with a different time format; use it on both sides")
         self._binds_all = self._usage.has_star and not self.is_filter
-        self._required = missing_columns(state.stateless_sql if state else sql, (*OWN, ALONE), lookups)
+        self._required = missing_columns(state.stateless_sql if state else sql, (*METADATA_COLUMNS, ALONE), lookups)
         self._has_key, self._has_headers = (self._binds_all or name in self.names for name in ("key", "headers"))
         self._metadata = ("key",) * self._has_key + ("time",) + ("headers",) * self._has_headers + (*self._state,)
         self._shapes: dict[tuple[Any, ...], _Shape] = {}

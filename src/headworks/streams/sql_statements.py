@@ -14,7 +14,7 @@ from headworks.streams.sql_functions import connect
 from headworks.streams.sql_state import STATE_TABLES, StateReferences
 from headworks.streams.sql_text import normalized, quoted_name, quoting_problem
 
-OWN = ("key", "time", "headers")  # the columns that are not fields of the value
+METADATA_COLUMNS = ("key", "time", "headers")  # the columns that are not fields of the value
 ALONE = "value"  # the column of a value that is not a JSON object
 UNKNOWN_MAX = 900  # names in a query that a record does not have
 _UNKNOWN = re.compile(
@@ -25,9 +25,9 @@ _UNKNOWN_WIDTH = re.compile("no such column|sub-select returns|SELECTs to the le
 
 def columns_of(fields: Collection[str]) -> Iterator[str]:
     """The column name of each field. SQLite is case-insensitive, so an `A` after `a` becomes `A_2`."""
-    taken = set(OWN)
+    taken = set(METADATA_COLUMNS)
     for field in fields:
-        column, number = f"value_{field}" if field.casefold() in OWN else field, 2
+        column, number = f"value_{field}" if field.casefold() in METADATA_COLUMNS else field, 2
         while column.casefold() in taken:
             column, number = f"{field}_{number}", number + 1
         taken.add(column.casefold())
@@ -76,7 +76,7 @@ def state_references(sql: str, lookups: Collection[str] = ()) -> StateReferences
 
 
 def _problem(database: sqlite3.Connection, sql: str, fields: Collection[str] | None) -> tuple[str, str | None] | None:
-    names = [*OWN, *columns_of(fields or ())]
+    names = [*METADATA_COLUMNS, *columns_of(fields or ())]
     try:
         while True:
             unknown = unknown_column(database, sql, names)

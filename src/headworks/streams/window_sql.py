@@ -21,7 +21,7 @@ from headworks.streams.sql_aggregates import original_name
 from headworks.streams.sql_functions import connect
 from headworks.streams.sql_results import window_records
 from headworks.streams.sql_rows import FIELDS_MAX, Layout, RowReader
-from headworks.streams.sql_statements import OWN, missing_columns
+from headworks.streams.sql_statements import METADATA_COLUMNS, missing_columns
 from headworks.streams.sql_text import normalized
 
 CACHE_KB = 64 * 1024  # a larger window spills to disk
@@ -35,7 +35,7 @@ class WindowQuery:
 
     def __init__(self, sql: str) -> None:
         self._sql, self._reader = normalized(sql), RowReader(sql)
-        self._required = missing_columns(self._sql, OWN)
+        self._required = missing_columns(self._sql, METADATA_COLUMNS)
         self._database = connect("")
         self._database.execute(f"pragma cache_size = -{CACHE_KB}")
         self._reader.aggregates.register(self._database.create_function)
@@ -52,12 +52,13 @@ class WindowQuery:
 
         Results have the timestamp `time_ms` unless the query selects a `time`.
         """
-        self._columns, self._types = {name: name for name in OWN}, {}
+        self._columns, self._types = {name: name for name in METADATA_COLUMNS}, {}
         failed, remaining = dict[int, str](), iter(records)
         try:
             self._database.execute("begin")
             self._database.execute(
-                f"create table rows({_NUMBER}, {', '.join(OWN)}, primary key(time, {_NUMBER})) without rowid"
+                f"create table rows({_NUMBER}, {', '.join(METADATA_COLUMNS)}, "
+                f"primary key(time, {_NUMBER})) without rowid"
             )
             while chunk := list(islice(remaining, INSERT_ROWS_MAX)):
                 failed |= self._insert(chunk)

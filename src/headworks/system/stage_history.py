@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.foundation import files
-from headworks.foundation.addresses import without_login
+from headworks.foundation.addresses import strip_credentials
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.specs import UnitSpec
@@ -106,5 +106,5 @@ def _source_parts(source: str) -> tuple[str, str]:
     try:
         address = parse_address(source)
     except ValueError:  # a variable stands for several parts
-        return "", without_login(source)
+        return "", strip_credentials(source)
     return plain_table(address), f"{plain_location(address)} {address.options.get('by', '')}"

@@ -35,7 +35,7 @@ from typing import Any, NamedTuple
 
 from headworks.errors import Refused
 from headworks.model.report_limits import DETAIL_MAX, REPORT_BYTES_MAX
-from headworks.unit.calls import PATIENCE_S, Endpoint, call
+from headworks.unit.calls import RETRY_TIMEOUT_S, Endpoint, call
 from headworks.unit.channel import Channel, Push
 from headworks.unit.outbox import Outbox, Report, Scalar, reading
 from headworks.unit.shared import Record, Shared, Table
@@ -61,7 +61,9 @@ class Unit:
     `socket` and `token` default to the environment. Blocking calls wait up to `patience_s` for an unavailable platform.
     """
 
-    def __init__(self, socket: str | None = None, token: str | None = None, patience_s: float = PATIENCE_S) -> None:
+    def __init__(
+        self, socket: str | None = None, token: str | None = None, patience_s: float = RETRY_TIMEOUT_S
+    ) -> None:
         self.place = Endpoint(socket, token, patience_s)
         self.talker = Channel(self.place)
 

@@ -18,9 +18,9 @@ from headworks.foundation.durations import backoff_s
 from headworks.foundation.http_client import exchange, request, with_query
 from headworks.foundation.sockets import connect
 
-PATIENCE_S = 300.0
-ANSWER_S = 30.0
-AGAIN_S, AGAIN_S_MAX = 0.02, 0.1  # connecting to a missing socket is nearly free
+RETRY_TIMEOUT_S = 300.0
+RESPONSE_TIMEOUT_S = 30.0
+RETRY_S, RETRY_S_MAX = 0.02, 0.1  # connecting to a missing socket is nearly free
 run_variables = ContextVar[Mapping[str, str]]("run_variables")  # set where several runs share a process
 
 
@@ -32,13 +32,15 @@ def variable(name: str) -> str:
 class Endpoint:
     """The platform's socket and this run's token, by default from the environment, and the retry timeout."""
 
-    def __init__(self, path: str | None = None, token: str | None = None, patience_s: float = PATIENCE_S) -> None:
+    def __init__(self, path: str | None = None, token: str | None = None, patience_s: float = RETRY_TIMEOUT_S) -> None:
         self.patience_s = patience_s
         self.path = variable("HEADWORKS_SOCKET") if path is None else path
         self.token = variable("HEADWORKS_TOKEN") if token is None else token
 
 
-def call_once(place: Endpoint, method: str, target: str, body: bytes = b"", timeout_s: float = ANSWER_S) -> bytes:
+def call_once(
+    place: Endpoint, method: str, target: str, body: bytes = b"", timeout_s: float = RESPONSE_TIMEOUT_S
+) -> bytes:
     """Make a single attempt. Raises the platform's error, or OSError or Unavailable if there is no response."""
     with connect(place.path, timeout_s) as connection:
         status, data = exchange(connection, request(method, target, body, place.token), timeout_s)
@@ -54,7 +56,7 @@ def call(place: Endpoint, method: str, target: str, body: bytes = b"", **query: 
     """Return the response body, retrying across platform restarts. A `wait` in the query extends the timeout."""
     if not place.path:
         raise Unavailable("cannot reach a platform: HEADWORKS_SOCKET is not set", hint="run the program as a unit")
-    target, timeout_s = with_query(target, query), ANSWER_S + float(query.get("wait") or 0)
+    target, timeout_s = with_query(target, query), RESPONSE_TIMEOUT_S + float(query.get("wait") or 0)
     deadline, attempts = time.monotonic() + place.patience_s, 0
     while True:
         try:
@@ -65,4 +67,4 @@ def call(place: Endpoint, method: str, target: str, body: bytes = b"", **query: 
                     raise
                 raise Unavailable(f"cannot reach the platform after {place.patience_s:g} s: {error}") from error
         attempts += 1
-        time.sleep(backoff_s(attempts, AGAIN_S, AGAIN_S_MAX))
+        time.sleep(backoff_s(attempts, RETRY_S, RETRY_S_MAX))

@@ -30,14 +30,14 @@ from headworks.unit.calls import Endpoint, call_once
 from headworks.unit.outbox import Outbox, Report
 from headworks.unit.websocket import CLOSE, PING, PONG, TEXT, UPGRADE, FrameParser, frame
 
-AGAIN_S = (0.02, 0.05, *[0.1] * 600, 0.5)  # a restart takes under a minute, and the new process may be short-lived
+RETRY_S = (0.02, 0.05, *[0.1] * 600, 0.5)  # a restart takes under a minute, and the new process may be short-lived
 STRANGER_S = 5.0  # retry delay after the platform reports that this run has ended
 SEND_S_MAX = 10.0  # reconnect if a send blocks for this long
 PUSHES_MAX = 1000
 COMPLAINTS_MAX = 20
 OVERFLOW_S = 60.0  # between two warnings about a full outbox
 STEADY_S = 1.0  # a connection that lasts this long resets the backoff
-LAST_WORDS_S = 1.0  # how long process exit waits for the outbox to be flushed
+EXIT_FLUSH_S = 1.0  # how long process exit waits for the outbox to be flushed
 
 
 class Push(NamedTuple):
@@ -129,7 +129,7 @@ class Channel:
 
     def _flush_at_exit(self, pid: int) -> None:
         if pid == os.getpid() and not self._closed.is_set():
-            is_sent = self.flush(LAST_WORDS_S)
+            is_sent = self.flush(EXIT_FLUSH_S)
             self._warn_of_overflow(0.0)
             with self._changed:
                 unsent = self.outbox.waiting
@@ -152,7 +152,7 @@ class Channel:
     def _run(self) -> None:
         attempts = 0
         while not self._closed.is_set():
-            started_at, wait_s = time.monotonic(), AGAIN_S[min(attempts, len(AGAIN_S) - 1)]
+            started_at, wait_s = time.monotonic(), RETRY_S[min(attempts, len(RETRY_S) - 1)]
             try:
                 with self._open() as connection:
                     self._run_connection(connection)

@@ -20,7 +20,7 @@ from typing import Self
 
 from headworks.streams.client.interface import ConsumerRecord, GroupReader, TopicPartition, Transactions
 
-AWAY_S = (4.0, 7.0)  # long enough for a rebalance; randomized so that members do not stay in lockstep
+REJOIN_DELAY_S = (4.0, 7.0)  # long enough for a rebalance; randomized so that members do not stay in lockstep
 log = logging.getLogger("headworks")
 
 
@@ -55,7 +55,7 @@ class HandoverReader:
                 topic,
                 partition,
             )
-            self._rejoin_at = time.monotonic() + self.kept_s + random.uniform(*AWAY_S)
+            self._rejoin_at = time.monotonic() + self.kept_s + random.uniform(*REJOIN_DELAY_S)
             self.close()
         if self._member is None:
             if (remaining_s := self._rejoin_at - time.monotonic()) > 0:

@@ -29,7 +29,7 @@ NAMES_MAX = 10_000  # names whose latest reading is kept
 REPORTS_MAX = 1000
 REPORTS_BYTES_MAX = 16 << 20
 MESSAGE_BYTES_MAX = 60_000
-AT_ONCE = 500  # readings in one message
+BATCH_SIZE = 500  # readings in one message
 SHOWN_MAX = 60  # characters of a name in an error message
 
 _SCALAR_TYPES = frozenset({float, int, bool, str, type(None)})
@@ -159,7 +159,7 @@ class Outbox:
 
     def _pop_oldest_batch(self) -> tuple[list[bytes], int]:
         """Dequeue the oldest readings, and return their messages and their count."""
-        count = min(AT_ONCE, len(self._values))
+        count = min(BATCH_SIZE, len(self._values))
         return _encode_readings([self._values.popleft() for _ in range(count)]), count
 
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 from headworks.errors import Error, Unavailable
 from headworks.unit.calls import Endpoint, call_once
 
-ANSWER_S = 2.0
+RESPONSE_TIMEOUT_S = 2.0
 
 
 class StoringNode:
@@ -27,7 +27,9 @@ class StoringNode:
         if error.code != "broker_away" or not (endpoint.path and endpoint.token):
             return error
         with suppress(OSError, Error):
-            self._links = json.loads(call_once(endpoint, "GET", "/v1/self/topics", timeout_s=ANSWER_S)).get("links", {})
+            self._links = json.loads(call_once(endpoint, "GET", "/v1/self/topics", timeout_s=RESPONSE_TIMEOUT_S)).get(
+                "links", {}
+            )
         for address, node in self._links.items():
             if f" at {address}:" in error.message:
                 hint = f"check that {node} is up and reachable with `hw node ls`"

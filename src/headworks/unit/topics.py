@@ -62,7 +62,7 @@ from headworks.streams.client.interface import (
     RecordProducer,
     Transactions,
 )
-from headworks.streams.client.topics import look_for
+from headworks.streams.client.topics import require_topics
 from headworks.streams.kafka.connection import SCHEME, SHARED_PREFIX, ClusterConnection
 from headworks.streams.log.record_batch import Record
 from headworks.unit import this_run
@@ -70,12 +70,12 @@ from headworks.unit.calls import Endpoint, call, variable
 from headworks.unit.handover import HandoverReader
 from headworks.unit.storing_node import StoringNode
 
-PATIENCE_S = 300.0
+RETRY_TIMEOUT_S = 300.0
 COMMIT_S = 1.0
 OWED_MS = 50  # between commits of a busy consumer: each waits for the disk and delays the next records
 BACKOFF_S_MAX = 300.0
-LOOK_S = 30.0  # how often a consumer refreshes the declarations; it also does so before dead-lettering
-AWAY_S = 30.0  # how long to wait for that refresh before dead-lettering
+REFRESH_S = 30.0  # how often a consumer refreshes the declarations; it also does so before dead-lettering
+REFRESH_TIMEOUT_S = 30.0  # how long to wait for that refresh before dead-lettering
 WAITING_BYTES_MAX = 16 * 1024 * 1024  # buffered per transaction; more is sent before the commit
 RENEW_S = 24 * 3600.0  # brokers forget a transactional id that was not used for a week
 REGISTER_S = 5.0  # a reader starts without the system process after this time
@@ -174,7 +174,7 @@ class Topics:
     `kafka://`.
     """
 
-    def __init__(self, bootstrap: str = "", name: str = "", patience_s: float = PATIENCE_S) -> None:
+    def __init__(self, bootstrap: str = "", name: str = "", patience_s: float = RETRY_TIMEOUT_S) -> None:
         cluster = ClusterConnection.from_environment()
         default_bootstrap = cluster.bootstrap if cluster else os.environ.get("HEADWORKS_BOOTSTRAP", "")
         self._is_external = bootstrap not in ("", default_bootstrap)
@@ -187,7 +187,7 @@ class Topics:
         self._existing_topics: set[str] = set()  # topics known to exist
         self._latest_specs: dict[str, TopicSpec] | None = None  # the current declarations, for consumers
         self._other_release_specs: dict[str, TopicSpec] = {}  # the other release's declarations during a rolling update
-        self._refreshed_at, self._is_unavailable = -LOOK_S, False
+        self._refreshed_at, self._is_unavailable = -REFRESH_S, False
         self._records = ReadRecords()
         reset = weakref.WeakMethod(self._reset_after_fork)
         os.register_at_fork(after_in_child=lambda: (method := reset()) and method())
@@ -236,7 +236,7 @@ class Topics:
         With a `max_age_s` of 0, waits for the platform once per outage.
         """
         if time.monotonic() - self._refreshed_at >= max_age_s:
-            endpoint = Endpoint(patience_s=0.0 if max_age_s or self._is_unavailable else AWAY_S)
+            endpoint = Endpoint(patience_s=0.0 if max_age_s or self._is_unavailable else REFRESH_TIMEOUT_S)
             if endpoint.path and endpoint.token:
                 try:
                     response = call(endpoint, "GET", DECLARED)
@@ -274,7 +274,7 @@ class Topics:
     ) -> list[Record]:
         """Records for a topic, with the headers that name their writer and schema."""
         encoded = tuple((name, text.encode()) for name, text in (headers or {}).items())
-        signed = dead_letters.signed(Record(headers=encoded), self.name, self.specs.get(topic)).headers
+        signed = dead_letters.with_provenance(Record(headers=encoded), self.name, self.specs.get(topic)).headers
         return [Record(None if key is None else key.encode(), _encode_value(value), signed) for key, value in pairs]
 
     # --- reading
@@ -334,7 +334,7 @@ class Topics:
         """
         group = group or self.name.replace("/", ".")
         for message, record in self._read((topic,), group, START):
-            spec = self._spec(topic, LOOK_S) or TopicSpec(topic)
+            spec = self._spec(topic, REFRESH_S) or TopicSpec(topic)
             for attempt in range(1, spec.attempts + 1):
                 try:
                     handle(message)
@@ -352,7 +352,7 @@ class Topics:
         """Wait until these topics exist, since the platform may not have created them yet."""
         missing = [topic for topic in topics if topic not in self._existing_topics]
         if missing:
-            self._cluster.persist(lambda: look_for(self._cluster, missing))
+            self._cluster.persist(lambda: require_topics(self._cluster, missing))
             self._existing_topics.update(missing)
 
     def _read(self, topics: Iterable[str], group: str, first: int) -> Iterator[tuple[Message, Record]]:
@@ -393,7 +393,7 @@ class Topics:
 
     def _is_for_other_release(self, consumed: ConsumerRecord) -> bool:
         """Whether only the other release of a rolling update accepts this record."""
-        for max_age_s in (LOOK_S, 0.0):
+        for max_age_s in (REFRESH_S, 0.0):
             spec = self._spec(consumed.topic, max_age_s)
             if spec is None or dead_letters.is_accepted(consumed.record, spec):
                 return False
@@ -402,12 +402,12 @@ class Topics:
 
     def declaration(self, topic: str) -> TopicSpec | None:
         """The current declaration of a topic, which may have changed since this process started."""
-        return self._spec(topic, LOOK_S)
+        return self._spec(topic, REFRESH_S)
 
     def converted(self, topic: str, record: Record) -> Record:
         """Convert a record to the topic's current schema version. Raises Refused if that is impossible."""
         try:
-            return self._records.converted(record, self._spec(topic, LOOK_S))
+            return self._records.converted(record, self._spec(topic, REFRESH_S))
         except Refused:  # the cached declaration may be older than this record
             return self._records.converted(record, self._spec(topic, 0.0))
 
@@ -420,7 +420,7 @@ class Topics:
         """
         if (record := dead_letters.for_group(consumed.record, consumed.topic, group)) is None:
             return None
-        converted, reason = self._records.usable(record, self._spec(consumed.topic, LOOK_S))
+        converted, reason = self._records.usable(record, self._spec(consumed.topic, REFRESH_S))
         if reason:  # the cached declaration may be stale
             converted, reason = self._records.usable(record, self._spec(consumed.topic, 0.0))
         message = message_of(consumed.topic, consumed.partition, converted)

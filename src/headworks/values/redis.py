@@ -28,7 +28,7 @@ import msgspec
 from redis.asyncio import Redis
 from redis.exceptions import AuthenticationError, RedisError
 
-from headworks.foundation.addresses import without_login
+from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import backoff_s
 from headworks.values.embedded import NAMES_MAX, Embedded
 from headworks.values.types import Quality, Reading, Scalar, Value
@@ -84,7 +84,7 @@ class RedisMirror:
 
     def __init__(self, engine: Embedded, url: str) -> None:
         self._engine = engine
-        self._name = without_login(url).removeprefix("redis://").removeprefix("rediss://")
+        self._name = strip_credentials(url).removeprefix("redis://").removeprefix("rediss://")
         base_url, _, query = url.partition("?")
         url = f"{base_url}?{'&'.join(option for option in query.split('&') if option.partition('=')[0] not in _FORMS)}"
         options: dict[str, Any] = {"socket_timeout": RESPONSE_TIMEOUT_S, "socket_connect_timeout": RESPONSE_TIMEOUT_S}

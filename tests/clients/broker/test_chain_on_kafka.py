@@ -15,9 +15,9 @@ from support.waiting import TIMEOUT_S, wait_for
 
 @pytest.mark.nightly
 def test_stages_are_reordered_removed_and_inserted(kafka, tmp_path, monkeypatch):
-    patience_s, read_s = assemble.PATIENCE_S, delivery.READ_S
+    patience_s, read_s = assemble.REQUEST_TIMEOUT_S, delivery.READ_S
     with closing(Line(f"kafka://{kafka}", tmp_path, monkeypatch)) as line:
-        monkeypatch.setattr(assemble, "PATIENCE_S", patience_s)
+        monkeypatch.setattr(assemble, "REQUEST_TIMEOUT_S", patience_s)
         monkeypatch.setattr(delivery, "READ_S", read_s)
         line.ends += (f"sqlite:{tmp_path}/end.db?table=end",)
         for order in ("ab", "ba", "a", "cab"):

@@ -19,7 +19,7 @@ from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import START
 from headworks.streams.log.record_batch import Record
 from headworks.system.triggers.streams_engine import StreamsEngine
-from headworks.system.triggers.topic_records import TopicWatch, read_again
+from headworks.system.triggers.topic_records import TopicWatch, reread
 from support.waiting import TIMEOUT_S, wait_for
 
 
@@ -50,7 +50,7 @@ def test_a_trigger_sees_the_records_of_a_cluster(address: str, name: str) -> Non
     assert sorted((one.place, one.number) for one in watched.pending) == [
         ("0", 5), ("0", 6), ("0", 8), ("0", 9), ("1", 0),
     ]  # fmt: skip
-    lines = [json.loads(line) for line in read_again(streams, TriggerInput(name, watched.pending))]
+    lines = [json.loads(line) for line in reread(streams, TriggerInput(name, watched.pending))]
     assert [line["value"]["n"] for line in lines] == [0, 1, 3, 4, 0]
     watched = msgspec.structs.replace(
         watched, places={**watched.places, "0": 100}

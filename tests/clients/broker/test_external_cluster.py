@@ -214,7 +214,7 @@ def test_a_member_may_take_its_time_with_many_records(
     client: KafkaClient, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each takes a moment, and all together longer than a member may be silent."""
-    for setting, value in {"SESSION_MS": 6000, "REBALANCE_MS": 6000, "AWAY_S": 2.0, "LOOK_S": 0.2}.items():
+    for setting, value in {"SESSION_MS": 6000, "REBALANCE_MS": 6000, "IDLE_S": 2.0, "IDLE_CHECK_S": 0.2}.items():
         monkeypatch.setattr(consumer, setting, value)
     topics.create(client, name, 1, {})
     client.producer().append(name, [Record(None, b"%d" % number) for number in range(16)])

@@ -22,7 +22,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from headworks.errors import Error
 from headworks.model.specs import BrokerSpec, BrokerUserSpec
-from headworks.model.stages import StageSpec, quoted
+from headworks.model.stages import StageSpec, quote_password
 from headworks.streams.access import BrokerUser
 from headworks.streams.broker.login import LOGIN_FRAME_BYTES_MAX
 from headworks.streams.broker.problem_reports import listener_problems
@@ -335,7 +335,7 @@ def test_a_star_does_not_stand_for_the_platforms_own_topics() -> None:
 def test_an_uplink_logs_in_and_puts_aside_what_is_too_large(secured: Secured, wire: Wire, tmp_path: Path) -> None:
     """Its password has characters that mean something in an address."""
     settings = {name: value for name, value in secured.settings("plant").items() if name != "bootstrap.servers"}
-    query = "&".join(f"{name}={quoted(value)}" for name, value in settings.items())
+    query = "&".join(f"{name}={quote_password(value)}" for name, value in settings.items())
     with connect(secured.broker.address) as client:
         client.create_topic("far", 1, {"max.message.bytes": "2000"})
         client.create_topic("near", 1, {})
@@ -459,7 +459,7 @@ def test_a_password_that_is_changed_during_a_login_does_not_count(secured: Any, 
 )
 def test_an_uplink_is_told_which_setting_is_missing(secured: Secured, without: str, told: str) -> None:
     given = {name: value for name, value in secured.settings().items() if not name.startswith(without)}
-    query = "&".join(f"{name}={quoted(value)}" for name, value in given.items())
+    query = "&".join(f"{name}={quote_password(value)}" for name, value in given.items())
     with connect(f"kafka://127.0.0.1:{secured.port}?{query}", 2.0) as client, pytest.raises(Error, match=told):
         client.topics()
         client.transactions("main.uplink.0")

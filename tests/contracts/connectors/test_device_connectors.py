@@ -77,8 +77,8 @@ def test_a_live_source_loses_and_repeats_nothing_when_writes_fail(
     deliver(delivery, 1)
     for number, is_committed in ((1, False), (3, True)):
         feed.send(number)
-        batches = wait_for(lambda: delivery._source.read(delivery._places, 0.1))
-        assert delivery._source.backlog(delivery._places).records == 1
+        batches = wait_for(lambda: delivery._source.read(delivery._positions, 0.1))
+        assert delivery._source.backlog(delivery._positions).records == 1
         if is_committed:
             delivery._write(batches)
         delivery._close(will_retry=True)

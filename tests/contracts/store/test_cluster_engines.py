@@ -12,7 +12,7 @@ import pytest
 from headworks.config.secrets import with_secrets
 from headworks.errors import Denied, Error, Refused, Unavailable
 from headworks.store import open_cluster
-from headworks.store.postgresql.connections import name_of, parsed
+from headworks.store.postgresql.connections import name_of, parse_address
 from support.store import asynchronous
 from support.store_postgresql import PostgresqlEngines
 
@@ -29,16 +29,19 @@ async def test_other_addresses_are_refused(address: str) -> None:
 
 
 def test_messages_name_the_server_only() -> None:
-    assert name_of(parsed("postgresql://me:hidden@db:6432/plant?password=hidden@too")) == "postgresql://db:6432/plant"
-    assert name_of(parsed("postgresql://me@db1,db2:1,[::1]/plant")) == "postgresql://db1,db2:1,::1/plant"
-    assert name_of(parsed("postgresql://me@/plant?host=/run/postgresql")) == "postgresql:///run/postgresql/plant"
+    assert (
+        name_of(parse_address("postgresql://me:hidden@db:6432/plant?password=hidden@too"))
+        == "postgresql://db:6432/plant"
+    )
+    assert name_of(parse_address("postgresql://me@db1,db2:1,[::1]/plant")) == "postgresql://db1,db2:1,::1/plant"
+    assert name_of(parse_address("postgresql://me@/plant?host=/run/postgresql")) == "postgresql:///run/postgresql/plant"
 
 
 @pytest.mark.parametrize("password", ["hid@den", "hid/den", "hid%den", "hid%zzden", "hid:d/en@", "hid?den", "hid#d/en"])
 def test_passwords_that_were_not_quoted_stay_secret(password: str) -> None:
     """`${secret:…}` quotes them. PostgreSQL's own messages would show a part."""
     try:
-        told = name_of(parsed(f"postgresql://me:{password}@db/plant"))
+        told = name_of(parse_address(f"postgresql://me:{password}@db/plant"))
     except Refused as refused:
         assert refused.__context__ is None
         told = str(refused)

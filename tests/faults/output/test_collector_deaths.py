@@ -20,7 +20,7 @@ import psutil
 import pytest
 
 import hwboot
-from headworks.host.output.stream_order import in_turn
+from headworks.host.output.stream_order import in_write_order
 from hwboot.collector_standby import QUICK_DEATHS_MAX, QUICK_S
 from hwboot.fifos import SUFFIXES, TARGET
 from support.boot import PYTHON
@@ -41,7 +41,7 @@ def arm(*_):
     def trace(frame, event, _):
         nonlocal left, counts
         counts |= frame.f_code.co_name == begin
-        if os.getpid() != pid or counts and frame.f_code.co_name == "_rest":
+        if os.getpid() != pid or counts and frame.f_code.co_name == "_pause":
             sys.settrace(None)
             if os.getpid() == pid:
                 os.write(0, b"rests\\n")
@@ -114,7 +114,7 @@ class Run:
         for stream, file in enumerate(self._files):
             lines = file.read_bytes().splitlines(keepends=True)
             found += [(stream, end, int(line)) for end, line in zip(accumulate(map(len, lines)), lines, strict=True)]
-        assert in_turn(found, self._files[0]) == list(range(len(self._written))), when
+        assert in_write_order(found, self._files[0]) == list(range(len(self._written))), when
 
 
 @pytest.fixture

@@ -73,7 +73,7 @@ def test_a_backlog_crosses_the_link_once(
 def test_a_response_may_take_longer_than_the_timeout(
     broker: Running, client: KafkaClient, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fetcher, "ANSWER_S", 0.3)
+    monkeypatch.setattr(fetcher, "RESPONSE_TIMEOUT_S", 0.3)
     client.producer().append(topic, [Record(b"k", bytes(900_000))])
     with kafka_line(broker.address) as line, connect(f"kafka://{line.address}") as remote:
         line.bytes_per_s = 600_000

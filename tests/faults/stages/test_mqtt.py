@@ -114,7 +114,7 @@ def test_only_uncommitted_messages_are_redelivered(
     hub.publish("a", [1], retain=True)
     first = deliver(start(f"{hub.url}/a?version={version}"), 1)
     hub.publish("a", [2], qos=2)
-    wait_for(lambda: first._source.read(first._places, 0.1))
+    wait_for(lambda: first._source.read(first._positions, 0.1))
     first._close()
     second = start(f"{hub.url}/a?version={version}")
     hub.publish("a", [3])
@@ -133,7 +133,7 @@ def test_a_batch_is_stored_once_after_a_write_with_an_unknown_outcome(
 ) -> None:
     delivery = start(f"{hub.url}/#")
     hub.publish("a", [1], qos=0)
-    batches = wait_for(lambda: delivery._source.read(delivery._places, 0.1))
+    batches = wait_for(lambda: delivery._source.read(delivery._positions, 0.1))
     if is_committed:
         delivery._write(batches)
     delivery._close()
@@ -167,7 +167,7 @@ def test_a_commit_whose_response_was_lost_is_acknowledged(
 ) -> None:
     first = start(f"{hub.url}/#")
     hub.publish("a", [1])
-    first._write(wait_for(lambda: first._source.read(first._places, 0.1)))
+    first._write(wait_for(lambda: first._source.read(first._positions, 0.1)))
     first._close(will_retry=True)
     first._open()
     first._close()
@@ -182,7 +182,7 @@ def test_duplicates_after_a_lost_connection_are_reported(
 ) -> None:
     delivery = start(f"{hub.url}/#")
     hub.publish("a", [1])
-    delivery._write(wait_for(lambda: delivery._source.read(delivery._places, 0.1)))
+    delivery._write(wait_for(lambda: delivery._source.read(delivery._positions, 0.1)))
     delivery._close()
     delivery._open()
     assert "stored twice" not in caplog.text
@@ -195,7 +195,7 @@ def test_held_messages_are_not_acknowledged(broker: Running, hub: Mosquitto, top
     hub.publish("a", [1], qos=0)
     deliver(first, 1)
     hub.publish("a", [2])
-    wait_for(lambda: (first._source.read(first._places, 0.0), first._source.is_holding)[1])
+    wait_for(lambda: (first._source.read(first._positions, 0.0), first._source.is_holding)[1])
     first._source.acknowledge(first._target.written)
     first._close()
     deliver(start(f"{hub.url}/#"), 1)
@@ -275,7 +275,7 @@ def test_a_silent_broker_is_detected(hub: Mosquitto, start: Start, monkeypatch: 
     hub.process.send_signal(signal.SIGSTOP)
     with pytest.raises(Unavailable, match="the connection was closed"):
         while True:
-            delivery._source.read(delivery._places, 0.5)
+            delivery._source.read(delivery._positions, 0.5)
 
 
 def test_a_cloned_home_gets_its_own_session(hub: Mosquitto) -> None:
@@ -357,7 +357,7 @@ def test_the_connection_outlasts_an_outage_of_the_target(
     monkeypatch.setattr("headworks.stage.devices.mqtt_connection.KEEPALIVE_S", 5)
     delivery = start(f"{hub.url}/#")
     hub.publish("a", [1])
-    wait_for(lambda: delivery._source.read(delivery._places, 0.1))
+    wait_for(lambda: delivery._source.read(delivery._positions, 0.1))
     delivery._close(will_retry=True)
     with socket.create_connection(("127.0.0.1", hub.port), TIMEOUT_S) as silent:
         silent.sendall(b"\x10\x0c\x00\x04MQTT\x04\x02\x00\x05\x00\x00")  # CONNECT with a keepalive of 5 s

@@ -206,7 +206,7 @@ def test_partitions_that_are_added_are_read(raw: Raw, process: Process, monkeypa
     with connect(raw.address) as client:
         client.add_partitions(raw.name, 4)
     raw.write()
-    monkeypatch.setattr(delivery, "LOOK_S", 0.0)
+    monkeypatch.setattr(delivery, "MEASURE_INTERVAL_S", 0.0)
     with pytest.raises(Unavailable, match=r"the partitions of .* have changed"):
         stage._step()
     catch_up(stage)

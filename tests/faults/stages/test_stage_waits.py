@@ -106,7 +106,7 @@ def test_records_and_a_stop_end_the_long_wait_of_an_idle_delivery(
         client.create_topic(source, 1, {})
     for name, value in (("BOOTSTRAP", broker), ("APP", "main"), ("UNIT", source)):
         monkeypatch.setenv(f"HEADWORKS_{name}", value)
-    monkeypatch.setattr("headworks.stage.delivery.LOOK_S", 0.0)
+    monkeypatch.setattr("headworks.stage.delivery.MEASURE_INTERVAL_S", 0.0)
     read, over, active = FetchBuffer.read, PollableEvent(), threading.Event()
     spec = StageSpec(source, (target,), sql="select sum(n) as n from records", window_s=window_s)
     (delivery,) = deliveries_of(spec if window_s else StageSpec(source, (target,)), 1, over)

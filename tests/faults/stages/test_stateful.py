@@ -40,7 +40,7 @@ class Line:
 
 @pytest.fixture
 def line(broker, monkeypatch):
-    monkeypatch.setattr(lookups, "TIME_SHARE", float("inf"))
+    monkeypatch.setattr(lookups, "TIME_FRACTION", float("inf"))
     with connect(broker.address) as client, stages_by_hand(broker.address, monkeypatch) as process:
         yield Line(broker.address, client, process)
 

@@ -87,7 +87,7 @@ def series(last: int) -> str:
 @pytest.fixture(autouse=True)
 def check_on_every_poll(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(table_source, "AUDIT_S", 0)
-    monkeypatch.setattr(table_source, "AUDIT_TIME_SHARE", 1)
+    monkeypatch.setattr(table_source, "AUDIT_TIME_FRACTION", 1)
     monkeypatch.setattr(id_scan, "IDLE_CHECK_S", 0)
     monkeypatch.setattr(row_horizon, "WARN_AFTER_S", 0)
 

@@ -239,7 +239,7 @@ async def test_a_failover_that_loses_nothing_changes_nothing() -> None:
 @asynchronous
 async def test_a_failover_behind_pgbouncers(old_is: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """A PgBouncer accepts logins without its server, and tells each client what that server was at the first login."""
-    monkeypatch.setattr(connections, "ANSWER_S", 1.0)
+    monkeypatch.setattr(connections, "RESPONSE_TIMEOUT_S", 1.0)
     with (
         postgresql() as old,
         postgresql(primary=old) as new,
@@ -307,7 +307,7 @@ async def test_a_server_that_stands_still_stops_no_node(
     again, since their holders could not keep them.
     """
     engines = postgresql_engines
-    monkeypatch.setattr(connections, "ANSWER_S", 0.5)
+    monkeypatch.setattr(connections, "RESPONSE_TIMEOUT_S", 0.5)
     monkeypatch.setattr(follower, "ABSENT_S", 1.0)
     async with engines.open(f"{engines.database}?connect_timeout=1") as store:
         lease = await store.lease(1.0, keep=False)

@@ -22,7 +22,7 @@ from headworks.store.zookeeper import history as past
 from headworks.store.zookeeper import housekeeper, log, session, write_priority
 from headworks.store.zookeeper.engine import Zookeeper, ZookeeperOptions
 from headworks.store.zookeeper.housekeeper import Housekeeper
-from headworks.store.zookeeper.log import FOLDER
+from headworks.store.zookeeper.log import DIRECTORY
 from headworks.store.zookeeper.sequencer import Sequencer
 from support import store_workload
 from support.kafka_cluster import PASSWORD, USER
@@ -312,7 +312,7 @@ def tidy(monkeypatch: pytest.MonkeyPatch) -> None:
 def stored(engines: ZookeeperEngines, folder: str) -> list[str]:
     """What the store has there, beside the tree."""
     with engines.client() as client:
-        return sorted(client.get_children(f"{engines.root}/{FOLDER}/{folder}"))
+        return sorted(client.get_children(f"{engines.root}/{DIRECTORY}/{folder}"))
 
 
 @pytest.mark.usefixtures("tidy")

@@ -101,7 +101,7 @@ def test_a_coordinator_is_found_after_the_caller_has_given_up(name, address, mon
     with kafka_line(address) as line, connect(f"kafka://{line.address}", 0.0) as client:
         line.is_cut = True
         with monkeypatch.context() as patch, pytest.raises(Unavailable):
-            patch.setattr(cluster_client, "ANSWER_S", 0.1)
+            patch.setattr(cluster_client, "REQUEST_TIMEOUT_S", 0.1)
             call(client)
         line.mend()
         client.patience_s = 60.0
@@ -122,7 +122,7 @@ def test_a_request_that_was_given_up_is_not_sent_later(address, monkeypatch) -> 
     with kafka_line(address) as line, connect(f"kafka://{line.address}", 0.0) as client:
         line.is_cut = True
         with monkeypatch.context() as patch, pytest.raises(Unavailable):
-            patch.setattr(cluster_client, "ANSWER_S", 0.1)
+            patch.setattr(cluster_client, "REQUEST_TIMEOUT_S", 0.1)
             patch.setattr(client, "_reach_coordinators", lambda _: None)  # as if the line broke right after it
             client.commit_offsets("late", {RAW: 1})
         line.mend()

@@ -64,7 +64,7 @@ def _refused_start() -> Unavailable:
     with site() as here:
         early = platform_start.EarlyBoot.begin(here.home)
         assert early is not None
-        with pytest.raises(Unavailable) as told, platform_start.nothing_left(here.home, early):
+        with pytest.raises(Unavailable) as told, platform_start.rollback_on_failure(here.home, early):
             early.join()
             platform_start.start(Client(here.home).at_once())
         assert not (here.home / "runtime").exists()

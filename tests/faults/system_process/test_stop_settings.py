@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from headworks.host.boot_client_blocking import ask
+from headworks.host.boot_client_blocking import send_request
 from headworks.host.boot_process import hello, install_boot
 from headworks.model.specs import PlatformSpec, Ready, Stop, UnitSpec
 from support.platform import Platform, running, service
@@ -36,7 +36,7 @@ def saver(name: str, folder: Path, **stop: Any) -> UnitSpec:
 
 def known(platform: Platform) -> dict[str, Any]:
     """How boot will end each run."""
-    return {run["run"]: run["stop"] for run in ask(platform.home, "list")["runs"] if not run["ended"]}
+    return {run["run"]: run["stop"] for run in send_request(platform.home, "list")["runs"] if not run["ended"]}
 
 
 @pytest.mark.parametrize("how", ["hw down", "systemctl stop"])

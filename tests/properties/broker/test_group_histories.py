@@ -135,8 +135,8 @@ def test_in_the_end_each_partition_has_one_reader(block: int) -> None:
 class Forgetful(ConsumerGroup):
     """A flaw to find: who asks for its share after the leader gets nothing."""
 
-    def _share(self, member: GroupMember) -> SyncGroup.Response:
-        answer = super()._share(member)
+    def _sync_response(self, member: GroupMember) -> SyncGroup.Response:
+        answer = super()._sync_response(member)
         return answer if member.syncing is not None else SyncGroup.Response(assignment=b"")
 
 

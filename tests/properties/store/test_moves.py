@@ -43,7 +43,7 @@ SMALL: Limits = msgspec.structs.replace(LIMITS, lease_ttl_s_min=0.05)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(move, "SEAL_S", LEASE_S)
     monkeypatch.setattr(move, "LATE_S", 2 * LEASE_S)
-    monkeypatch.setattr(follower, "AGAIN_S", 0.05)
+    monkeypatch.setattr(follower, "RETRY_S", 0.05)
     monkeypatch.setattr(lease, "MARGIN_S_MIN", 0.05)
 
 

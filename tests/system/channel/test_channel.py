@@ -426,7 +426,7 @@ WORDS = """
 import os
 from headworks import unit
 from headworks.unit import channel
-channel.LAST_WORDS_S = 60  # the machine may be busy
+channel.EXIT_FLUSH_S = 60  # the machine may be busy
 unit.value("words.parent", 1)
 if os.fork() == 0:
     unit.value("words.child", 2)

@@ -22,7 +22,7 @@ exec "$2" -c "$3" "$1"
 SCRIPT = f"""
 import os, sys
 from pathlib import Path
-from headworks.host.containers.owned_files import reclaim, unshared
+from headworks.host.containers.owned_files import reclaim, run_unshared
 from headworks.host.containers.podman import Podman
 from headworks.host.data_directories import DataDirectory
 from headworks.host.volumes.local import LocalVolume
@@ -44,7 +44,7 @@ def take_over(path):
 try:
     take_over(data.path)
     assert data.record_if_filled() and not data.has_vanished()
-    unshared(home, "rm", data.path / "dump.rdb")
+    run_unshared(home, "rm", data.path / "dump.rdb")
     assert data.has_vanished()
     reclaim(home, data.path)
     take_over(data.path)

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 import psutil
 import pytest
 
-from headworks.cli.top.screen import GIVE_BACK
-from headworks.host.output.follower import LISTING_SHARE
+from headworks.cli.top.screen import LEAVE_ALT_SCREEN
+from headworks.host.output.follower import LISTING_TIME_FRACTION
 from support.cli import HW, Site, site
 from support.processes import with_environment
 from support.ssh_server import ssh_server
@@ -58,7 +58,7 @@ def test_what_is_wrong_and_what_helps_on_a_small_screen(here: Site) -> None:
     terminal.until_shown("Confirm an action")
     terminal.type("qq")
     assert terminal.ended() == 0
-    assert terminal.written.endswith(GIVE_BACK.encode()) and terminal.settings == before
+    assert terminal.written.endswith(LEAVE_ALT_SCREEN.encode()) and terminal.settings == before
 
 
 def test_output_follows_scrolls_back_and_is_searched(here: Site) -> None:
@@ -109,7 +109,7 @@ def test_it_survives_a_system_process_that_is_replaced(here: Site) -> None:
     terminal.until_shown("q quit", "db")
     os.kill(terminal.pid, signal.SIGTERM)
     assert terminal.ended() == 143
-    assert terminal.written.endswith(GIVE_BACK.encode()), "the terminal is left as it was"
+    assert terminal.written.endswith(LEAVE_ALT_SCREEN.encode()), "the terminal is left as it was"
 
 
 def test_an_exception_leaves_a_clean_terminal(here: Site) -> None:
@@ -121,7 +121,7 @@ def test_an_exception_leaves_a_clean_terminal(here: Site) -> None:
     terminal = Terminal(here, program=[sys.executable, str(program)])
     before = terminal.settings
     assert terminal.ended() == 1
-    assert "broken" in terminal.written.decode().partition(GIVE_BACK)[2]
+    assert "broken" in terminal.written.decode().partition(LEAVE_ALT_SCREEN)[2]
     assert terminal.settings == before
 
 
@@ -180,7 +180,7 @@ def test_a_thousand_units_cost_little_while_nothing_happens() -> None:
         time.sleep(20.0)  # what is measured is this time
         many_s, few_s = (sum(one.cpu_times()[:2]) - had for one, had in zip(processes, before, strict=True))
         print(f"{many_s:.2f} s with 1,000 units, {few_s:.2f} s with 20")
-        assert many_s < 3 * few_s + LISTING_SHARE * 20.0, "only the search for new instances grows with them"
+        assert many_s < 3 * few_s + LISTING_TIME_FRACTION * 20.0, "only the search for new instances grows with them"
         other.type("q")
         assert other.ended() == 0
         terminal.type("q")

@@ -8,7 +8,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from headworks.client import Answer, Client
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.host.output.lines import Line, pack_lines
 from headworks.streams.log.journal import Journal
 from support.cli import site, troubles
@@ -53,7 +53,7 @@ def test_a_long_log_is_not_searched_for_words_on_stderr() -> None:
     """A unit that never writes there had its whole log read by the system process, each time that it was shown."""
     with running() as platform:
         platform.apply(task("talkative", ["true"]))
-        with Journal.open(folder_of(platform.home, "main/talkative") / "log") as journal:
+        with Journal.open(directory_of(platform.home, "main/talkative") / "log") as journal:
             for number in range(60):
                 line = Line("main/talkative#1", "stdout", 1000.0 + number, b"")
                 journal.append_packed(pack_lines(line, [b"x" * 999] * 1000, {}), durable=False)

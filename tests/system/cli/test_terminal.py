@@ -6,7 +6,7 @@ import re
 
 import pyte
 
-from headworks.cli.top.screen import GIVE_BACK, TAKE
+from headworks.cli.top.screen import ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN
 from support.cli import SLEEPER, site
 from support.processes import alive, end_tree
 from support.terminal import Terminal
@@ -56,7 +56,7 @@ def test_the_live_view_is_left_or_stops_everything() -> None:
 def behind_the_view(terminal: Terminal, columns: int) -> list[str]:
     """The lines with text on the terminal's ordinary screen; the view draws on the other one."""
     screen = pyte.Screen(columns, 24)
-    view = f"{re.escape(TAKE)}.*?(?:{re.escape(GIVE_BACK)}|$)"
+    view = f"{re.escape(ENTER_ALT_SCREEN)}.*?(?:{re.escape(LEAVE_ALT_SCREEN)}|$)"
     pyte.Stream(screen).feed(re.sub(view, "", terminal.written.decode(errors="replace"), flags=re.DOTALL))
     return [line.strip() for line in screen.display if line.strip()]
 

@@ -27,22 +27,22 @@ async def check_cache(here: Site, patch: pytest.MonkeyPatch) -> None:
         for name, role in (("alice", "operator"), ("bob", "viewer"))
     )
     patch.setattr(authentication, "FRESH_S", 600)
-    assert (await visitors.who(request_with(alice))).may_change
-    assert not (await visitors.who(request_with(bob))).may_change
+    assert (await visitors.authenticate(request_with(alice))).may_change
+    assert not (await visitors.authenticate(request_with(bob))).may_change
     with pytest.raises(Denied):
-        await visitors.who(request_with(alice, "Basic"))
+        await visitors.authenticate(request_with(alice, "Basic"))
 
     client.call("DELETE", "/v1/console/access/alice")
-    assert (await visitors.who(request_with(alice))).name == "alice"
+    assert (await visitors.authenticate(request_with(alice))).name == "alice"
     patch.setattr(authentication, "FRESH_S", 0.01)
     connection = asyncio.create_task(visitors.until_ended(request_with(bob)))
     async with asyncio.timeout(60):
         await visitors.until_ended(request_with(alice))
 
     here.hw("down").good()
-    assert (await visitors.who(request_with(bob))).name == "bob"
+    assert (await visitors.authenticate(request_with(bob))).name == "bob"
     with pytest.raises(Unavailable):
-        await visitors.who(request_with(alice))
+        await visitors.authenticate(request_with(alice))
     await asyncio.wait([unverified := asyncio.create_task(visitors.until_ended(request_with("new")))], timeout=0.5)
     assert unverified.cancel(), "an outage is not a revocation"
     assert connection.cancel(), "a connection with a valid token stays open"

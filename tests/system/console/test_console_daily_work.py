@@ -16,7 +16,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from playwright.sync_api import Browser, Locator, Route, expect
 
-from headworks.host.boot_client_blocking import ask
+from headworks.host.boot_client_blocking import send_request
 from headworks.model.specs import AlertSettings, ConsoleSpec, PlatformSpec, Restart, UnitSpec
 from headworks.model.triggers import Every
 from headworks.streams.client.connect import connect
@@ -337,11 +337,11 @@ def test_the_machine_is_shown_while_the_system_process_is_away(tab: Tab, platfor
     tab.allow("503")
     tab.open("health")
     expect(tab.page.get_by_role("region", name="Disks")).to_be_visible()
-    ask(platform.home, "system", action="stop")
+    send_request(platform.home, "system", action="stop")
     try:
         expect(tab.page.get_by_role("alert")).to_contain_text("The platform is not responding")
         expect(tab.page.get_by_role("region", name="Processes")).to_contain_text("units keep running")
         expect(tab.page.get_by_role("region", name="Disks")).to_be_visible()
     finally:
-        ask(platform.home, "system", action="release")
+        send_request(platform.home, "system", action="release")
     expect(tab.page.get_by_role("alert")).to_be_hidden()

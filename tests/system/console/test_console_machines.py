@@ -12,7 +12,7 @@ import pytest
 from playwright.sync_api import Browser, Route, expect
 
 from headworks.client import Client
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.model.state import Now
 from headworks.system.unit_data.reports import FILE_NAME, Reports, read, resources
 from support.browser import Tab, new_tab
@@ -57,7 +57,7 @@ def test_each_node_has_an_inventory(tab: Tab) -> None:
 
 
 def test_usage_is_charted_against_the_limits(nodes: dict[str, Site], tab: Tab) -> None:
-    file = folder_of(nodes["edge"].home, "main/web") / FILE_NAME
+    file = directory_of(nodes["edge"].home, "main/web") / FILE_NAME
     present, start = wait_for(lambda: read(file).reports, "the spawn report"), time.time() - 3000
     earlier = [
         resources("main/web#0", n * 7 % 40, (50 + n) * 10**6, Now(wall=start + 60 * n, steady=0)) for n in range(40)

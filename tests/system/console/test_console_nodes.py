@@ -10,7 +10,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 from playwright.sync_api import Browser, Locator, expect
 
-from headworks.host.boot_client_blocking import ask
+from headworks.host.boot_client_blocking import send_request
 from support.browser import Tab, agree, browsing
 from support.cli import Site
 from support.nodes import frozen, joined
@@ -49,8 +49,8 @@ def silent(node: Site) -> Iterator[None]:
     """A node that gives no answer, however long a test takes: its boot starts no other system process."""
     with ExitStack() as afterwards:
         afterwards.enter_context(frozen(node))
-        ask(node.home, "system", action="hold")
-        afterwards.callback(ask, node.home, "system", action="release")
+        send_request(node.home, "system", action="hold")
+        afterwards.callback(send_request, node.home, "system", action="release")
         yield
 
 

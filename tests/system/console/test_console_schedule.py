@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, expect
 
-from headworks.host.boot_client_blocking import ask
+from headworks.host.boot_client_blocking import send_request
 from headworks.model.triggers import Cron, Every
 from support.browser import Tab, browsing
 from support.platform import Platform, running, service, task
@@ -65,11 +65,11 @@ def test_times_that_passed_while_headworks_was_away_are_listed(platform: Platfor
     tab.allow("WebSocket")
     platform.ask("run", "often")
     pid = platform.system_pid()
-    ask(platform.home, "system", action="stop")
+    send_request(platform.home, "system", action="stop")
     wait_for(lambda: not alive(pid), "the system process to end")
     began = time.monotonic()
     wait_for(lambda: time.monotonic() - began > AWAY_S, "times to be missed")
-    ask(platform.home, "system", action="release")
+    send_request(platform.home, "system", action="release")
     missed = tab.page.locator("section.panel", has=tab.page.get_by_role("heading", name="Failed and skipped runs"))
     row = missed.get_by_role("row", name="often").filter(has_text="missed while Headworks was down (missed: latest)")
     expect(row).to_contain_text(re.compile(r"did not run \d+ times"))  # times that were less late have another reason

@@ -160,12 +160,12 @@ def test_older_versions_and_edge_nodes_exclude_each_other(cluster: list[Site]) -
     authority = joining.authority_of(server)
     for token in (server, edge):
         with pytest.raises(Error, match="does not support edge nodes"):
-            joining.ask_to_join(token, authority, name="old", check=True, knows_edges=False)
+            joining.request_join(token, authority, name="old", check=True, knows_edges=False)
     record = json.dumps({"address": peer_of(a).address, "serial": "1", "joined_at": 0}).encode()  # as 0.1.0 writes it
     with_store(cluster[1], a, lambda store: store.put("/node/old", record))
     assert "0.1.0 on old cannot restrict" in a.hw("node", "invite", "--edge").err
     with pytest.raises(Error, match="on old cannot restrict"):
-        joining.ask_to_join(edge, authority, name="new", check=True)
+        joining.request_join(edge, authority, name="new", check=True)
     a.hw("node", "rm", "old").good()
 
 
@@ -176,7 +176,7 @@ def test_an_external_store_stays_hidden_and_removal_closes_connections(cluster: 
         deploy(a, "field", FIELD, "2").good()
         with_store(box, b, check_store)
         token = invitation.read(b.hw("node", "invite", "--edge", "--json").good().json["word"])
-        assert joining.ask_to_join(token, joining.authority_of(token), name="new", check=True)["store"] is None
+        assert joining.request_join(token, joining.authority_of(token), name="new", check=True)["store"] is None
         assert not (box.home / Layout.NODE_AUTHORITY_KEY).exists()
         assert "etcd" not in (box.home / Layout.NODE_STORE).read_text()
 

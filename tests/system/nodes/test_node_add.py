@@ -74,7 +74,7 @@ def test_an_edge_node_joins_over_ssh_or_with_user_data(first: Site, ssh: list[st
         (tmp_path / name).write_text("content")
     response = first.hw("node", "invite", "--edge", "--cloud-init", "--setup", str(tmp_path), "--json").good().json
     token = invitation.read(response["word"])
-    assert joining.ask_to_join(token, joining.authority_of(token), name="vm", check=True)["edge"]
+    assert joining.request_join(token, joining.authority_of(token), name="vm", check=True)["edge"]
     assert request(first, first, "POST", "/v1/nodes/setup", {"token": token.token.hex()})[0] == 200
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.host.processes import arguments, family
+from headworks.host.processes import arguments, process_tree
 from headworks.host.stage_workers import worker_of
 from headworks.streams.address import bootstrap_of
 from support import platform_versions as versions
@@ -105,7 +105,7 @@ def test_stages_update_and_roll_back_without_a_lost_or_duplicated_record(tmp_pat
         here.hw("restart", "copy", "store").good()
         await_records(here)
         assert not any(map(worker_of, stage_pids(here)))
-        wait_for(lambda: not any(b"headworks.stage.worker" in arguments(pid) for pid in family(here.pid("boot"))))
+        wait_for(lambda: not any(b"headworks.stage.worker" in arguments(pid) for pid in process_tree(here.pid("boot"))))
 
         (here.folder / "finish").touch()
         count = int(wait_for((here.folder / "count").read_text, "the last record"))

@@ -17,7 +17,7 @@ from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import TopicPartition
 from headworks.streams.log.record_batch import Record
 from headworks.system.api.streaming.groups import page_of_groups
-from headworks.system.api.streaming.records import ALL_ASKED_MAX, GroupTopics
+from headworks.system.api.streaming.records import UNCACHED_GROUPS_MAX, GroupTopics
 from support.platform import Platform, running
 
 MANY = 1500
@@ -148,13 +148,13 @@ def test_a_broker_that_cannot_name_readers_is_asked_only_for_known_ones_and_new_
             return super().offsets_of_groups(names)
 
     with NotingClient(platform.get("/v1/topics")["bootstrap"]) as client:
-        for topic, many in (("crowded", ALL_ASKED_MAX), ("calm", 1)):
+        for topic, many in (("crowded", UNCACHED_GROUPS_MAX), ("calm", 1)):
             client.create_topic(topic, 1, {})
             for number in range(many):
                 client.commit_offsets(f"{topic}-{number}", {(topic, 0): 0})
         known = GroupTopics()
         known.lags(client, {"calm"})
-        assert len(asked) > ALL_ASKED_MAX
+        assert len(asked) > UNCACHED_GROUPS_MAX
         client.commit_offsets("calm-new", {("calm", 0): 0})
         assert sorted(one.group for one in known.lags(client, {"calm"})) == sorted(asked) == ["calm-0", "calm-new"]
 

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from headworks.host.boot_client_blocking import ask
+from headworks.host.boot_client_blocking import send_request
 from headworks.host.boot_process import start_boot, stop_boot
 from headworks.model.specs import Probe, Ready, UnitSpec
 from support.platform import Platform, running, service
@@ -114,7 +114,7 @@ def _status(platform: Platform, name: str) -> str:
 
 def _addresses(platform: Platform) -> list[str]:
     """Of the units: the system process has sockets in boot, too."""
-    held = ask(platform.home, "list")["listeners"]
+    held = send_request(platform.home, "list")["listeners"]
     return [address for name, address in held.items() if name.startswith("main/")]
 
 

@@ -14,7 +14,7 @@ import psutil
 import pytest
 
 from headworks.config.reading.variables import escape
-from headworks.host.boot_client_blocking import ask
+from headworks.host.boot_client_blocking import send_request
 from headworks.model.specs import Probe, Ready, Restart, Stop, UnitSpec
 from headworks.model.triggers import After, Every, OnStart
 from support.platform import Platform, running, service, task
@@ -162,7 +162,7 @@ def test_what_is_needed_starts_first_and_stops_last(platform: Platform) -> None:
     platform.until_found("last", "ready")
     wait_for(lambda: len(diary.read_text().split()) == 4, "the last one's entry")
     assert diary.read_text().split() == ["first", "tries", "mends", "last"]
-    ranks = {run["run"].partition("#")[0]: run["rank"] for run in ask(platform.home, "list")["runs"]}
+    ranks = {run["run"].partition("#")[0]: run["rank"] for run in send_request(platform.home, "list")["runs"]}
     assert ranks["main/first"] < ranks["main/last"]
 
 

@@ -11,7 +11,7 @@ from support.waiting import TIMEOUT_S, wait_for
 READER = """
 from headworks.unit import topics
 
-topics.LOOK_S = 0.1  # instead of half a minute
+topics.REFRESH_S = 0.1  # instead of half a minute
 for record in topics.read("orders"):
     print("got", record.value.decode(), record.headers["hw-version"], flush=True)
 """

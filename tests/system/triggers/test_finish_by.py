@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from datetime import UTC, datetime
 
-from headworks.host.boot_client_blocking import ask
+from headworks.host.boot_client_blocking import send_request
 from headworks.host.boot_process import hello
 from headworks.model.specs import FinishBy
 from headworks.model.triggers import Cron
@@ -35,9 +35,9 @@ def test_only_what_has_not_finished_is_late() -> None:
         for name in ("quick", "slow"):
             platform.call("POST", "/v1/requests", {"verb": "run", "targets": [f"main/{name}"]})
             platform.until_found(f"main/{name}", "ready")
-        ask(platform.home, "system", action="stop")
+        send_request(platform.home, "system", action="stop")
         wait_for(lambda: time.time() > at + 1, "the time to pass")
-        ask(platform.home, "system", action="release")
+        send_request(platform.home, "system", action="release")
         wait_for(lambda: (hello(platform.home) or {"system": {}})["system"].get("state") == "up", "the system process")
 
         wait_for(lambda: platform.instance("main/slow")["late"], "the verdict")

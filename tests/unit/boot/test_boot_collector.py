@@ -15,7 +15,7 @@ import pytest
 
 from hwboot import collector
 from hwboot.fifos import ERR, OUT, SUFFIXES, TARGET
-from hwboot.look_queue import STEADY_LOOKS, LookQueue
+from hwboot.look_queue import STEADY_READS, LookQueue
 
 
 class ListedMarks:
@@ -61,13 +61,13 @@ class Stepped(collector.Collector):
         with suppress(StopIteration):
             self.run(self.names)
 
-    def _rest(self, rest_s: float) -> None:
-        self.rests.append(rest_s)
+    def _pause(self, pause_s: float) -> None:
+        self.rests.append(pause_s)
         next(self._steps)()
 
     def _close_all(self) -> None:
         self.close()
-        for fd in (*self._streams, *self._copies[OUT], *self._copies[ERR], self._nothing, self._folder):
+        for fd in (*self._streams, *self._copies[OUT], *self._copies[ERR], self._devnull, self._folder):
             os.close(fd)
 
 
@@ -87,12 +87,12 @@ def test_a_silent_stream_is_read_again_when_epoll_names_it(tmp_path: Path, closi
 def test_the_rest_after_a_long_look_is_limited(
     tmp_path: Path, closing: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(collector, "REST_SHARE", 1e9)
+    monkeypatch.setattr(collector, "PAUSE_FACTOR", 1e9)
     stepped = Stepped(tmp_path, 100, closing)
     for name in stepped.names:
         stepped.write(name)
     stepped.take()
-    assert stepped.rests == [collector.REST_S_MAX]
+    assert stepped.rests == [collector.PAUSE_S_MAX]
 
 
 @pytest.fixture
@@ -110,8 +110,8 @@ def lines_moved(crowd: Stepped, *steps: Callable[[], object]) -> int:
     def waking(step: Callable[[], object]) -> Callable[[], object]:
         return lambda: (step(), crowd.boot.fileno() < 0 or crowd.boot.sendall(b"ended 1\n"))
 
-    crowd.take(*[partial(crowd.write, "0")] * (STEADY_LOOKS + 1), *map(waking, steps))
-    return (crowd.path / "log0.out").read_bytes().count(b"\n") - STEADY_LOOKS
+    crowd.take(*[partial(crowd.write, "0")] * (STEADY_READS + 1), *map(waking, steps))
+    return (crowd.path / "log0.out").read_bytes().count(b"\n") - STEADY_READS
 
 
 def test_a_steady_writer_waits_for_its_turn_and_a_seldom_one_does_not(crowd: Stepped) -> None:
@@ -122,8 +122,8 @@ def test_a_steady_writer_waits_for_its_turn_and_a_seldom_one_does_not(crowd: Ste
 def test_a_turn_comes_without_another_write(crowd: Stepped, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LookQueue, "wait_s", 0.2)
     crowd.write("1")
-    crowd.take(*[partial(crowd.write, "0")] * (STEADY_LOOKS + 1), lambda: None)
-    assert (crowd.path / "log0.out").read_bytes() == b"line\n" * (STEADY_LOOKS + 1)
+    crowd.take(*[partial(crowd.write, "0")] * (STEADY_READS + 1), lambda: None)
+    assert (crowd.path / "log0.out").read_bytes() == b"line\n" * (STEADY_READS + 1)
 
 
 @pytest.mark.parametrize(("more", "moved"), [(10, 0), (11, 12)])
@@ -167,6 +167,6 @@ def test_the_queue_forgets_a_closed_pair(crowd: Stepped) -> None:
 
 def test_an_extra_collector_hears_of_the_end_of_its_runs(crowd: Stepped) -> None:
     heard = []
-    crowd._further = SimpleNamespace(announce=heard.append)
+    crowd._extra = SimpleNamespace(announce=heard.append)
     lines_moved(crowd, lambda: crowd.boot.sendall(b"ended other\nended 0\n"))
     assert heard == ["ended other"]

@@ -94,7 +94,7 @@ def test_where_threads_cannot_have_their_own_table_there_is_a_limit(
     def forbidden() -> None:
         raise PermissionError(1, "Operation not permitted")
 
-    monkeypatch.setattr(linux, "own_descriptors", forbidden)
+    monkeypatch.setattr(linux, "unshare_files", forbidden)
     held = FifoDescriptors(OPEN_FILES)
     for number in range(OPEN_FILES // 4):
         assert not held.full

@@ -6,11 +6,11 @@ from math import inf
 
 import pytest
 
-from hwboot.look_queue import STEADY_LOOKS, LookQueue
+from hwboot.look_queue import STEADY_READS, LookQueue
 
 
 def steady(queue: LookQueue, *names: str) -> LookQueue:
-    for name in names * STEADY_LOOKS:
+    for name in names * STEADY_READS:
         assert not queue.postpone(name, 0.0)
         queue.looked(name, 0.0)
     return queue

@@ -50,7 +50,7 @@ def test_where_threads_cannot_have_their_own_table_programs_start_all_the_same(
     def forbidden() -> None:
         raise PermissionError(1, "Operation not permitted")
 
-    monkeypatch.setattr(linux, "own_descriptors", forbidden)
+    monkeypatch.setattr(linux, "unshare_files", forbidden)
     assert gets_only_its_files(SpawnThread(KEPT), tmp_path / "out")
 
 

@@ -23,13 +23,13 @@ class _Tree:
 def test_what_a_program_starts_while_it_ends_is_asked_after_it() -> None:
     run, tree = Run({"run": "main/db#1"}), cast(Processes, _Tree())
     run.asked_ticks, run.asked = ASKED_TICKS, {MAIN}
-    assert stop_targets.next_to_ask(run, [MAIN, WORKER, HELPER], tree) == [WORKER]
-    assert stop_targets.next_to_ask(run, [MAIN, WORKER, HELPER], tree) == []
-    assert stop_targets.next_to_ask(run, [HELPER], tree) == [HELPER]
-    assert stop_targets.next_to_ask(run, [HELPER], tree) == []
+    assert stop_targets.next_to_signal(run, [MAIN, WORKER, HELPER], tree) == [WORKER]
+    assert stop_targets.next_to_signal(run, [MAIN, WORKER, HELPER], tree) == []
+    assert stop_targets.next_to_signal(run, [HELPER], tree) == [HELPER]
+    assert stop_targets.next_to_signal(run, [HELPER], tree) == []
 
 
 def test_a_child_from_before_has_its_turn_at_once() -> None:
     run, tree = Run({"run": "main/db#1"}), cast(Processes, _Tree())
     run.asked_ticks, run.asked = ASKED_TICKS + 1, {MAIN}
-    assert stop_targets.next_to_ask(run, [MAIN, HELPER], tree) == [HELPER]
+    assert stop_targets.next_to_signal(run, [MAIN, HELPER], tree) == [HELPER]

@@ -129,7 +129,7 @@ def moments_of_all_steps(home: Path, monkeypatch: pytest.MonkeyPatch) -> list[Mo
             patch.setattr("headworks.streams.log.sync_threads.QUICK_S", 1e9)  # one thread
             patch.setattr(Partition, "is_calm", True)
             patch.setattr(ActiveSegment, "extend", noted(ActiveSegment.extend))
-            patch.setattr(Partition, "_show", noted(Partition._show))
+            patch.setattr(Partition, "_advance_watermarks", noted(Partition._advance_watermarks))
             for step in range(len(STEPS)):
                 take(writer, step)
                 confirmed += 1

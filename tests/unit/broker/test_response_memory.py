@@ -57,7 +57,7 @@ def loop() -> Iterator[EventLoop]:
 
 @pytest.fixture
 def broker(tmp_path: Path, loop: EventLoop, monkeypatch: pytest.MonkeyPatch) -> Iterator[Broker]:
-    monkeypatch.setattr(response_memory, "ANSWERS_BYTES_MAX", 5 * RECORD_BYTES)
+    monkeypatch.setattr(response_memory, "RESPONSES_BYTES_MAX", 5 * RECORD_BYTES)
     (tmp_path / "runtime/broker").mkdir(parents=True)
     (tmp_path / "runtime/broker/shared").write_text(json.dumps({"topics": [], "users": []}))
     with Log.open(tmp_path, wake=loop.wake, soon=loop.last) as log:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from headworks.errors import NotFound, Unavailable
-from headworks.foundation.file_timeouts import each_in_time
+from headworks.foundation.file_timeouts import map_with_timeout
 
 
 @pytest.fixture
@@ -20,7 +20,7 @@ def never() -> Iterator[threading.Event]:
 
 
 def test_one_thread_looks_at_all_items() -> None:
-    threads = set(each_in_time(lambda _: threading.get_ident(), range(200), 60))
+    threads = set(map_with_timeout(lambda _: threading.get_ident(), range(200), 60))
     assert len(threads) == 1 and threading.get_ident() not in threads
 
 
@@ -32,11 +32,11 @@ def test_an_item_that_hangs_costs_only_itself(never: threading.Event) -> None:
             raise NotFound("cannot find it")
         return number
 
-    found = list(each_in_time(work, range(6), 3.0))
+    found = list(map_with_timeout(work, range(6), 3.0))
     assert [one for one in found if isinstance(one, int)] == [0, 3, 5]
     assert [type(found[number]) for number in (1, 2, 4)] == [Unavailable, NotFound, Unavailable]
 
 
 def test_a_mistake_in_the_check_itself_is_raised() -> None:
     with pytest.raises(ZeroDivisionError):
-        list(each_in_time(lambda number: 1 // number, range(3), 60))
+        list(map_with_timeout(lambda number: 1 // number, range(3), 60))

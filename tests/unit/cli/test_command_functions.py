@@ -12,16 +12,16 @@ from urllib.parse import quote
 import pytest
 
 from headworks.cli.commands.status import _unmet
-from headworks.cli.commands.up import WaitForFailing, counted, verdict
-from headworks.cli.context import CliContext, format_answer
+from headworks.cli.commands.up import WaitForFailing, instance_summary, verdict
+from headworks.cli.context import CliContext, format_response
 from headworks.cli.progress import Progress, pending
 from headworks.cli.text import Display
 from headworks.cli.topics.tables import list_view
 from headworks.errors import Refused
 from headworks.foundation.redact import MARK, Redactor
 from headworks.host.output.levels import LevelPattern
-from headworks.host.systemd import units_folder
-from headworks.operations.machine.systemd_service import next_steps, quoted, unit_file, unit_name
+from headworks.host.systemd import units_directory
+from headworks.operations.machine.systemd_service import next_steps, quote_argument, unit_file, unit_name
 from headworks.operations.times import instant
 
 NOW = datetime(2026, 5, 4, 12, 0).timestamp()
@@ -194,7 +194,7 @@ def test_status_shows_no_line_that_only_marks_a_place() -> None:
 
 def test_names_and_words_for_systemd() -> None:
     assert [unit_name("plant 7"), unit_name("headworks")] == ["headworks-plant-7", "headworks"]
-    assert quoted('50% of "$HOME"') == '"50%% of \\"$$HOME\\""'
+    assert quote_argument('50% of "$HOME"') == '"50%% of \\"$$HOME\\""'
 
 
 def test_the_service_of_a_user_belongs_to_the_systemd_of_that_user(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -202,7 +202,7 @@ def test_the_service_of_a_user_belongs_to_the_systemd_of_that_user(monkeypatch: 
     assert "WantedBy=default.target" in lines and not any(line.startswith("After=") for line in lines)
     monkeypatch.setattr(os, "geteuid", lambda: 4711)
     monkeypatch.setenv("XDG_CONFIG_HOME", "/srv/config")
-    assert units_folder() == Path("/srv/config/systemd/user")
+    assert units_directory() == Path("/srv/config/systemd/user")
 
 
 def test_the_commands_after_an_installation_name_the_platform(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -222,9 +222,9 @@ def test_the_commands_after_an_installation_name_the_platform(monkeypatch: pytes
 
 def test_forms_for_programs() -> None:
     answer = {"schema": "x/1", "units": [{"a": 1}, {"a": "ä"}]}
-    assert format_answer(answer, "json") == ['{"schema": "x/1", "units": [{"a": 1}, {"a": "ä"}]}']
-    assert format_answer(answer, "jsonl") == ['{"a": 1}', '{"a": "ä"}']
-    assert format_answer(answer, "yaml") == ["schema: x/1", "units:", "- a: 1", "- a: ä"]
+    assert format_response(answer, "json") == ['{"schema": "x/1", "units": [{"a": 1}, {"a": "ä"}]}']
+    assert format_response(answer, "jsonl") == ['{"a": 1}', '{"a": "ä"}']
+    assert format_response(answer, "yaml") == ["schema: x/1", "units:", "- a: 1", "- a: ä"]
 
 
 def test_why_an_instance_is_not_there_yet() -> None:
@@ -244,9 +244,9 @@ def test_why_an_instance_is_not_there_yet() -> None:
 def test_only_what_may_run_is_up() -> None:
     """Services that are stopped or held are counted apart; tasks wait for their time."""
     units = [unit("service", "up", "starting"), unit("service", "up", "ready"), unit("task", "down", "inactive")]
-    assert counted({"units": units}) == "3 instances"
+    assert instance_summary({"units": units}) == "3 instances"
     units += [unit("service", "down", "inactive"), unit("service", "held", "inactive")]
-    assert counted({"units": units}) == "3 instances, 2 stopped"
+    assert instance_summary({"units": units}) == "3 instances, 2 stopped"
 
 
 def test_topics_of_the_platform_are_listed_when_all_are_asked_for_or_one_is_damaged() -> None:

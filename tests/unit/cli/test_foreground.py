@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from headworks.cli.commands.top import _remembered
+from headworks.cli.commands.top import _record_signals
 
 
 class Dying:
@@ -18,7 +18,7 @@ class Dying:
 def test_a_signal_is_heard_while_an_object_is_destroyed() -> None:
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        heard = _remembered(signal.SIGINT)
+        heard = _record_signals(signal.SIGINT)
         with pytest.raises(KeyboardInterrupt):
             signal.raise_signal(signal.SIGINT)
         Dying()  # Python drops the exception that is raised there
@@ -30,7 +30,7 @@ def test_a_signal_is_heard_while_an_object_is_destroyed() -> None:
 def test_an_ignored_signal_stays_ignored() -> None:
     before = signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
-        heard = _remembered(signal.SIGINT)
+        heard = _record_signals(signal.SIGINT)
         signal.raise_signal(signal.SIGINT)
         assert heard == []
     finally:

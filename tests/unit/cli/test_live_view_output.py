@@ -21,7 +21,7 @@ from headworks.cli.top.changes import (
 from headworks.cli.top.control import Effect
 from headworks.cli.top.model import FULL, Choice, OutputLine, OutputText, PlatformState, Scene
 from headworks.cli.top.output_reader import for_terminal
-from headworks.cli.top.panes import folded
+from headworks.cli.top.panes import fold_line
 from headworks.foundation.control_characters import plain
 from support.live_scenes import NOW, a_problem, a_scene, a_unit, after, lines_of, listed, pressed, some_output
 
@@ -121,7 +121,7 @@ def test_output_does_nothing_to_the_terminal() -> None:
 
 
 def test_folded_lines_keep_their_colours() -> None:
-    pieces = list(folded("\x1b[31m" + "测" * 5 + "\x1b[0m", 4))
+    pieces = list(fold_line("\x1b[31m" + "测" * 5 + "\x1b[0m", 4))
     assert [plain(piece) for piece in pieces] == ["测测", "测测", "测"]
     assert all(piece.startswith("\x1b[31m") and piece.endswith("\x1b[0m") for piece in pieces)
 

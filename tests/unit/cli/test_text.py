@@ -14,7 +14,7 @@ from headworks.cli.context import print_lines
 from headworks.cli.text import Display, cells, columns, cut
 from headworks.cli.topics.records import line_of
 from headworks.cli.topics.tables import lag_view
-from headworks.foundation.control_characters import json_text, plain, spelled, without_controls
+from headworks.foundation.control_characters import escape_controls, json_text, plain, strip_controls
 from headworks.foundation.durations import span
 from headworks.foundation.sizes import size
 from headworks.session.builtins import HELP
@@ -74,23 +74,22 @@ def test_wide_signs_take_two_columns_and_accents_none() -> None:
 
 def test_foreign_output_keeps_its_colours_and_nothing_else() -> None:
     told = "\x1b[2J\x1b[1;1H\x1b]0;title\x07\x1b[32mfine\x1b[0m\x08\r"
-    assert without_controls(told) == "\x1b[32mfine\x1b[0m"
+    assert strip_controls(told) == "\x1b[32mfine\x1b[0m"
     assert (
-        without_controls("\x9b2Ja\x9d0;title\x9cb\x1b[>4;1mc\x1b[6nd\x1bP+q\x1b\\e\x1b]0;half\udc9b\x7f")
-        == "abcde0;half"
+        strip_controls("\x9b2Ja\x9d0;title\x9cb\x1b[>4;1mc\x1b[6nd\x1bP+q\x1b\\e\x1b]0;half\udc9b\x7f") == "abcde0;half"
     )
-    assert without_controls("line\x1b\nline\x1b[") == "line\nline"
+    assert strip_controls("line\x1b\nline\x1b[") == "line\nline"
 
 
 @given(st.text("\x1b\x9b\x9d\x9c\x90[]();:?0>2JmHn\\\x00\x07\x7f\n\tP", max_size=30))
 def test_whatever_is_left_out_the_rest_never_joins_to_a_sequence(told: str) -> None:
-    left = plain(without_controls(told))
+    left = plain(strip_controls(told))
     assert not re.search(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]", left)
-    assert without_controls(without_controls(told)) == without_controls(told)
+    assert strip_controls(strip_controls(told)) == strip_controls(told)
 
 
 def test_data_is_spelled_and_json_stays_json() -> None:
-    assert spelled("a\x1b[31mred\x9b\x7f\t\udcf6ü") == "a\\x1b[31mred\\x9b\\x7f\t\\xf6ü"
+    assert escape_controls("a\x1b[31mred\x9b\x7f\t\udcf6ü") == "a\\x1b[31mred\\x9b\\x7f\t\\xf6ü"
     told = {"a\x9b": "\x1b\x7f\udcf6ü"}
     assert json.loads(json_text(told)) == told
     assert json_text(told) == '{"a\\u009b": "\\u001b\\u007f\\udcf6ü"}'
@@ -129,7 +128,7 @@ def test_colours_of_others_end_with_their_line(
 
 
 def test_marks_that_reorder_text_do_not_reach_a_terminal() -> None:
-    assert without_controls("gpj.\u202eexe \u2066x\u2069 שלום") == "gpj.exe x שלום"
+    assert strip_controls("gpj.\u202eexe \u2066x\u2069 שלום") == "gpj.exe x שלום"
     assert json_text("\u202e") == '"\\u202e"'
 
 

@@ -13,9 +13,9 @@ import pytest
 
 from headworks.cli.context import CliContext
 from headworks.cli.progress import print_last_output
-from headworks.host.output.files import folder_of, prepare
+from headworks.host.output.files import directory_of, prepare
 from headworks.host.output.reader import LogQuery, read_logs
-from headworks.host.output.written import all_taken_over
+from headworks.host.output.written import is_fully_journaled
 from headworks.operations.doctor import CheckedPlatform
 from headworks.operations.doctor.homes import secret_modes
 from headworks.operations.doctor.processes import strangers
@@ -72,11 +72,11 @@ def test_output_that_is_taken_over_just_now_is_no_reason_to_fail(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     prepare(tmp_path, "main/a#2").stdout.write_text("two\n")
-    (folder_of(tmp_path, "main/a") / "stdio/1.0.out").symlink_to("gone")
+    (directory_of(tmp_path, "main/a") / "stdio/1.0.out").symlink_to("gone")
     assert [line.data for line in read_logs(tmp_path, wanted=LogQuery(unread=True))] == [b"two"]
-    assert not all_taken_over(tmp_path, "main/a", 0)
+    assert not is_fully_journaled(tmp_path, "main/a", 0)
     monkeypatch.setattr(Path, "exists", lambda path: True)
-    assert not all_taken_over(tmp_path, "main/a", 0)
+    assert not is_fully_journaled(tmp_path, "main/a", 0)
 
 
 def test_a_unit_that_came_back_into_the_configuration_has_no_last_output(

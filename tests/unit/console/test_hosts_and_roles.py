@@ -48,7 +48,7 @@ def test_users_of_a_proxy_only_look_unless_they_are_named(tmp_path: Path, user: 
     visitors = Visitors(Client(tmp_path), Settings(proxy=Proxy(("127.0.0.1",), operators=("alice", "ops"))))
     headers = [(b"x-forwarded-user", user.encode()), (b"x-forwarded-groups", groups.encode())]
     http = Request({"type": "http", "headers": headers, "client": ("127.0.0.1", 40000)})
-    assert asyncio.run(visitors.who(http)) == Visitor(user, role)
+    assert asyncio.run(visitors.authenticate(http)) == Visitor(user, role)
 
 
 @pytest.mark.parametrize("client", [("127.0.0.2", 40000), ("::ffff:192.0.2.7", 40000), ("::1", 40000), None])
@@ -56,14 +56,14 @@ def test_proxy_headers_from_other_addresses_are_ignored(tmp_path: Path, client: 
     visitors = Visitors(Client(tmp_path), Settings(proxy=Proxy(("127.0.0.1",), operators=("alice",))))
     headers = [(b"x-forwarded-user", b"alice"), (b"x-forwarded-for", b"127.0.0.1")]
     with pytest.raises(Denied, match="not logged in"):
-        asyncio.run(visitors.who(Request({"type": "http", "headers": headers, "client": client})))
+        asyncio.run(visitors.authenticate(Request({"type": "http", "headers": headers, "client": client})))
 
 
 @pytest.mark.parametrize(("named", "seen"), [("127.0.0.1", "::ffff:127.0.0.1"), ("0:0:0:0:0:0:0:1", "::1")])
 def test_the_proxy_is_known_however_its_address_is_written(tmp_path: Path, named: str, seen: str) -> None:
     visitors = Visitors(Client(tmp_path), Settings(proxy=Proxy((named,))))
     http = Request({"type": "http", "headers": [(b"x-forwarded-user", b"j\xfcrgen")], "client": (seen, 40000)})
-    assert asyncio.run(visitors.who(http)).name == "jürgen"
+    assert asyncio.run(visitors.authenticate(http)).name == "jürgen"
 
 
 @pytest.mark.parametrize(

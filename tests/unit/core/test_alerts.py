@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from headworks.core.alerts import ALERTS_MAX, Findings, Memory, judge, next_look_s
+from headworks.core.alerts import ALERTS_MAX, Findings, Memory, judge, next_check_s
 from headworks.core.turn import step
 from headworks.model import codec
 from headworks.model.alerts import AlertAcknowledged, Problem
@@ -47,7 +47,7 @@ def test_a_cause_is_told_once_and_people_are_reminded_until_it_is_solved() -> No
     assert watched.look(DOWN) == []
     watched.wait(29)
     assert watched.look(DOWN) == []
-    assert next_look_s({}, watched.memory, SETTINGS, watched.now) == 1.0
+    assert next_check_s({}, watched.memory, SETTINGS, watched.now) == 1.0
     watched.wait(1)
     assert watched.look(DOWN) == ["AlertRaised: main/db does not run: exit 1; blocking 50 other instances"]
     assert watched.look(DOWN) == []
@@ -60,7 +60,7 @@ def test_a_cause_is_told_once_and_people_are_reminded_until_it_is_solved() -> No
     watched.wait(30)
     assert watched.look(well=["main/db"]) == ["AlertSolved: main/db runs again (alert lasted 2 h 1 min)"]
     assert watched.state.alerts == {}
-    assert next_look_s({}, watched.memory, SETTINGS, watched.now) is None
+    assert next_check_s({}, watched.memory, SETTINGS, watched.now) is None
 
 
 def test_a_planned_restart_is_no_alert_and_a_unit_that_comes_and_goes_is_one() -> None:
@@ -115,6 +115,6 @@ def test_what_is_not_tried_again_is_told_at_once_and_only_once() -> None:
         assert watched.look(failed) == []
     patient, watched = AlertSettings(failed_after_s=100.0), Watched()
     assert watched.look(failed, settings=patient) == []
-    assert next_look_s({}, watched.memory, patient, watched.now) == 100.0
+    assert next_check_s({}, watched.memory, patient, watched.now) == 100.0
     watched.wait(100)
     assert len(watched.look(failed, settings=patient)) == 1

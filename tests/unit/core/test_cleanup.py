@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from headworks.core.cleanup import Removable, excess_bytes, log_bytes_max, next_look_s, to_remove
+from headworks.core.cleanup import Removable, excess_bytes, log_bytes_max, next_check_s, to_remove
 
 
 def thing(kind: str, name: str, at: float, size: int = 10) -> Removable:
@@ -42,11 +42,11 @@ def test_a_log_keeps_the_least_that_makes_sense() -> None:
 
 
 def test_a_disk_that_fills_quickly_is_looked_at_sooner() -> None:
-    assert next_look_s(500, 500, 60.0, 1000, 0.001) == 60.0
-    assert next_look_s(500, 400, 10.0, 1000, 0.001) == 17.5, "half of the time that is left"
-    assert next_look_s(840, 400, 1.0, 1000, 0.001) == 1.0
-    assert next_look_s(840, 400, 1.0, 1000, 2.0) == 200.0, "a large home takes its time to measure"
+    assert next_check_s(500, 500, 60.0, 1000, 0.001) == 60.0
+    assert next_check_s(500, 400, 10.0, 1000, 0.001) == 17.5, "half of the time that is left"
+    assert next_check_s(840, 400, 1.0, 1000, 0.001) == 1.0
+    assert next_check_s(840, 400, 1.0, 1000, 2.0) == 200.0, "a large home takes its time to measure"
 
 
 def test_two_measurements_at_one_instant_show_no_growth() -> None:
-    assert next_look_s(600, 500, 0.0, 1000, 0.001) == 60.0
+    assert next_check_s(600, 500, 0.0, 1000, 0.001) == 60.0

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from headworks.core.cluster.own_assignment import next_event
 from headworks.core.cluster.placement import assignment_of
-from headworks.core.cluster.remote_dependencies import ALONE, own_instances, picture, waits_for
+from headworks.core.cluster.remote_dependencies import ALONE, local_instances, merge_remote_instances, waits_for
 from headworks.core.cluster.task_records import record_of
 from headworks.core.supervision import dependencies
 from headworks.core.turn import step
@@ -47,7 +47,9 @@ def after(state: State, *events: e.Event) -> State:
 
 def seen(*instances: OtherInstance, lives: bool = True) -> e.RemoteUnitsSeen:
     told = {one.node: NodeInstances(1.0, (one,)) for one in instances}
-    return e.RemoteUnitsSeen(RemoteUnits("store", picture(told, dict.fromkeys(told, 1.0) if lives else {})))
+    return e.RemoteUnitsSeen(
+        RemoteUnits("store", merge_remote_instances(told, dict.fromkeys(told, 1.0) if lives else {}))
+    )
 
 
 def reached(run: str, at: float = 1000.0, version: str = "1.0", serial: int = 0) -> e.RemoteUnitsSeen:
@@ -64,10 +66,10 @@ def test_a_service_waits_until_the_one_of_another_node_is_ready() -> None:
     here = after(here, seen())
     assert here.instances["a/api"].reason == "needs a/db to be ready (not running on any node yet)"
     assert waits_for(here, "a") == ("db",)
-    here = after(here, seen(*own_instances(there, ["a/db"], "edge")))
+    here = after(here, seen(*local_instances(there, ["a/db"], "edge")))
     assert here.instances["a/api"].reason == "needs a/db@edge to be ready (it is starting)"
     there = after(there, e.RunStarted("a/db#1", 5, 1000.0), e.RunReady("a/db#1"))
-    here = after(here, seen(*own_instances(there, ["a/db"], "edge")))
+    here = after(here, seen(*local_instances(there, ["a/db"], "edge")))
     assert here.instances["a/api"].run is not None and not waits_for(here, "a")
 
 
@@ -94,7 +96,7 @@ def test_of_a_node_that_is_down_only_the_ends_of_runs_count(condition: Any, star
 
 def test_what_a_node_has_said_before_its_restart_is_not_believed() -> None:
     told = {"edge": NodeInstances(1.0, (OtherInstance("a/db", "edge", ("ready",)),))}
-    assert not picture(told, {"edge": 2.0})["a/db"][0].holds
+    assert not merge_remote_instances(told, {"edge": 2.0})["a/db"][0].holds
 
 
 @pytest.mark.parametrize("event", [e.RemoteUnitsSeen(RemoteUnits("away")), ALONE])
@@ -190,7 +192,7 @@ def ready(state: State, name: str) -> State:
 
 
 def told(there: State, name: str = "edge", *, lives: bool = True) -> e.RemoteUnitsSeen:
-    return seen(*own_instances(there, ["a/db"], name), lives=lives)
+    return seen(*local_instances(there, ["a/db"], name), lives=lives)
 
 
 def asked(state: State, verb: Any) -> State:
@@ -239,8 +241,10 @@ def test_a_service_stops_with_the_one_of_another_node(follow: str, stopped: str,
 
 def test_a_new_system_process_on_either_node_stops_nothing_and_misses_nothing() -> None:
     here, there = following("end")
-    old = {"edge": NodeInstances(1.0, own_instances(there, ["a/db"], "edge"))}
-    assert not why_stopped(after(here, e.RemoteUnitsSeen(RemoteUnits("store", picture(old, {"edge": 2.0})))))
+    old = {"edge": NodeInstances(1.0, local_instances(there, ["a/db"], "edge"))}
+    assert not why_stopped(
+        after(here, e.RemoteUnitsSeen(RemoteUnits("store", merge_remote_instances(old, {"edge": 2.0}))))
+    )
     here = after(replace(here, elsewhere=RemoteUnits()), e.RemoteUnitsSeen(RemoteUnits("away")))
     assert not why_stopped(after(here, told(there)))
     assert why_stopped(after(here, told(ready(asked(there, "restart"), "a/db")))) == "a/db was restarted"
@@ -248,7 +252,7 @@ def test_a_new_system_process_on_either_node_stops_nothing_and_misses_nothing() 
 
 def test_a_service_restarts_when_the_other_one_has_moved() -> None:
     here, there = following("restart")
-    here = after(here, seen(*(one for name in ("edge", "north") for one in own_instances(there, ["a/db"], name))))
+    here = after(here, seen(*(one for name in ("edge", "north") for one in local_instances(there, ["a/db"], name))))
     assert not why_stopped(here), "it still runs on the old node, too"
     assert why_stopped(after(here, told(there, "north"))) == "a/db was restarted"
 

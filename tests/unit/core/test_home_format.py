@@ -11,7 +11,7 @@ import msgspec
 from headworks.model.alerts import Alert
 from headworks.model.codec import AppliedConfig
 from headworks.model.events import ConfigApplied
-from headworks.model.home_format import FORMAT, NEW_WORDS, needs_newer
+from headworks.model.home_format import FORMAT, NEW_VALUES, needs_newer
 from headworks.model.releases import Deployment, Release
 from headworks.model.specs import PlatformSpec, Probe, UnitSpec
 from headworks.model.state import Instance, PreviousSpec, Request, TriggerState
@@ -40,17 +40,17 @@ def words_of(schema: Any, field: str) -> Iterator[str]:
 def test_each_new_word_of_a_known_field_raises_the_format() -> None:
     """Older versions refuse the whole state for one word that they do not know. New fields they pass over.
 
-    New words belong into NEW_WORDS of model/home_format.py, those of new fields into support/stored_words.txt.
+    New words belong into NEW_VALUES of model/home_format.py, those of new fields into support/stored_words.txt.
     """
     known = set(KNOWN.read_text().splitlines())
     _, schemas = msgspec.json.schema_components(STORED)
     found = {word for name, schema in schemas.items() for word in words_of(schema, name)}
-    explained = {word for number, words in NEW_WORDS.items() if number > 2 for word in words}
+    explained = {word for number, words in NEW_VALUES.items() if number > 2 for word in words}
     fields = {word.partition(" ")[0] for word in known}
-    assert {word for word in found - known - explained if word.partition(" ")[0] in fields} == set(), "see NEW_WORDS"
+    assert {word for word in found - known - explained if word.partition(" ")[0] in fields} == set(), "see NEW_VALUES"
     assert found - known - explained == set(), f"new fields: add these lines to {KNOWN.name}"
     assert known - found == set(), "older homes have these words"
-    assert max(NEW_WORDS) <= FORMAT
+    assert max(NEW_VALUES) <= FORMAT
 
 
 def test_a_word_of_a_newer_format_is_found_wherever_it_stands() -> None:

@@ -81,7 +81,7 @@ def test_the_limit_and_the_order_hold_through_requests_changes_and_crashes(seed:
         before, runs_before = platform.state, set(platform.runs())
         _anything(platform, random)
         state = platform.state
-        assert state.pools == pools.counted(state) and before.pools == pools.counted(before)
+        assert state.pools == pools.rebuild_pools(state) and before.pools == pools.rebuild_pools(before)
         new = [one for one in state.instances.values() if one.run is not None and one.run.id not in runs_before]
         for name, use in state.pools.items():
             started = [one.name for one in new if one.run is not None and one.run.pool == name]

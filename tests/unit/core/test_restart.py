@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from headworks.core.scheduling.overlap import with_restart
-from headworks.core.supervision.restart import delay_s, ended_well, restart, wanted_again
+from headworks.core.supervision.restart import delay_s, ended_well, restart, should_restart
 from headworks.model.specs import Restart, UnitSpec
 from headworks.model.state import Exit, Instance, Now, Run, Start
 from headworks.model.trigger_input import InputItem, TriggerInput
@@ -45,8 +45,8 @@ def test_what_counts_as_a_good_end() -> None:
 
 def test_listed_exit_codes_come_before_the_policy() -> None:
     rule = Restart(policy="always", prevent=(9,))
-    assert not wanted_again(rule, Exit(code=9), ok=False)
-    assert wanted_again(Restart(policy="never", force=(9,)), Exit(code=9), ok=False)
+    assert not should_restart(rule, Exit(code=9), ok=False)
+    assert should_restart(Restart(policy="never", force=(9,)), Exit(code=9), ok=False)
 
 
 def test_a_prevented_restart_names_the_setting() -> None:

@@ -152,7 +152,7 @@ def test_children_do_not_inherit_a_socket_from_boot() -> None:
 
 @pytest.mark.parametrize("size", [1, 1_000_000], ids=["does not answer", "does not even read"])
 def test_a_silent_boot_is_unavailable_for_the_event_loop_too(monkeypatch: pytest.MonkeyPatch, size: int) -> None:
-    monkeypatch.setattr(boot_client, "ANSWER_S", 0.05)
+    monkeypatch.setattr(boot_client, "RESPONSE_TIMEOUT_S", 0.05)
 
     async def ask() -> None:
         ours, theirs = socket.socketpair()

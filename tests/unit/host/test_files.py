@@ -93,7 +93,7 @@ def test_a_created_file_spares_one_that_came_meanwhile(tmp_path: Path) -> None:
 def test_a_created_file_is_not_written_through_a_link(tmp_path: Path) -> None:
     path, other = tmp_path / "plant.tar", tmp_path / "other"
     other.write_bytes(b"other")
-    files.own_name(path).symlink_to(other)
+    files.temporary_path(path).symlink_to(other)
     with files.creating(path) as file:
         file.write(b"ours")
     assert {one.name: one.read_bytes() for one in tmp_path.iterdir()} == {"plant.tar": b"ours", "other": b"other"}
@@ -103,7 +103,7 @@ def test_a_link_that_appears_just_before_the_file_is_opened_is_not_followed(tmp_
     path, other = tmp_path / "plant.tar", tmp_path / "other"
     other.write_bytes(b"other")
     creating = files.creating(path)
-    files.own_name(path).symlink_to(other)
+    files.temporary_path(path).symlink_to(other)
     with pytest.raises(FileExistsError), creating as file:
         file.write(b"ours")
     assert {one.name: one.read_bytes() for one in tmp_path.iterdir()} == {"other": b"other"}

@@ -46,7 +46,7 @@ def test_limits_of_version_2(tmp_path: Path) -> None:
 @pytest.fixture
 def small_group() -> Iterator[Path]:
     """A group of version 1 that may use a fifth of a processor."""
-    folder = next(iter(control_groups.folders("cpu")), Path("/nowhere")) / f"headworks-test-{os.getpid()}"
+    folder = next(iter(control_groups.cgroup_directories("cpu")), Path("/nowhere")) / f"headworks-test-{os.getpid()}"
     try:
         folder.mkdir()
         (folder / "cpu.cfs_quota_us").write_text("20000")
@@ -64,11 +64,11 @@ def test_a_busy_process_in_a_group_of_its_own(small_group: Path) -> None:
     code = f"""
 import time
 open("{small_group}/cgroup.procs", "w").write("0")
-from headworks.host.machine.compute import processors
-first, at = processors(), time.monotonic()
+from headworks.host.machine.compute import available_cpus
+first, at = available_cpus(), time.monotonic()
 while time.monotonic() < at + 1:
     pass
-now = processors()
+now = available_cpus()
 print(now.count, now.limited, 0 < now.busy_s - first.busy_s)
 """
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
@@ -156,5 +156,5 @@ def test_caches_count_as_available_memory(tmp_path: Path) -> None:
     assert compute.memory_in(meminfo.replace("20 kB", "2000 kB")).available_bytes == 1000 * 1024
     full = group(tmp_path / "a", memory__max="1000", memory__current="999", memory__stat="active_file 800")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(control_groups, "folders", lambda controller: () if controller else (full,))
+        patch.setattr(control_groups, "cgroup_directories", lambda controller: () if controller else (full,))
         assert [one.available_bytes for one in control_groups.memory_limits()] == [801]

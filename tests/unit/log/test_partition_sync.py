@@ -77,12 +77,12 @@ def test_names_that_could_not_be_synced_are_synced_the_next_time(
 ) -> None:
     partition, synced = _Partition(tmp_path / "t-0"), list[Path]()
 
-    def sync_folder(folder: Path) -> None:
+    def sync_directory(folder: Path) -> None:
         synced.append(folder)
         if len(synced) == 1:
             raise Unavailable("cannot open the folder: this process has reached its limit of open files")
 
-    monkeypatch.setattr(partition_sync, "sync_folder", sync_folder)
+    monkeypatch.setattr(partition_sync, "sync_directory", sync_directory)
     with pytest.raises(Unavailable):
         partition.sync()
     partition.sync()

@@ -11,7 +11,7 @@ from headworks.cli.commands.node import _until_empty
 from headworks.errors import Conflict
 from headworks.model.assignments import NodeReport
 from headworks.model.conditions import ConditionRegistry
-from headworks.system.nodes.apps.leader import PATIENCE_S, Leader
+from headworks.system.nodes.apps.leader import GRACE_S, Leader
 from headworks.system.nodes.fleet.check_ins import CheckIns
 from headworks.system.nodes.members import Alive, Member, Seen
 
@@ -35,5 +35,5 @@ def test_a_leader_keeps_its_instances_when_its_lease_from_before_ends(connected_
     leader = Leader(node, registry, CheckIns(node, registry, NodeReport))
     for alive in (Alive("1", 0, 0.0), None):
         members.seen = {name: Seen(Member("", "1", 0.0), alive, 0.0) for name in ("first", "edge")}
-        nodes, _ = leader._nodes(PATIENCE_S, 0.0)
+        nodes, _ = leader._nodes(GRACE_S, 0.0)
     assert {name for name, one in nodes.items() if one.gone_at is not None} == gone

@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from headworks.model.specs import Publish
-from headworks.nodes.host_addresses import connected, looked_up
+from headworks.nodes.host_addresses import create_connection, looked_up
 from headworks.nodes.published import Neighbour
 from headworks.system.nodes.ports.published_ports import _with_number
 from support.host_names import ALIVE, DEAD, NAME, two_addresses
@@ -19,7 +19,7 @@ def test_the_address_that_answers_is_used_and_comes_first_afterwards(is_silent: 
     port = free_port()
     with socket.create_server((ALIVE, port)), two_addresses(port, is_silent=is_silent):
         assert looked_up(NAME, port) == [DEAD, ALIVE]
-        with connected(NAME, port, 20) as connection:
+        with create_connection(NAME, port, 20) as connection:
             assert connection.getpeername() == (ALIVE, port) and connection.gettimeout() == 20
         assert looked_up(NAME, port) == [ALIVE, DEAD]
 
@@ -28,7 +28,7 @@ def test_the_address_that_answers_is_used_and_comes_first_afterwards(is_silent: 
 def test_when_none_answers_the_reason_is_told(is_silent: bool, error: type[OSError]) -> None:
     port = free_port()
     with two_addresses(port, is_silent=is_silent), pytest.raises(error):
-        connected(NAME, port, 0.3 if is_silent else 20)
+        create_connection(NAME, port, 0.3 if is_silent else 20)
 
 
 def test_nginx_gets_the_address_that_answers_and_keeps_it_while_the_node_is_away() -> None:

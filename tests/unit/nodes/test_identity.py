@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from headworks.errors import Corrupt, Refused
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.nodes import identity
 from headworks.nodes.identity import Identity, KeyFiles, Peer, host_and_port, server_name
 
@@ -51,7 +51,7 @@ def test_addresses() -> None:
         "[fd00::2]": ("fd00::2", 0), ":7443": ("", 7443), "7443": ("", 7443),
     }.items():  # fmt: skip
         assert host_and_port(text) == parts
-        assert not parts[1] or text.isdecimal() or joined(*parts) == text
+        assert not parts[1] or text.isdecimal() or join_host_port(*parts) == text
     for text in ("::1", "a:b", "a:99999", "http://a", "a b", "a@b:1", "[::1", "a:1:2", "99999", "123456", "[x]:1"):
         with pytest.raises(Refused, match="as an address"):
             host_and_port(text)

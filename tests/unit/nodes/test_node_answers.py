@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from headworks.model.assignments import ClusterApp
-from headworks.system.api.forwarding.all_nodes import why_nowhere
+from headworks.system.api.forwarding.all_nodes import unplaced_reason
 from headworks.system.api.forwarding.node_responses import Marks
 
 MARKS = Marks("edge-1", {"main", "shop"})
@@ -33,5 +33,5 @@ def test_what_users_and_programs_wrote_stays() -> None:
 
 def test_an_instance_without_a_node_has_a_reason() -> None:
     apps = {"shop": ClusterApp(reasons={"api.3": "edge-1 has 200 MB left"})}
-    assert {why_nowhere(apps, word) for word in ("shop/api.3", "api.3")} == {"edge-1 has 200 MB left"}
-    assert why_nowhere(apps, "api.2") == ""
+    assert {unplaced_reason(apps, word) for word in ("shop/api.3", "api.3")} == {"edge-1 has 200 MB left"}
+    assert unplaced_reason(apps, "api.2") == ""

@@ -18,7 +18,7 @@ from headworks.errors import Error, Unavailable
 from headworks.nodes.identity import Identity
 from headworks.system.nodes import peers as module
 from headworks.system.nodes.members import Alive, Member, Seen
-from headworks.system.nodes.peers import ANSWER_S, PeerResponse, Peers, Question
+from headworks.system.nodes.peers import RESPONSE_TIMEOUT_S, PeerResponse, Peers, Question
 from support.host_names import NAME, two_addresses
 from support.nodes import Authority
 from support.waiting import wait_for_async
@@ -100,7 +100,7 @@ def test_ten_of_fifty_that_are_gone_take_as_long_as_one(tmp_path: Path) -> None:
             ]
             missing = {name: one for name, one in answers.items() if isinstance(one, Unavailable)}
             assert len(missing) == 10 and "the connection timed out" in missing["gone-3"].message
-            assert took_s < len(gone) * ANSWER_S, "the timeouts overlap"
+            assert took_s < len(gone) * RESPONSE_TIMEOUT_S, "the timeouts overlap"
             _, again_s = await asked(peers)
             assert again_s < took_s, "those that were silent get a moment only"
             assert plant.connections == 40, "the connections are used again"
@@ -144,7 +144,7 @@ def test_a_node_is_asked_at_the_address_that_answers(tmp_path: Path, first: str)
 
 @pytest.mark.parametrize("who", ["the other node", "this node"])
 def test_a_stall_loses_no_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, who: str) -> None:
-    monkeypatch.setattr(module, "ANSWER_S", 0.4)
+    monkeypatch.setattr(module, "RESPONSE_TIMEOUT_S", 0.4)
 
     async def stall() -> None:
         if who == "this node":

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.system.nodes.store.store_location import own_secrets, with_texts
+from headworks.system.nodes.store.store_location import referenced_secrets, with_texts
 
 
 @pytest.mark.parametrize("end", ["", "\n", "\r\n", "\n\n", "\n   \n"])
@@ -17,4 +17,4 @@ def test_empty_lines_are_no_part_of_a_password(tmp_path: Path, end: str) -> None
     file.chmod(0o600)
     for reference in ("${secret:store}", f"${{file:{file}}}"):
         address = f"postgresql://plant:{reference}@db/plant"
-        assert with_texts(address, own_secrets(tmp_path, address)) == "postgresql://plant:p%40ss@db/plant"
+        assert with_texts(address, referenced_secrets(tmp_path, address)) == "postgresql://plant:p%40ss@db/plant"

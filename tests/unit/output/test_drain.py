@@ -10,7 +10,7 @@ import pytest
 
 from headworks.errors import Refused
 from headworks.host.output.drain import UNFINISHED_S, Drain
-from headworks.host.output.files import Stdio, folder_of, instances, prepare, raw_files
+from headworks.host.output.files import Stdio, directory_of, instances, prepare, raw_files
 from headworks.host.output.lines import PART_BYTES_MAX
 from headworks.host.output.reader import LogQuery, read_logs
 from headworks.host.output.sparse_files import punch
@@ -28,7 +28,7 @@ def write(path: Path, data: bytes) -> None:
 
 
 def drain_of(home: Path, backlog_bytes: int = 2**30) -> Drain:
-    return Drain(folder_of(home, NAME), NAME, Logs(backlog_bytes=backlog_bytes))
+    return Drain(directory_of(home, NAME), NAME, Logs(backlog_bytes=backlog_bytes))
 
 
 def drain_all(drain: Drain) -> None:
@@ -49,17 +49,17 @@ def test_names_of_instances_and_folders_belong_together(tmp_path: Path) -> None:
     prepare(tmp_path, "main/web.12#1")
     prepare(tmp_path, "other/a.b#3")
     assert instances(tmp_path) == ["main/web.12", "other/a.b"]
-    assert folder_of(tmp_path, "main/web.12") == tmp_path / "runtime/units/main/web/12"
+    assert directory_of(tmp_path, "main/web.12") == tmp_path / "runtime/units/main/web/12"
     for wrong in ("web", "main/../x", "main/", "/x", "../web.1"):
         with pytest.raises(Refused):
-            folder_of(tmp_path, wrong)
+            directory_of(tmp_path, wrong)
 
 
 def test_files_are_prepared_once_and_the_links_show_the_newest_run(tmp_path: Path, stdio: Stdio) -> None:
     assert prepare(tmp_path, f"{NAME}#1") == stdio
     merged = prepare(tmp_path, f"{NAME}#2", merge=True)
     assert merged.stdout == merged.stderr != stdio.stdout
-    folder = folder_of(tmp_path, NAME) / "stdio"
+    folder = directory_of(tmp_path, NAME) / "stdio"
     assert (folder / "stdout").resolve() == merged.stdout == (folder / "stderr").resolve()
 
 
@@ -180,7 +180,7 @@ def test_raw_files_go_when_their_run_has_ended_and_a_newer_one_began(tmp_path: P
     newer = prepare(tmp_path, f"{NAME}#2")
     write(newer.stdout, b"new\n")
     drain_all(drain)
-    assert {file.number for file in raw_files(folder_of(tmp_path, NAME))} == {2}
+    assert {file.number for file in raw_files(directory_of(tmp_path, NAME))} == {2}
     drain.close()
     drain_all(drain_of(tmp_path))
     assert texts(tmp_path) == [b"old", b"new"]
@@ -200,7 +200,7 @@ def test_damage_in_a_journal_is_set_aside_and_output_goes_on(tmp_path: Path, std
     write(stdio.stdout, b"one\n")
     drain_all(drain)
     drain.close()
-    log = folder_of(tmp_path, NAME) / "log" / ("0" * 20 + ".log")
+    log = directory_of(tmp_path, NAME) / "log" / ("0" * 20 + ".log")
     log.write_bytes(log.read_bytes()[:-3] + b"???")
     write(stdio.stdout, b"two\n")
     assert texts(tmp_path) == [b"[1 line was damaged here]"]
@@ -210,20 +210,20 @@ def test_damage_in_a_journal_is_set_aside_and_output_goes_on(tmp_path: Path, std
 
 
 def test_old_lines_are_removed_beyond_the_limit(tmp_path: Path, stdio: Stdio) -> None:
-    drain = Drain(folder_of(tmp_path, NAME), NAME, Logs(keep_bytes=4 * 2**20))
+    drain = Drain(directory_of(tmp_path, NAME), NAME, Logs(keep_bytes=4 * 2**20))
     for _ in range(10):
         write(stdio.stdout, (b"x" * (PART_BYTES_MAX // 4 - 1) + b"\n") * 16)
         drain_all(drain)
     drain.retain(NOW + 10**6)
-    assert sum(path.stat().st_size for path in (folder_of(tmp_path, NAME) / "log").iterdir()) < 5 * 2**20
+    assert sum(path.stat().st_size for path in (directory_of(tmp_path, NAME) / "log").iterdir()) < 5 * 2**20
 
 
 def size_of_log(home: Path) -> int:
-    return sum(path.stat().st_size for path in (folder_of(home, NAME) / "log").iterdir())
+    return sum(path.stat().st_size for path in (directory_of(home, NAME) / "log").iterdir())
 
 
 def test_a_small_limit_holds_while_little_is_written(tmp_path: Path, stdio: Stdio) -> None:
-    drain = Drain(folder_of(tmp_path, NAME), NAME, Logs(keep_bytes=2 * 2**20))
+    drain = Drain(directory_of(tmp_path, NAME), NAME, Logs(keep_bytes=2 * 2**20))
     for _ in range(12):
         write(stdio.stdout, (b"x" * 1023 + b"\n") * 1024)
         drain_all(drain)
@@ -281,7 +281,7 @@ def test_another_thread_may_make_the_folder_at_the_same_time(tmp_path: Path, mon
 
     def make_both(path: str, mode: int = 0o777, exist_ok: bool = False) -> None:
         makedirs(path, mode, exist_ok)
-        if path == str(folder_of(tmp_path, NAME)):
+        if path == str(directory_of(tmp_path, NAME)):
             os.mkdir(f"{path}/stdio")
 
     monkeypatch.setattr(os, "makedirs", make_both)

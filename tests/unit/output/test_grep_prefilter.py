@@ -12,7 +12,7 @@ import pytest
 
 from headworks.foundation.redact import Redactor
 from headworks.host.output import reader
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.host.output.levels import LevelPattern
 from headworks.host.output.lines import Line, lines_in, pack_lines
 from headworks.host.output.reader import LogQuery, read_logs, required_text
@@ -47,7 +47,7 @@ def test_every_match_contains_the_literal() -> None:
 @pytest.mark.parametrize("seed", seeds(10))
 def test_split_coloured_and_redacted_lines_are_found(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
-    with Journal.open(folder_of(tmp_path, NAME) / "log") as journal:
+    with Journal.open(directory_of(tmp_path, NAME) / "log") as journal:
         for _ in range(300):
             first = LINE._replace(stream=rng.choice(("stdout", "stderr")), continued=rng.random() < 0.2)
             journal.append_packed(pack_lines(first, rng.choices(WORDS, k=rng.randint(1, 2)), {}), durable=False)
@@ -59,7 +59,7 @@ def test_split_coloured_and_redacted_lines_are_found(tmp_path: Path, seed: int) 
 
 @pytest.mark.parametrize("tail", [None, 100])
 def test_only_candidate_batches_are_unpacked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tail: int | None) -> None:
-    with Journal.open(folder_of(tmp_path, NAME) / "log") as journal:
+    with Journal.open(directory_of(tmp_path, NAME) / "log") as journal:
         for number in range(100):
             journal.append_packed(pack_lines(LINE, [b"one more", b"valve-%d" % number], {}), durable=False)
     unpacked = list[bytes]()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.host.output.lines import Line, pack_lines
 from headworks.host.output.pages import LogPage, LogRange, page_after, page_before, part_query, read_part
 from headworks.host.output.reader import LogQuery, ReadBudget
@@ -19,7 +19,7 @@ LINES = 9000
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
     """Line n came at second n; every tenth is on stderr."""
-    with Journal.open(folder_of(tmp_path, "main/a") / "log") as journal:
+    with Journal.open(directory_of(tmp_path, "main/a") / "log") as journal:
         for number in range(LINES):
             line = Line("main/a#1", "stdout" if number % 10 else "stderr", number, b"")
             journal.append_packed(pack_lines(line, [b"line %d" % number], {}), durable=False)
@@ -73,7 +73,7 @@ def test_the_place_of_a_time(home: Path) -> None:
 def test_a_part_of_a_large_log_costs_as_much_as_one_of_a_small_log(tmp_path: Path) -> None:
     """Its end, its beginning and a time in the middle are found without reading what lies between."""
     block = [b"%06d %s" % (number, b"x" * 500) for number in range(400)]
-    with Journal.open(folder_of(tmp_path, "main/a") / "log") as journal:
+    with Journal.open(directory_of(tmp_path, "main/a") / "log") as journal:
         for second in range(300):  # 60 MB
             journal.append_packed(pack_lines(Line("main/a#1", "stdout", second, b""), block, {}), durable=False)
 

@@ -10,7 +10,7 @@ import pytest
 from headworks.cli.commands.logs import _instances
 from headworks.cli.context import CliContext
 from headworks.errors import NotFound
-from headworks.host.output.files import folder_of, has_folder, instances, prepare
+from headworks.host.output.files import directory_of, has_directory, instances, prepare
 from headworks.host.output.follower import READERS_OPEN, Follower
 from headworks.host.output.lines import Line, pack_lines
 from headworks.host.output.reader import LogQuery, read_logs
@@ -22,7 +22,7 @@ from support.waiting import wait_for
 
 def _home(path: Path, count: int) -> Path:
     for number in range(count):
-        folder_of(path, f"main/u{number}").mkdir(parents=True)
+        directory_of(path, f"main/u{number}").mkdir(parents=True)
     return path
 
 
@@ -37,7 +37,7 @@ def test_reading_one_unit_does_not_look_at_the_others(tmp_path: Path) -> None:
 
 
 def _write(home: Path, name: str, at: float, text: bytes) -> None:
-    with Journal.open(folder_of(home, name) / "log") as journal:
+    with Journal.open(directory_of(home, name) / "log") as journal:
         journal.append_packed(pack_lines(Line(f"{name}#1", "stdout", at, b""), [text], {}), durable=False)
 
 
@@ -99,12 +99,12 @@ def test_choosing_all_units_is_as_much_work_for_each_however_many_there_are(tmp_
 
 def test_only_folders_of_instances_count(tmp_path: Path) -> None:
     for name in ("main/b", "main/a.10", "main/a.2", "shop/a", "main/a"):
-        folder_of(tmp_path, name).mkdir(parents=True)
+        directory_of(tmp_path, name).mkdir(parents=True)
     (tmp_path / "runtime/units/main/a/notes").mkdir()
     (tmp_path / "runtime/units/main/file").touch()
     assert instances(tmp_path) == ["main/a", "main/a.10", "main/a.2", "main/b", "shop/a"]
-    assert all(has_folder(tmp_path, name) for name in instances(tmp_path))
+    assert all(has_directory(tmp_path, name) for name in instances(tmp_path))
     for name in ("main/c", "main/a.3", "main/a.0", "main/a.notes", "main/file", "main", "../main/a", "main/../a"):
-        assert not has_folder(tmp_path, name)
+        assert not has_directory(tmp_path, name)
         with pytest.raises(NotFound):
             read_logs(tmp_path, [name])

@@ -12,7 +12,7 @@ from threading import Thread
 import pytest
 
 from headworks.host.output.drain import Drain
-from headworks.host.output.files import folder_of, prepare
+from headworks.host.output.files import directory_of, prepare
 from headworks.host.output.reader import LogQuery, read_logs
 from headworks.host.output.sparse_files import BLOCK_BYTES, punch
 from headworks.host.output.stream_order import END, RECORD, Change, Order, Window, arrange, order_path
@@ -41,7 +41,7 @@ def write(home: Path, written: Written, step_s: float = 1.0) -> None:
 
 def drain(home: Path, logs: Logs | None = None) -> Drain:
     """Move everything."""
-    found = Drain(folder_of(home, NAME), NAME, logs or Logs())
+    found = Drain(directory_of(home, NAME), NAME, logs or Logs())
     while found.step(NOW + 1000).more:
         pass
     found.close()
@@ -63,7 +63,7 @@ def test_lines_stand_where_their_ends_were_written(tmp_path: Path) -> None:
 
 def test_times_never_go_back_when_the_clock_was_set(tmp_path: Path) -> None:
     write(tmp_path, [(number % 2, b"%d\n" % number) for number in range(6)], step_s=-10.0)
-    for file in (folder_of(tmp_path, NAME) / "stdio").iterdir():
+    for file in (directory_of(tmp_path, NAME) / "stdio").iterdir():
         os.utime(file, (NOW + 100, NOW + 100))
     drain(tmp_path)
     found = list(read_logs(tmp_path))
@@ -84,12 +84,12 @@ def test_a_run_of_an_older_boot_has_no_order_and_loses_nothing(tmp_path: Path) -
 def test_a_run_that_has_ended_leaves_nothing_behind(tmp_path: Path) -> None:
     write(tmp_path, [(0, b"1\n"), (1, b"2\n"), (0, b"3\n")])
     prepare(tmp_path, f"{NAME}#2")
-    found = Drain(folder_of(tmp_path, NAME), NAME, Logs())
+    found = Drain(directory_of(tmp_path, NAME), NAME, Logs())
     found.ended.add(1)
     while found.step(NOW).more:
         pass
     found.close()
-    assert not list((folder_of(tmp_path, NAME) / "stdio").glob("1.*"))
+    assert not list((directory_of(tmp_path, NAME) / "stdio").glob("1.*"))
 
 
 def test_too_much_of_both_streams_is_given_up_and_counted(tmp_path: Path) -> None:
@@ -155,7 +155,7 @@ def test_lines_keep_their_order_while_the_program_writes(tmp_path: Path) -> None
     count = 4_000
     stdio = prepare(tmp_path, f"{NAME}#1")
     writer = Thread(target=write, args=(tmp_path, [(number % 2, b"%d\n" % number) for number in range(count)]))
-    moved = Drain(folder_of(tmp_path, NAME), NAME, Logs())
+    moved = Drain(directory_of(tmp_path, NAME), NAME, Logs())
     writer.start()
     while writer.is_alive():
         moved.step(NOW + count)
@@ -210,7 +210,7 @@ def half_moved(home: Path, first: int) -> Path:
 @pytest.mark.parametrize("first", [0, 1], ids=["stdout", "stderr"])
 def test_lines_wait_for_the_stream_that_the_collector_moves_second(tmp_path: Path, first: int) -> None:
     other = half_moved(tmp_path, first)
-    found = Drain(folder_of(tmp_path, NAME), NAME, Logs())
+    found = Drain(directory_of(tmp_path, NAME), NAME, Logs())
     for _ in range(3):
         step = found.step(NOW)
         assert step.more or step.wait_s

@@ -14,11 +14,11 @@ from pathlib import Path
 import pytest
 
 from headworks.errors import Error
-from headworks.host.output.files import folder_of, raw_files
+from headworks.host.output.files import directory_of, raw_files
 from headworks.host.output.output import Line, Output
 from headworks.host.output.reader import LogQuery, read_logs
 from headworks.model.specs import Logs
-from hwboot.look_queue import STEADY_LOOKS, LookQueue
+from hwboot.look_queue import STEADY_READS, LookQueue
 from support.waiting import TIMEOUT_S, wait_for
 
 WEB = "main/web.1"
@@ -73,7 +73,7 @@ def test_the_next_run_is_noticed_after_the_folder_was_removed(output: Output, se
     output.follow(WEB)
     write(output.prepare(f"{WEB}#1").stdout, b"old\n")
     output.ended(f"{WEB}#1").result(TIMEOUT_S)
-    shutil.rmtree(folder_of(tmp_path, WEB))
+    shutil.rmtree(directory_of(tmp_path, WEB))
     stdio = output.prepare(f"{WEB}#2")
     for text in (b"one", b"two", b"three"):
         write(stdio.stdout, text + b"\n")
@@ -87,7 +87,7 @@ def test_ended_answers_when_the_last_line_can_be_read(output: Output, tmp_path: 
         write(stdio.stdout, b"line\n" * number + b"end")
         output.ended(f"main/task#{number}").result(TIMEOUT_S)
         assert sum(line.run == f"main/task#{number}" for line in read_logs(tmp_path)) == number + 1
-    wait_for(lambda: {file.number for file in raw_files(folder_of(tmp_path, "main/task"))} == {29})
+    wait_for(lambda: {file.number for file in raw_files(directory_of(tmp_path, "main/task"))} == {29})
 
 
 def test_after_a_start_everything_that_lives_no_more_has_ended(tmp_path: Path) -> None:
@@ -99,7 +99,7 @@ def test_after_a_start_everything_that_lives_no_more_has_ended(tmp_path: Path) -
     with_lines = Output(tmp_path)
     with_lines.start()
     with_lines.living({f"{WEB}#3"})
-    wait_for(lambda: {file.number for file in raw_files(folder_of(tmp_path, WEB))} == {3})
+    wait_for(lambda: {file.number for file in raw_files(directory_of(tmp_path, WEB))} == {3})
     with_lines.close()
     assert [line.run for line in read_logs(tmp_path)][:2] == [f"{WEB}#1", f"{WEB}#2"]
 
@@ -220,7 +220,7 @@ def steady(output: Output, monkeypatch: pytest.MonkeyPatch) -> Callable[[bytes],
         stdout = output.prepare(f"{WEB}#1").stdout
         with monkeypatch.context() as patched:
             patched.setattr(LookQueue, "wait_s", 0.0)
-            for count in range(1, STEADY_LOOKS + 2):
+            for count in range(1, STEADY_READS + 2):
                 write(stdout, line)
                 wait_for(lambda count=count: lines_of(output, WEB) == count)
         return stdout
@@ -238,9 +238,9 @@ def test_a_steady_writer_waits_for_its_turn_until_its_run_ends(output: Output, s
     for count in (1, 2, 3):
         write(other, b"seldom\n")
         wait_for(lambda count=count: lines_of(output, "main/db") == count)
-    assert lines_of(output, WEB) == STEADY_LOOKS + 1
+    assert lines_of(output, WEB) == STEADY_READS + 1
     output.ended(f"{WEB}#1").result(TIMEOUT_S)
-    assert lines_of(output, WEB) == STEADY_LOOKS + 2
+    assert lines_of(output, WEB) == STEADY_READS + 2
 
 
 def test_a_steady_writer_does_not_wait_once_it_is_followed(
@@ -257,7 +257,7 @@ def test_a_steady_writer_does_not_wait_when_it_could_fill_its_backlog(
     output: Output, steady: Callable[[bytes], Path]
 ) -> None:
     write(steady(b"x" * 40_000 + b"\n"), b"line\n")
-    wait_for(lambda: lines_of(output, WEB) == STEADY_LOOKS + 2)
+    wait_for(lambda: lines_of(output, WEB) == STEADY_READS + 2)
 
 
 def test_the_turn_of_a_steady_writer_comes_without_another_write(
@@ -266,7 +266,7 @@ def test_the_turn_of_a_steady_writer_comes_without_another_write(
     stdout = steady(b"line\n")
     monkeypatch.setattr(LookQueue, "wait_s", 0.3)
     write(stdout, b"line\n")
-    wait_for(lambda: lines_of(output, WEB) == STEADY_LOOKS + 2)
+    wait_for(lambda: lines_of(output, WEB) == STEADY_READS + 2)
 
 
 def test_a_forgotten_instance_loses_its_turn(output: Output, steady: Callable[[bytes], Path]) -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from headworks.errors import NotFound
 from headworks.host.output.drain import Drain
-from headworks.host.output.files import folder_of, prepare
+from headworks.host.output.files import directory_of, prepare
 from headworks.host.output.follower import Follower
 from headworks.host.output.lines import Line, pack_lines
 from headworks.host.output.reader import LogQuery, ReadBudget, read_logs
@@ -23,7 +23,7 @@ from support.waiting import wait_for
 
 def fill(home: Path, name: str, runs: int = 3, lines: int = 1000) -> None:
     """Runs 1… of an instance; line n of run r came at second 1000 * r + n and every tenth is on stderr."""
-    with Journal.open(folder_of(home, name) / "log") as journal:
+    with Journal.open(directory_of(home, name) / "log") as journal:
         for run in range(1, runs + 1):
             for number in range(lines):
                 stream = "stderr" if number % 10 == 0 else "stdout"
@@ -56,7 +56,7 @@ def test_a_window_of_time(home: Path) -> None:
 
 
 def test_searches_see_the_text_without_colours(tmp_path: Path) -> None:
-    with Journal.open(folder_of(tmp_path, "main/web") / "log") as journal:
+    with Journal.open(directory_of(tmp_path, "main/web") / "log") as journal:
         lines = [b"\x1b[32m INFO\x1b[0m app: listening", b"\x1b[1mERROR\x1b[m\x1b[K cannot reach the pump", b"plain"]
         journal.append_packed(pack_lines(Line("main/web#1", "stdout", 1, b""), lines, {}), durable=False)
     for pattern, number in ((rb"INFO app", 0), (rb"^ERROR cannot", 1), (rb"\x1b\[32m", 0), (rb"^plain$", 2)):
@@ -77,7 +77,7 @@ def test_grep_with_and_without_tail(home: Path) -> None:
 
 
 def test_a_search_ends_with_its_effort(tmp_path: Path) -> None:
-    with Journal.open(folder_of(tmp_path, "main/a") / "log") as journal:
+    with Journal.open(directory_of(tmp_path, "main/a") / "log") as journal:
         for number, stream in enumerate(["stderr", *["stdout"] * 40]):
             line = Line("main/a#1", stream, 1000 + number, b"")
             journal.append_packed(pack_lines(line, [b"%d" % number + b"." * 100_000], {}), durable=False)
@@ -105,7 +105,7 @@ def test_an_unknown_instance_is_not_found(home: Path) -> None:
 
 def test_lines_that_are_not_in_the_journal_yet_are_read_from_the_raw_files(tmp_path: Path) -> None:
     stdio = prepare(tmp_path, "main/a#1")
-    drain = Drain(folder_of(tmp_path, "main/a"), "main/a", Logs())
+    drain = Drain(directory_of(tmp_path, "main/a"), "main/a", Logs())
     stdio.stdout.write_bytes(b"one\ntwo\n")
     drain.step(time.time())
     with stdio.stdout.open("ab") as file:
@@ -130,7 +130,7 @@ def test_more_than_can_be_shown_of_the_raw_files_is_said(tmp_path: Path) -> None
 )
 def test_following_has_no_gap_and_no_doubles(home: Path, wanted: LogQuery) -> None:
     with Follower(home, wanted=wanted) as follower:
-        with Journal.open(folder_of(home, "main/a") / "log") as journal:
+        with Journal.open(directory_of(home, "main/a") / "log") as journal:
             line = Line("main/a#3", "stdout", 5000, b"")
             journal.append_packed(pack_lines(line, [b"new 1", b"new 2"], {}), durable=False)
             assert [line.data for line in follower.past()] == [b"main/a 3.999"]
@@ -144,7 +144,7 @@ def test_following_has_no_gap_and_no_doubles(home: Path, wanted: LogQuery) -> No
 
 
 def append(home: Path, at: float, lines: list[bytes]) -> list[bytes]:
-    with Journal.open(folder_of(home, "main/a") / "log") as journal:
+    with Journal.open(directory_of(home, "main/a") / "log") as journal:
         journal.append_packed(pack_lines(Line("main/a#1", "stdout", at, b""), lines, {}), durable=False)
     return lines
 
@@ -157,7 +157,7 @@ def test_following_continues_when_files_are_removed(tmp_path, removed, count, re
     with Follower(tmp_path, ["main/a"]) as follower:
         assert follower.lines() == []
         for at in (2000, 3000):
-            (path,) = folder_of(tmp_path, "main/a").parent.glob(removed)
+            (path,) = directory_of(tmp_path, "main/a").parent.glob(removed)
             (shutil.rmtree if path.is_dir() else os.unlink)(path)
             if reads_between:
                 assert follower.lines() == []
@@ -177,7 +177,7 @@ def test_a_deleted_file_costs_no_line_after_the_clock_was_set_back(tmp_path: Pat
 def test_the_last_lines_are_read_before_linux_has_told_of_them(home: Path) -> None:
     with Follower(home, ["main/a"]) as follower:
         assert follower.lines() == []
-        with Journal.open(folder_of(home, "main/a") / "log") as journal:
+        with Journal.open(directory_of(home, "main/a") / "log") as journal:
             journal.append_packed(pack_lines(Line("main/a#4", "stdout", 5000, b""), [b"last"], {}), durable=False)
         assert os.read(follower.fileno(), 65536)  # takes the notice away, as if it were still to come
         assert follower.lines() == []
@@ -187,7 +187,7 @@ def test_the_last_lines_are_read_before_linux_has_told_of_them(home: Path) -> No
 
 def test_damage_costs_the_lines_that_it_has_hit(tmp_path: Path) -> None:
     fill(tmp_path, "main/web", runs=3, lines=20)
-    (log,) = (folder_of(tmp_path, "main/web") / "log").glob("*.log")
+    (log,) = (directory_of(tmp_path, "main/web") / "log").glob("*.log")
     whole = texts(tmp_path, "main/web")
     data = bytearray(log.read_bytes())
     data[len(data) // 2] ^= 1  # in the second run

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from headworks.errors import Refused
 from headworks.host.output import search as module
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.host.output.lines import Line, pack_lines
 from headworks.host.output.pages import page_before, part_query
 from headworks.host.output.search import LogSearch, search
@@ -24,7 +24,7 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Twenty instances, of which three have a marker in their oldest lines. One has never printed anything."""
     home = tmp_path_factory.mktemp("home")
     for name in NAMES[1:]:
-        with Journal.open(folder_of(home, name) / "log") as journal:
+        with Journal.open(directory_of(home, name) / "log") as journal:
             lines = [b"the MARKER %d" % number for number in range(MARKED.get(name, 0))] + [b"a line"] * 50
             journal.append_packed(pack_lines(Line(f"{name}#1", "stdout", 5.0, b""), lines, {}), durable=False)
     return home
@@ -45,7 +45,7 @@ def test_all_hits_are_found_with_the_newest_lines_of_each(home: Path) -> None:
 
 
 def test_a_long_search_continues_where_it_stopped(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "ANSWER_S", 0.0)
+    monkeypatch.setattr(module, "TIME_BUDGET_S", 0.0)
     hits, cursor, parts = list[str](), "", 0
     while parts == 0 or cursor:
         answer = found(home, cursor)
@@ -68,7 +68,7 @@ def test_batches_that_are_left_out_have_no_hit(tmp_path: Path) -> None:
         (whole, plain), (whole, [*plain, b"the VALVE is open"]), (whole, plain), (part, [b"the val"]),
         (whole, [b"ve is shut"]), (whole, plain), (whole, [*plain, b"\x1b[31mval\x1b[0mve"]), (whole, plain),
     ]  # fmt: skip
-    with Journal.open(folder_of(tmp_path, "main/valve") / "log") as journal:
+    with Journal.open(directory_of(tmp_path, "main/valve") / "log") as journal:
         for line, values in batches:
             journal.append_packed(pack_lines(line, values, {}), durable=False)
     wanted = part_query("valve", None, None)

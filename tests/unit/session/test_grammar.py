@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from headworks.errors import Refused
-from headworks.session.grammar import Assign, Do, Line, Plan, Watch, command_of, filled, parse
+from headworks.session.grammar import Assign, Do, Line, Plan, Watch, command_of, expand_variables, parse
 
 
 @pytest.mark.parametrize(
@@ -64,11 +64,11 @@ def test_what_begins_like_a_plan_and_is_none_is_refused(text: str, words: str) -
 
 def test_variables_are_filled_in_but_never_into_a_shell_command() -> None:
     values = {"site": "north", "n": "2"}
-    assert filled("why ${site}-feed.$n", values) == "why north-feed.2"
-    assert filled("values set x=$$5", values) == "values set x=$5"
-    assert filled("! echo $site", values) == "! echo $site", "the shell reads it from its environment"
+    assert expand_variables("why ${site}-feed.$n", values) == "why north-feed.2"
+    assert expand_variables("values set x=$$5", values) == "values set x=$5"
+    assert expand_variables("! echo $site", values) == "! echo $site", "the shell reads it from its environment"
     with pytest.raises(Refused, match="it is not set"):
-        filled("why $sight", values)
+        expand_variables("why $sight", values)
 
 
 @given(st.text(), st.sampled_from(['"', "'"]))

@@ -101,7 +101,7 @@ def test_what_is_being_put_away_is_not_taken_for_lost(tmp_path: Path, monkeypatc
             reader.read(0)
         told.append(gone.value.code)
 
-    monkeypatch.setattr(process_folders, "sync_folder", look)
+    monkeypatch.setattr(process_folders, "sync_directory", look)
     table.archive(tmp_path / "away")
     assert told == ["offset_gone"]
     table.close()

@@ -21,7 +21,7 @@ JOIN = "select sites.site from records left join sites using (meter)"
 @pytest.fixture
 def file(tmp_path, monkeypatch):
     monkeypatch.setattr(lookup_sources, "STABLE_S", 0.0)
-    monkeypatch.setattr(lookups, "TIME_SHARE", float("inf"))
+    monkeypatch.setattr(lookups, "TIME_FRACTION", float("inf"))
     return tmp_path / "sites.csv"
 
 

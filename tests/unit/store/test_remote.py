@@ -40,7 +40,7 @@ from support.waiting import until
 
 @pytest.fixture(autouse=True)
 def quick_reconnects(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(remote, "AGAIN_S_MIN", 0.01)
+    monkeypatch.setattr(remote, "RECONNECT_S_MIN", 0.01)
 
 
 class Site:
@@ -204,7 +204,7 @@ class Forgetful(PrefixedEngine):
 
 @asynchronous
 async def test_a_watch_that_falls_silent_is_asked_for_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(remote, "PLACE_S", 0.02)
+    monkeypatch.setattr(remote, "POLL_S", 0.02)
     async with served() as site:
         engine = Forgetful(site.store.engine, "/part")
         async with serving(engine, socket := site.socket.with_name("part")):

@@ -137,9 +137,9 @@ def test_retention_by_time_keeps_the_newest_segment(tmp_path: Path) -> None:
 class Overtaken(Reader):
     """Retention removes the oldest segments just when this has listed them."""
 
-    def _side(self, base: int, suffix: str) -> bytes:
+    def _read_sidecar(self, base: int, suffix: str) -> bytes:
         self._retain()
-        return super()._side(base, suffix)
+        return super()._read_sidecar(base, suffix)
 
     def check_segment(self, base: int, **how: Any) -> tuple[int, Corrupt | None]:
         self._retain()

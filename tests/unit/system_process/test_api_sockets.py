@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from headworks.foundation.http_client import answer_of
+from headworks.foundation.http_client import parse_response
 from headworks.foundation.sockets import listen
 from headworks.system.transport.server import CONNECTIONS_MAX, Server
 from support.waiting import until
@@ -32,7 +32,7 @@ def _answer(client: socket.socket) -> bytes:
     while part := client.recv(4096):
         received += part
     client.close()
-    return answer_of(received)[1] if received else b"no answer"
+    return parse_response(received)[1] if received else b"no answer"
 
 
 class _App:

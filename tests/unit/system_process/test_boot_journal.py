@@ -24,9 +24,9 @@ def test_a_disk_that_is_full_for_one_journal_does_not_double_the_other(
     journal.record_request("spawn", "main/a#1")
     with monkeypatch.context() as now:
         now.setattr(journal._journals[1], "append", full)
-        journal._heard.flush()
+        journal._received.flush()
         with pytest.raises(Unavailable):
-            journal._asked.flush()
+            journal._sent.flush()
     journal.close()
     for name, keys in (("data", [b"1"]), ("requests", [b"main/a#1"])):
         with Reader(tmp_path / name) as reader:

@@ -55,7 +55,7 @@ def test_stop_settings_forget_a_run_whose_successor_starts_at_once() -> None:
         run = Run(f"main/report#{number}", number, "every 1h", "", 1, 0.0)
         state.instances["main/report"] = Instance("main/report", "main/report", run=run, last=last)
         settings.on_commit(state, {KEY})
-        settings.boot_asked(run.id, service("report", ["true"]), 0)
+        settings.record_spawn(run.id, service("report", ["true"]), 0)
         last = run
     assert list(settings._sent) == ["main/report#3"]
 

@@ -14,7 +14,7 @@ from headworks.host.number_set import NumberSet
 from headworks.model.state import Now, State, TriggerState
 from headworks.model.trigger_input import InputItem, WatchedInput, mark
 from headworks.model.triggers import File
-from headworks.system.triggers.new_files import PLACES_MAX, FolderWatch, clear, folder_of
+from headworks.system.triggers.new_files import STORED_MARKS_MAX, FolderWatch, clear, marks_directory
 
 
 def test_a_writer_who_pauses_for_three_seconds_is_not_done(tmp_path: Path) -> None:
@@ -106,11 +106,11 @@ def test_a_file_waits_since_the_look_that_found_it_changed(tmp_path: Path) -> No
 
 def test_only_marks_that_no_trigger_needs_are_removed(tmp_path: Path) -> None:
     for name in ("needed", "useless"):
-        NumberSet([1, 2]).write(folder_of(tmp_path) / name)
+        NumberSet([1, 2]).write(marks_directory(tmp_path) / name)
     state = State(trigger_states={"main/a": TriggerState("main/a", watched={"file": WatchedInput(older="needed")})})
     clear(tmp_path, state)
-    assert [path.name for path in folder_of(tmp_path).iterdir()] == ["needed"]
-    assert list(NumberSet.read(folder_of(tmp_path) / "needed")) == [1, 2]
+    assert [path.name for path in marks_directory(tmp_path).iterdir()] == ["needed"]
+    assert list(NumberSet.read(marks_directory(tmp_path) / "needed")) == [1, 2]
 
 
 def test_marks_are_on_the_disk_before_the_store_names_them(tmp_path: Path) -> None:
@@ -122,14 +122,14 @@ def test_marks_are_on_the_disk_before_the_store_names_them(tmp_path: Path) -> No
 
     sys.setprofile(hook)
     try:
-        NumberSet([1, 2]).write(folder_of(tmp_path) / "marks")
+        NumberSet([1, 2]).write(marks_directory(tmp_path) / "marks")
     finally:
         sys.setprofile(None)
     assert len(synced) == 3, "the file, its folder, and the folder of that, which may be new"
 
 
 def test_marks_of_files_that_wait_stay_in_the_store(tmp_path: Path) -> None:
-    places = {mark(number): 0 for number in range(PLACES_MAX + 1)}
+    places = {mark(number): 0 for number in range(STORED_MARKS_MAX + 1)}
     watched = WatchedInput(places, (InputItem("waits.csv", 7, 1.0),), 1.0)
     event = FolderWatch(tmp_path, "main/a", File(folder=f"{tmp_path}/", pattern="*.csv")).poll(watched, Now(1.0, 1e9))
     assert event is not None and event.put_away is not None

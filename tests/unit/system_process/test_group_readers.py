@@ -7,7 +7,7 @@ import pytest
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stages import StageSpec
 from headworks.model.state import State
-from headworks.system.api.streaming.group_readers import Reader, described
+from headworks.system.api.streaming.group_readers import Reader, describe_group
 
 UNITS = (
     UnitSpec("main", "web", "service", ("web",), "/"),
@@ -31,7 +31,7 @@ STATE = State(spec=PlatformSpec("test", {unit.full_name: unit for unit in UNITS}
     ],
 )
 def test_when_a_reader_is_late(group: str, lag: int, rate: float, late: bool) -> None:
-    assert described(STATE, Reader(group, lag, 0), rate).late is late
+    assert describe_group(STATE, Reader(group, lag, 0), rate).late is late
 
 
 @pytest.mark.parametrize(
@@ -46,5 +46,5 @@ def test_when_a_reader_is_late(group: str, lag: int, rate: float, late: bool) ->
     ],
 )
 def test_who_reads_and_what_can_be_moved(group: str, members: int, expected: tuple[str, bool, bool]) -> None:
-    found = described(STATE, Reader(group, 1, members), 0.0)
+    found = describe_group(STATE, Reader(group, 1, members), 0.0)
     assert (found.unit, found.reads, found.movable) == expected

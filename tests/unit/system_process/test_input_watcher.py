@@ -71,7 +71,7 @@ def test_two_triggers_on_one_topic_are_both_woken(tmp_path: Path, monkeypatch: p
             await wait_for_async(found, "both to find the record")
         controller.watching.close()
 
-    monkeypatch.setattr(input_watcher, "LOOK_S", 3600.0)  # no look is due
+    monkeypatch.setattr(input_watcher, "POLL_S", 3600.0)  # no look is due
     asyncio.run(asyncio.wait_for(test(), 120))
 
 

@@ -16,7 +16,7 @@ from headworks.model.state import Now
 from headworks.model.trigger_input import MovedMarks, WatchedInput
 from headworks.model.triggers import File
 from headworks.system.triggers import new_files
-from headworks.system.triggers.new_files import FolderWatch, folder_of
+from headworks.system.triggers.new_files import FolderWatch, marks_directory
 
 MANY = 3_000
 ENTRY_BYTES_MAX = 100_000  # the store takes 262,144
@@ -98,7 +98,7 @@ def test_an_idle_folder_is_hardly_looked_at(tmp_path: Path) -> None:
 def test_marks_of_files_that_were_moved_away_are_forgotten_in_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(new_files, "GONE_MAX", 2000)
+    monkeypatch.setattr(new_files, "DELETED_MARKS_MAX", 2000)
     inbox, home = tmp_path / "in", tmp_path / "home"
     reader = Reader(home, inbox)
     for first in range(0, 8000, 1000):
@@ -106,7 +106,9 @@ def test_marks_of_files_that_were_moved_away_are_forgotten_in_time(
         assert set(reader.all()) == names
         for name in names:
             (inbox / name).unlink()
-    kept = sum(path.stat().st_size for path in folder_of(home).iterdir() if path.name == reader.watched.older) // 8
+    kept = (
+        sum(path.stat().st_size for path in marks_directory(home).iterdir() if path.name == reader.watched.older) // 8
+    )
     assert 0 < kept < 4000
 
 

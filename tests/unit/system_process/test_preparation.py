@@ -45,7 +45,7 @@ def test_others_start_while_a_file_does_not_answer() -> None:
 
 
 def test_a_start_without_an_answer_fails_and_the_next_one_takes_no_thread(monkeypatch) -> None:
-    monkeypatch.setattr(preparation, "GIVE_UP_S", 0.1)
+    monkeypatch.setattr(preparation, "PREPARE_TIMEOUT_S", 0.1)
     drive = _Drive()
 
     async def scenario() -> None:

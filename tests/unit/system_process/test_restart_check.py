@@ -63,7 +63,7 @@ def test_files_that_do_not_answer_keep_no_request_waiting(tmp_path: Path, monkey
         asked.append(path)
         return is_back.wait(60)
 
-    monkeypatch.setattr(restart_check, "LOOK_S", 0.05)
+    monkeypatch.setattr(restart_check, "CHECK_TIMEOUT_S", 0.05)
     monkeypatch.setattr(os.path, "isdir", isdir)
     try:
         _see(tmp_path)

@@ -27,7 +27,7 @@ from headworks.streams.log.recovery.inventory import POINT_NAME
 from headworks.streams.log.recovery.recovery_point import decode_point
 from headworks.system.runs.run_input import remove_run_input, write_run_input
 from headworks.system.triggers.streams_engine import StreamsEngine
-from headworks.system.triggers.topic_records import TopicWatch, read_again
+from headworks.system.triggers.topic_records import TopicWatch, reread
 from headworks.system.triggers.topic_source import next_offset
 from support.log_batches import sent_by
 from support.waiting import wait_for
@@ -293,7 +293,7 @@ def test_a_trigger_and_its_run_get_records_of_the_current_version(log: Log, tmp_
     log.flush()
     assert [number for _, number in trigger.offsets()] == [1, 2]
     assert trigger.watched is not None
-    lines = read_again(streams, TriggerInput("raw", trigger.watched.pending))
+    lines = reread(streams, TriggerInput("raw", trigger.watched.pending))
     assert [json.loads(line)["value"] for line in lines] == [{"level": 0.7, "percent": 70}, {"level": 9}]
 
 

@@ -12,7 +12,7 @@ from headworks.errors import Error
 from headworks.model.releases import Deployment, Release, Rollout
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
 from headworks.model.state import Now, State
-from headworks.system.requests.validate_release import check_way, named
+from headworks.system.requests.validate_release import check_transition, named
 from support.effort import calls_of
 from support.releases import release, service
 
@@ -48,7 +48,7 @@ OTHER_APP = replace(release(2, [replace(FEED, app="mail")]), app="mail")
 def test_a_way_that_cannot_be_gone_is_refused(wrong: Release, words: str) -> None:
     state = replace_feed(_state()) if "sequence" in words else _state()
     with pytest.raises(Error) as refused:
-        check_way(state, 1 if wrong.app == "shop" else 0, wrong, NOW, UNIT_BYTES_MAX)
+        check_transition(state, 1 if wrong.app == "shop" else 0, wrong, NOW, UNIT_BYTES_MAX)
     assert words in refused.value.message
 
 
@@ -97,6 +97,6 @@ def test_waves_without_a_change_cost_nothing() -> None:
             release(2, [replace(units[0], command=("new",)), *units[1:]], content="a"),
         )
         state = State(old.spec, deployments={"shop": Deployment("shop", 1)}, releases={old.id: old})
-        return calls_of(lambda: check_way(state, 1, new, NOW, UNIT_BYTES_MAX))
+        return calls_of(lambda: check_transition(state, 1, new, NOW, UNIT_BYTES_MAX))
 
     assert work(20) < 2 * work(1)

@@ -80,7 +80,7 @@ SPEC = TopicSpec("raw", accepts=(1,), schema=TopicSchema('{"type": "object"}', "
 
 
 def test_records_say_what_they_are() -> None:
-    record = dead_letters.signed(Record(None, b"{}", (("hw-producer", b"me"),)), "a-consumer", SPEC)
+    record = dead_letters.with_provenance(Record(None, b"{}", (("hw-producer", b"me"),)), "a-consumer", SPEC)
     assert record.headers == (("hw-producer", b"me"), ("hw-version", b"1.2"), ("hw-schema", b"raw/1.2"))
     assert dead_letters.fault(record, SPEC) == ""
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from headworks.cli.commands.values import curve, picture, reading, view
+from headworks.cli.commands.values import reading, render_values, sparkline, view
 from headworks.cli.text import Display, scalar
 
 NOW = 1_000_000.0
@@ -54,15 +54,15 @@ def test_values_are_listed_as_people_write_them() -> None:
 
 
 def test_the_curve_shows_the_last_minute() -> None:
-    assert curve([], NOW) == " " * 20
-    assert curve([(NOW, 5.0)], NOW) == " " * 19 + "▁"
+    assert sparkline([], NOW) == " " * 20
+    assert sparkline([(NOW, 5.0)], NOW) == " " * 19 + "▁"
     rising = [(NOW - 60 + 3 * step, float(step)) for step in range(1, 21)]
-    assert curve(rising, NOW) == "▁▁▂▂▂▃▃▄▄▄▅▅▅▆▆▇▇▇██"
-    assert curve([(NOW - 500, 1.0), (NOW - 29, 2.0)], NOW) == "▁" * 10 + "█" * 10
+    assert sparkline(rising, NOW) == "▁▁▂▂▂▃▃▄▄▄▅▅▅▆▆▇▇▇██"
+    assert sparkline([(NOW - 500, 1.0), (NOW - 29, 2.0)], NOW) == "▁" * 10 + "█" * 10
 
 
 def test_the_picture_has_a_line_for_each_name() -> None:
-    lines = picture([one("b", 2), one("a", 1, "uncertain")], {"b": [(NOW, 2.0)]}, LOOK)
+    lines = render_values([one("b", 2), one("a", 1, "uncertain")], {"b": [(NOW, 2.0)]}, LOOK)
     assert lines[0].split() == ["NAME", "VALUE", "LAST", "MINUTE", "QUALITY", "AGE"]
     assert [line.split()[0] for line in lines[1:]] == ["a", "b"]
-    assert picture([], {}, LOOK) == ["no values yet"]
+    assert render_values([], {}, LOOK) == ["no values yet"]

@@ -8,13 +8,13 @@ from typing import Any, TypeVar
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options, known_names, of_platform
+from headworks.cli.options import home_option, known_names, output_options
 from headworks.cli.text import Display
 from headworks.client import ANY_BYTES, Client
 from headworks.client.responses import Alerts, AlertShape, NotificationTest
 from headworks.errors import Error
 from headworks.exit_codes import Exit
-from headworks.foundation.control_characters import without_controls
+from headworks.foundation.control_characters import strip_controls
 from headworks.notifications.message import Alert, Record
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -37,7 +37,7 @@ def _delivery_options(function: Function) -> Function:
         click.option("--test", "is_test", is_flag=True, help="Send a test alert."),
     ):
         function = option(function)
-    return of_platform(function)
+    return home_option(function)
 
 
 @click.group()
@@ -51,7 +51,7 @@ def alert() -> None:
 
 
 @alert.command()
-@answer_options
+@output_options
 @click.pass_obj
 def ls(cli: CliContext) -> None:
     """List open alerts.
@@ -72,7 +72,7 @@ def ls(cli: CliContext) -> None:
 @click.argument("name", shell_complete=known_names)
 @click.option("--note", default="", metavar="TEXT", help="A note shown to other users.")
 @click.option("--release", is_flag=True, help="Withdraw the acknowledgement.")
-@answer_options
+@output_options
 @click.pass_obj
 def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
     """Acknowledge an alert.
@@ -90,7 +90,7 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
 
 
 @alert.command()
-@answer_options
+@output_options
 @click.pass_obj
 def test(cli: CliContext) -> None:
     """Send a test alert to every destination of `alerts.to`.
@@ -107,8 +107,8 @@ def _test_view(response: NotificationTest, display: Display) -> list[str]:
     lines = []
     for result in response["destinations"]:
         mark = display.paint("✗", "red") if result["error"] else display.paint("✓", "green")
-        lines.append(f"{mark} destination {result['number']}: {without_controls(result['error']) or 'sent'}")
-        lines += [f"    {without_controls(result['hint'])}"] if result["hint"] else []
+        lines.append(f"{mark} destination {result['number']}: {strip_controls(result['error']) or 'sent'}")
+        lines += [f"    {strip_controls(result['hint'])}"] if result["hint"] else []
     return lines
 
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options, timeout
+from headworks.cli.options import output_options, timeout
 from headworks.client import Answer, Client
 from headworks.client.responses import Apps
 from headworks.errors import NotFound, Refused
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 @click.argument("units", nargs=-1, metavar="[UNIT]...")
 @click.option("--deployed", is_flag=True, help="Test the deployed app even if a local directory has the same name.")
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def test(cli: CliContext, source: str, units: tuple[str, ...], deployed: bool, timeout_s: float | None) -> None:
     """Build an app and run its tests without deploying it.

@@ -6,9 +6,9 @@ import click
 import msgspec
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.errors import NotFound
-from headworks.foundation.control_characters import without_controls
+from headworks.foundation.control_characters import strip_controls
 from headworks.model.limits import NAME
 from headworks.model.releases import OF_FILES, OF_PLATFORM
 from headworks.operations.listener import Listener
@@ -18,7 +18,7 @@ from headworks.operations.listener import Listener
 @click.argument("app")
 @click.argument("variables", nargs=-1, metavar="[NAME=VALUE]...")
 @click.option("--unset", multiple=True, metavar="NAME", help="Return to the value in app.yaml. Repeatable.")
-@answer_options
+@output_options
 @click.pass_obj
 def set_variables(cli: CliContext, app: str, variables: tuple[str, ...], unset: tuple[str, ...]) -> None:
     """Set or list the variables of a deployed app.
@@ -34,7 +34,7 @@ def set_variables(cli: CliContext, app: str, variables: tuple[str, ...], unset: 
     if not is_valid or (installation := installations.installation_of(client, app)) is None:
         raise NotFound(f"cannot find the deployed app {app!r}", hint="for a new one, use `hw deploy --var NAME=VALUE`")
     if not changes:
-        lines = [without_controls(f"{name}={value}") for name, value in installation.vars.items()]
+        lines = [strip_controls(f"{name}={value}") for name, value in installation.vars.items()]
         response = {"schema": "hw.installation/1", "source": "", "vars": {}, **msgspec.to_builtins(installation)}
         cli.show(response, lambda *_: lines or [f"{app} has only the variables of its app.yaml"])
     elif (result := deployment.redeploy(Listener(cli.message), client, app, changes)) is not None:

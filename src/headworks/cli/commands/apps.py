@@ -23,13 +23,13 @@ from headworks.cli.commands.app_variables import set_variables
 from headworks.cli.commands.rebuild import rebuild, with_rebuild
 from headworks.cli.commands.self_update import self_update, show_update, version_options
 from headworks.cli.context import CliContext
-from headworks.cli.options import allow_move, answer_options, timeout, upgrade_options
+from headworks.cli.options import allow_move, output_options, timeout, upgrade_options
 from headworks.cli.text import Display, columns
 from headworks.client import CHANGE_S, Answer, Client
 from headworks.client.responses import Apps, AppShape, CandidateShape, Releases, ReleaseShape, Request, Upgrade
 from headworks.errors import Error, NotFound, Refused
 from headworks.exit_codes import Exit
-from headworks.foundation.control_characters import without_controls
+from headworks.foundation.control_characters import strip_controls
 from headworks.home import Layout
 from headworks.host.platform_versions import history as platform_history
 from headworks.host.platform_versions import note, versions_of
@@ -83,7 +83,7 @@ def app() -> None:
 
 
 @app.command("ls")
-@answer_options
+@output_options
 @click.pass_obj
 def list_apps(cli: CliContext) -> None:
     """List apps and their current releases."""
@@ -134,13 +134,13 @@ def _missing_notes(app: AppShape) -> Iterator[str]:
     """A line for each instance that is assigned to a node but is not running."""
     for name, reason in app.get("missing", {}).items():
         if name not in app["reasons"]:
-            yield f"{app['name']}/{name} is missing: {without_controls(reason)}"
+            yield f"{app['name']}/{name} is missing: {strip_controls(reason)}"
 
 
 def _node_notes(app: AppShape) -> Iterator[str]:
     """A line for each live node that runs another release than the current one, or cannot run the current one."""
     for name, node in app.get("nodes", {}).items():
-        error = f": {without_controls(node['error'])}" if node["error"] else ""
+        error = f": {strip_controls(node['error'])}" if node["error"] else ""
         if node["up"] and app["release"] and node["release"] not in (None, app["release"]):
             yield f"node {name} runs {app['name']} {node['release']} instead of {app['release']}{error}"
         elif error:
@@ -180,25 +180,25 @@ def _state(app: AppShape) -> str:
 
 def _hold_or_unhold(cli: CliContext, app: str, verb: str, timeout_s: float | None) -> None:
     """`hold` or `unhold` all units of an app."""
-    from headworks.cli.commands.units import answer, ask
+    from headworks.cli.commands.units import print_result, submit_request
     from headworks.cli.progress import until_closed
 
     client = cli.client()
     if any(entry["several_nodes"] for entry in _apps(client) if entry["name"] == app):
         submitted = client.fetch(Request, "POST", target(app, "hold"), {"held": verb == "hold"})
-        answer(cli, until_closed(cli, client, submitted, timeout_s=timeout_s))
+        print_result(cli, until_closed(cli, client, submitted, timeout_s=timeout_s))
         return
     names = [name for name in client.names() if name.startswith(f"{app}/")]
     if not names:
         raise NotFound(f"cannot find units of {app}", hint="run `hw app ls` to list apps")
-    request = until_closed(cli, client, ask(cli, client, verb, names), timeout_s=timeout_s)
-    answer(cli, request)
+    request = until_closed(cli, client, submit_request(cli, client, verb, names), timeout_s=timeout_s)
+    print_result(cli, request)
 
 
 @app.command("start")
 @click.argument("app", shell_complete=_known_apps)
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def start_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
     """Start a stopped app, or deploy a candidate.
@@ -220,7 +220,7 @@ def start_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
 @app.command("stop")
 @app_name()
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def stop_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
     """Stop all units of an app.
@@ -233,7 +233,7 @@ def stop_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
 @app.command("rm")
 @app_name()
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def remove_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
     """Remove a deployed app from the platform.
@@ -402,7 +402,7 @@ def plan_lines(response: Upgrade, display: Display) -> list[str]:
 
 @click.command()
 @app_name()
-@answer_options
+@output_options
 @click.pass_obj
 def releases(cli: CliContext, app: str) -> None:
     """List the releases of an app and their status.
@@ -445,7 +445,7 @@ def _release_state(release: ReleaseShape, display: Display) -> str:
 
 
 @click.command()
-@answer_options
+@output_options
 @click.pass_obj
 def versions(cli: CliContext) -> None:
     """Show the versions of Headworks, apps and plugins.
@@ -475,10 +475,10 @@ def versions(cli: CliContext) -> None:
 def _plugins(home: Path) -> list[Answer]:
     if not (home / Layout.PLUGINS).is_dir():
         return []
-    from headworks.cli.commands.plugin import listed
+    from headworks.cli.commands.plugin import plugins_response
     from headworks.plugins import installed
 
-    return list(listed(installed(home))["plugins"])
+    return list(plugins_response(installed(home))["plugins"])
 
 
 def _versions_of(client: Client, app: AppShape) -> Answer:

@@ -16,13 +16,13 @@ from typing import Any
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.find_home import not_running, shown_name
 from headworks.errors import Refused
 from headworks.exit_codes import Exit
-from headworks.foundation.sizes import many, size
+from headworks.foundation.sizes import pluralize, size
 from headworks.home import Layout
 from headworks.model.escaping import escape
 from headworks.names import short
@@ -51,7 +51,7 @@ OFFSITE_ACTIONS = ("kit", "list", "drill", "force")
 @click.option("--drill", is_flag=True, help="Restore the latest off-site backup in a sandbox, and start its servers.")
 @click.option("--if-due", is_flag=True, help="With --drill: do nothing unless `drill_every` has passed.")
 @click.option("--force", is_flag=True, help="Take over the repository from another copy, or create it again.")
-@answer_options
+@output_options
 @click.pass_obj
 def backup(cli: CliContext, /, file: str | None, **options: Any) -> None:
     """Back up a running or stopped platform.
@@ -227,7 +227,7 @@ def _shipped_lines(response: Answer, display: Display) -> list[str]:
 
 def _drill_lines(response: Answer, display: Display) -> list[str]:
     backup = f"{response['snapshot']} of {clock(response['at'], now=display.now)} ({size(response['size_bytes'])})"
-    lines = [f"restored {backup} in a drill; the store and {many(len(response['topics']), 'topic')} are intact"]
+    lines = [f"restored {backup} in a drill; the store and {pluralize(len(response['topics']), 'topic')} are intact"]
     for label, units in (("started", response["started"]), ("restored but not started", response["not_started"])):
         lines += [f"{label}: {', '.join(map(short, units))}"] if units else []
     return lines
@@ -239,7 +239,7 @@ def _subject(response: Answer) -> str:
 
 def content(response: Answer) -> str:
     """A summary of a backup's content."""
-    counts = [many(len(response[name]), name[:-1]) for name in ("topics", "apps", "secrets")]
-    counts += [many(len(response[name]), name[:-1]) for name in ("snapshots", "dumps") if response[name]]
+    counts = [pluralize(len(response[name]), name[:-1]) for name in ("topics", "apps", "secrets")]
+    counts += [pluralize(len(response[name]), name[:-1]) for name in ("snapshots", "dumps") if response[name]]
     is_external = any(omission["name"] == "shared store" for omission in response["omitted"])
     return f"{'local store' if is_external else 'store'}, history, output, {', '.join(counts)}"

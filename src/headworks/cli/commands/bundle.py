@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import of_platform
+from headworks.cli.options import home_option
 from headworks.foundation.sizes import size
 from headworks.operations.support_bundle import (
     write_bundle,
@@ -14,7 +14,7 @@ from headworks.operations.support_bundle import (
 
 @click.command()
 @click.argument("file", required=False, type=click.Path(dir_okay=False))
-@of_platform
+@home_option
 @click.pass_obj
 def bundle(cli: CliContext, file: str | None) -> None:
     """Create a support bundle with secrets redacted.

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from headworks.cli.context import CliContext, print_lines, terminal_width
-from headworks.cli.options import answer_options, move_option
+from headworks.cli.options import move_option, output_options
 from headworks.cli.replicated_services import (
     await_conversions,
     await_replicas,
@@ -25,7 +25,7 @@ from headworks.cli.replicated_services import (
     submit_replicas,
     with_replica_token,
 )
-from headworks.cli.text import Display, columns, wrapped
+from headworks.cli.text import Display, columns, wrap_line
 from headworks.client import Answer, Client, find_home
 from headworks.client.responses import Config
 from headworks.config.reading.applied_from import as_typed
@@ -33,7 +33,7 @@ from headworks.config.reading.locate import file_in, file_of
 from headworks.config.reading.platform_name import name_of_platform
 from headworks.errors import Conflict, NotFound, Refused, Unavailable
 from headworks.exit_codes import Exit
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
 from headworks.names import short
 from headworks.operations.applied_files import note_files
@@ -106,14 +106,14 @@ def read(cli: CliContext, path: str | None, extra: tuple[str, ...], *, applying:
     try:
         choose_home(cli, paths, move=cli.move)
     except Refused as error:
-        if applying or error.code != find_home.OTHER_FOLDER:
+        if applying or error.code != find_home.OTHER_DIRECTORY:
             raise
         if cli.home_given is None:
             cli.home_given = str(find_home.home_of(name_of_platform(paths)))  # only read, never modified
     return load(paths, checks=Checks.here(cli.home))
 
 
-def app_folder(path: str) -> str | None:
+def app_directory(path: str) -> str | None:
     """The directory of a deployable app, or None if the path refers to a platform."""
     from headworks.config.deployed_app import APP_FILES
 
@@ -158,7 +158,7 @@ def choose_home(cli: CliContext, named: list[str], *, move: bool) -> None:
     if explicit_home:
         cli.home_given = str(find_home.home_named(explicit_home))  # loading needs the home too
         if not move and not find_home.is_path(explicit_home):  # a home given as a path, as in scripts, is not checked
-            find_home.check_folder(cli.home, directory)
+            find_home.check_directory(cli.home, directory)
         return
     try:
         name = name_of_platform(named)
@@ -172,7 +172,7 @@ def choose_home(cli: CliContext, named: list[str], *, move: bool) -> None:
 
 @click.command()
 @files
-@answer_options
+@output_options
 @click.pass_obj
 def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
     """Check a configuration without applying it.
@@ -184,7 +184,7 @@ def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
     """
     from headworks.config import ConfigError
 
-    app = None if path is None or more else app_folder(path)
+    app = None if path is None or more else app_directory(path)
     try:
         loaded = read(cli, path, more) if app is None else _read_app(cli, app)
     except ConfigError as error:
@@ -202,7 +202,7 @@ def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
         cli.message(notice.render(terminal_width(sys.stderr)), "yellow")
     cli.show(
         response,
-        lambda data, _: [f"{', '.join(data['files'])}: valid, {many(len(data['units']), 'unit')}"],
+        lambda data, _: [f"{', '.join(data['files'])}: valid, {pluralize(len(data['units']), 'unit')}"],
         lambda data: data["units"],
     )
 
@@ -211,7 +211,7 @@ def validate(cli: CliContext, path: str | None, more: tuple[str, ...]) -> None:
 @files
 @move_option
 @click.option("--detailed-exitcode", is_flag=True, help="Exit with status 10 if there are changes.")
-@answer_options
+@output_options
 @click.pass_obj
 def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exitcode: bool) -> None:
     """Preview the changes that a configuration would make.
@@ -223,7 +223,7 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     planned, downloads = _compute_plan(cli, loaded), planned_downloads(cli.home, loaded)
     replicas = planned_replicas(cli, loaded)
     has_changes = planned.changed or downloads or replicas
-    response = plan_answer(planned, replicas) | ({"downloads": downloads} if downloads else {})
+    response = plan_response(planned, replicas) | ({"downloads": downloads} if downloads else {})
     arguments = shlex.join([*([path] if path else []), *(word for file in more for word in ("-f", file))])
     step = (
         f"hw up {arguments or '.'}"
@@ -248,7 +248,7 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     metavar="TOKEN",
     help="Apply only if the plan still matches this token from `hw plan`; otherwise exit with status 7.",
 )
-@answer_options
+@output_options
 @click.pass_obj
 def apply(cli: CliContext, path: str | None, more: tuple[str, ...], token: str | None) -> None:
     """Apply a configuration or a saved plan.
@@ -275,7 +275,7 @@ def apply(cli: CliContext, path: str | None, more: tuple[str, ...], token: str |
     note_files(client.home, loaded)
     await_replicas(cli, list(loaded.provisioning.replicated))
     cli.show(
-        plan_answer(planned, replicas),
+        plan_response(planned, replicas),
         lambda _, display: plan_lines(planned, display, replicas),
         lambda _: [planned.token],
     )
@@ -323,7 +323,7 @@ def move_apps(cli: CliContext, loaded: Loaded, *, runs: bool) -> None:
 
     home = cli.home.absolute()
     if moved := use_apps_directory(home, loaded.spec.apps_directory, runs=runs):
-        cli.message(f"moved {many(moved, 'app')} to {loaded.spec.apps_directory or home / Layout.APPS}")
+        cli.message(f"moved {pluralize(moved, 'app')} to {loaded.spec.apps_directory or home / Layout.APPS}")
 
 
 def refuse_deployed(loaded: Loaded, response: Config) -> None:
@@ -356,7 +356,7 @@ def _is_new(cli: CliContext) -> bool:
     return not (cli.home / Layout.STORE_FOLDER).exists()
 
 
-def plan_answer(planned: Plan, replicas: list[Answer] | None = None) -> Answer:
+def plan_response(planned: Plan, replicas: list[Answer] | None = None) -> Answer:
     """`hw.plan/1`."""
     import msgspec
 
@@ -391,7 +391,7 @@ def plan_lines(planned: Plan, display: Display, replicas: list[Answer] | None = 
         moves = f"engines.store: {' → '.join(planned.store)}"
         rows.append([display.paint("change", STEP_COLOURS["change"]), "cluster store", moves])
     unchanged = sum(change.step == "none" for change in planned.changes)
-    counted = [f"{many(unchanged, 'unit')} unchanged"] if unchanged else []
+    counted = [f"{pluralize(unchanged, 'unit')} unchanged"] if unchanged else []
     if replicas:
         return [*replica_lines(replicas), *(plan_lines(planned, display) if rows else counted)]
     if not rows:
@@ -423,7 +423,7 @@ def explain(field: str, json_schema: bool) -> None:
     from headworks.config import explain as explained
 
     width = terminal_width(sys.stdout)
-    print_lines(part for line in explained(field).splitlines() for part in wrapped(line, width))
+    print_lines(part for line in explained(field).splitlines() for part in wrap_line(line, width))
 
 
 @click.command()
@@ -431,7 +431,7 @@ def explain(field: str, json_schema: bool) -> None:
 @click.option(
     "--origin", is_flag=True, help="Show every value, including defaults, with the file and line that sets it."
 )
-@answer_options
+@output_options
 @click.pass_obj
 def config(cli: CliContext, path: str | None, more: tuple[str, ...], origin: bool) -> None:
     """Show the applied configuration.

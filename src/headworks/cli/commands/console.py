@@ -8,7 +8,7 @@ from __future__ import annotations
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options, of_platform
+from headworks.cli.options import home_option, output_options
 from headworks.cli.text import Display, age, columns
 from headworks.client import ANY_BYTES
 from headworks.client.responses import AccessList, GivenAccess
@@ -19,7 +19,7 @@ VIEWER = click.option("--viewer", is_flag=True, help="Grant read-only access.")
 
 @click.group(invoke_without_command=True)
 @VIEWER
-@answer_options
+@output_options
 @click.pass_context
 def console(context: click.Context, viewer: bool) -> None:
     """Open the web console.
@@ -43,7 +43,7 @@ def console(context: click.Context, viewer: bool) -> None:
 @console.command()
 @click.argument("name")
 @VIEWER
-@answer_options
+@output_options
 @click.pass_obj
 def token(cli: CliContext, name: str, viewer: bool) -> None:
     """Create a console access token.
@@ -56,7 +56,7 @@ def token(cli: CliContext, name: str, viewer: bool) -> None:
 
 
 @console.command()
-@answer_options
+@output_options
 @click.pass_obj
 def tokens(cli: CliContext) -> None:
     """List tokens and open sessions."""
@@ -75,7 +75,7 @@ def _table(response: AccessList, display: Display) -> list[str]:
 
 @console.command()
 @click.argument("name")
-@of_platform
+@home_option
 @click.pass_obj
 def rm(cli: CliContext, name: str) -> None:
     """Revoke a token and end its sessions."""
@@ -85,7 +85,7 @@ def rm(cli: CliContext, name: str) -> None:
 
 
 @console.command()
-@of_platform
+@home_option
 @click.pass_obj
 def stop(cli: CliContext) -> None:
     """Stop a console started by `hw console`."""

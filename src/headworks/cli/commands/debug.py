@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.cli.text import columns
 from headworks.operations.system_process import change_system
 
@@ -19,7 +19,7 @@ def debug() -> None:
 
 
 @debug.command()
-@answer_options
+@output_options
 @click.pass_obj
 def state(cli: CliContext) -> None:
     """Show event loop, store and feed statistics."""
@@ -28,7 +28,7 @@ def state(cli: CliContext) -> None:
 
 @debug.command()
 @click.argument("action", type=click.Choice(["restart", "hold", "release"]))
-@answer_options
+@output_options
 @click.pass_obj
 def system(cli: CliContext, action: str) -> None:
     """Stop, start or restart the system process.

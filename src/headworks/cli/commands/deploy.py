@@ -17,7 +17,7 @@ from typing import Any
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import allow_move, answer_options, timeout
+from headworks.cli.options import allow_move, output_options, timeout
 from headworks.client import Answer
 from headworks.errors import NotFound
 from headworks.model.limits import NAME
@@ -49,7 +49,7 @@ def new_app(_context: click.Context, _parameter: click.Parameter, name: str | No
 @click.option("--unset", multiple=True, metavar="NAME", help="Remove a variable that was set. Repeatable.")
 @allow_move
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def deploy(cli: CliContext, /, source: str, *, label: str | None, timeout_s: float | None, **options: Any) -> None:
     """Deploy an app from a directory or an archive.

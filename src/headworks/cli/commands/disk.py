@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.responses import Disk, KeptItem
@@ -21,7 +21,7 @@ from headworks.names import short
 
 
 @click.command()
-@answer_options
+@output_options
 @click.pass_obj
 def disk(cli: CliContext) -> None:
     """Show the platform's disk usage.
@@ -62,7 +62,7 @@ undo = click.option("--undo", is_flag=True, help="Remove the protection.")
 @click.argument("app")
 @click.argument("release")
 @undo
-@answer_options
+@output_options
 @click.pass_obj
 def keep_release(cli: CliContext, app: str, release: str, undo: bool) -> None:
     """Protect a release of an app."""
@@ -72,7 +72,7 @@ def keep_release(cli: CliContext, app: str, release: str, undo: bool) -> None:
 @keep.command("run")
 @click.argument("run")
 @undo
-@answer_options
+@output_options
 @click.pass_obj
 def keep_run(cli: CliContext, run: str, undo: bool) -> None:
     """Protect the logs and reports of a run, such as `web#12`.
@@ -85,7 +85,7 @@ def keep_run(cli: CliContext, run: str, undo: bool) -> None:
 @keep.command("archive")
 @click.argument("name")
 @undo
-@answer_options
+@output_options
 @click.pass_obj
 def keep_archive(cli: CliContext, name: str, undo: bool) -> None:
     """Protect an archive created by `hw archive`."""
@@ -95,7 +95,7 @@ def keep_archive(cli: CliContext, name: str, undo: bool) -> None:
 @keep.command("backup")
 @click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
 @undo
-@answer_options
+@output_options
 @click.pass_obj
 def keep_backup(cli: CliContext, file: Path, undo: bool) -> None:
     """Protect a backup.
@@ -110,18 +110,18 @@ def keep_backup(cli: CliContext, file: Path, undo: bool) -> None:
     else:
         mark.touch(mode=0o600)
         files.sync_tree(mark)
-    _show(cli, {"kind": "backup", "name": str(file)}, undo=undo)
+    _print_kept(cli, {"kind": "backup", "name": str(file)}, undo=undo)
 
 
 def _mark(cli: CliContext, kind: str, name: str, *, undo: bool) -> None:
-    _show(
+    _print_kept(
         cli,
         cli.client().fetch(KeptItem, "POST", "/v1/disk/kept", {"kind": kind, "name": name, "keep": not undo}),
         undo=undo,
     )
 
 
-def _show(cli: CliContext, marked: KeptItem, *, undo: bool) -> None:
+def _print_kept(cli: CliContext, marked: KeptItem, *, undo: bool) -> None:
     outcome = "is no longer protected from cleanup" if undo else "is protected from cleanup"
     response: Answer = {"schema": "hw.kept/1", **marked, "kept": not undo}
     cli.show(

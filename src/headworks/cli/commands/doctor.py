@@ -7,13 +7,13 @@ from pathlib import Path
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.cli.text import Display
 from headworks.client import Answer
 from headworks.client.find_home import known_homes, not_running
 from headworks.errors import NotFound, Refused
 from headworks.exit_codes import Exit
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.operations.doctor import CheckedPlatform, machine
 from headworks.operations.doctor.catalog import all_checks, examine
 
@@ -23,7 +23,7 @@ NO_HOME = Path("/nowhere")
 @click.command()
 @click.argument("names", nargs=-1)
 @click.option("-v", "--verbose", is_flag=True, help="Also show checks that pass.")
-@answer_options
+@output_options
 @click.pass_obj
 def doctor(cli: CliContext, names: tuple[str, ...], verbose: bool) -> None:
     """Diagnose problems and suggest fixes.
@@ -76,6 +76,6 @@ def view(response: Answer, display: Display, verbose: bool = False) -> list[str]
             lines += [f"{display.paint('✗', 'red')} {problem['text']}  {name}"]
             lines += [f"    {display.paint('fix', 'cyan')} {problem['fix']}"]
     failed = sum(not check["ok"] for check in response["checks"])
-    passed = many(len(response["checks"]) - failed, "check")
+    passed = pluralize(len(response["checks"]) - failed, "check")
     lines.append(f"{passed} passed" + (f", {failed} failed" if failed else ""))
     return [*lines, *(display.paint(remark, "dim") for check in response["checks"] for remark in check["remarks"])]

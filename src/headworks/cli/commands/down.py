@@ -11,16 +11,16 @@ from pathlib import Path
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import of_platform, timeout
+from headworks.cli.options import home_option, timeout
 from headworks.cli.replicated_services import check_shutdown
 from headworks.client import Client
-from headworks.client.boot import connect_to_boot, pid_of, wait_gone
+from headworks.client.boot import connect_to_boot, pid_of, wait_for_exit
 from headworks.client.find_home import not_running
 from headworks.client.responses import NodeList
 from headworks.errors import Error, Unavailable
 from headworks.exit_codes import Exit
 from headworks.foundation.durations import span
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
 from headworks.names import short
 
@@ -31,7 +31,7 @@ SLOW_S = 2.0
 @click.command()
 @click.option("--force", is_flag=True, help="Shut down even if the quorum of a replicated service needs this node.")
 @timeout
-@of_platform
+@home_option
 @click.pass_obj
 def down(cli: CliContext, force: bool, timeout_s: float | None) -> None:
     """Stop all units and shut down the platform.
@@ -72,12 +72,12 @@ def stop_platform(cli: CliContext, timeout_s: float | None = None) -> None:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
     remaining_s = TIMEOUT_S_MAX if timeout_s is None else max(0.0, started + timeout_s - time.monotonic())
-    if not wait_gone(pid, remaining_s):
+    if not wait_for_exit(pid, remaining_s):
         cli.message("shutdown continues in the background")
         raise click.exceptions.Exit(Exit.TIMEOUT)
     _stop_pause_process(home)
     subject = "this node of" if others else "the platform"
-    runs = "" if ended is None else f"{many(ended, 'run')} and "
+    runs = "" if ended is None else f"{pluralize(ended, 'run')} and "
     cli.message(f"stopped {runs}{subject} {cli.platform} in {span(time.monotonic() - started)}")
     if others:
         cli.message(others)
@@ -105,7 +105,7 @@ def _other_nodes(home: Path) -> str:
     keep, their = ("keeps", "its") if running == 1 else ("keep", "their")
     is_first = any(node["here"] and node["first"] for node in nodes)
     alone = f" on {their} own until this node, the first node, is started again" if is_first else ""
-    return f"{many(running, 'other node')} {keep} running{alone}"
+    return f"{pluralize(running, 'other node')} {keep} running{alone}"
 
 
 def _follow(cli: CliContext, timeout_s: float | None, started: float) -> int:

@@ -14,7 +14,7 @@ from typing import NoReturn
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import of_platform, unit_name
+from headworks.cli.options import home_option, unit_name
 from headworks.client.responses import ExecSettings
 from headworks.errors import Error
 from headworks.host.accounts import become, user_of
@@ -29,7 +29,7 @@ NOT_EXECUTABLE, NOT_FOUND = 126, 127  # as in a POSIX shell
 @click.command("exec")
 @unit_name()
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
-@of_platform
+@home_option
 @click.pass_obj
 def exec_command(cli: CliContext, name: str, command: tuple[str, ...]) -> None:
     """Run a command in the environment of a unit.

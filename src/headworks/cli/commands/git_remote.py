@@ -14,7 +14,7 @@ import click
 
 from headworks.cli.commands.deploy import new_app
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.errors import NotFound, Refused
 from headworks.host.accounts import login_name
 from headworks.model.limits import NAME
@@ -29,7 +29,7 @@ HEADWORKS_HOME=$home exec {python} -m headworks.cli.releases.git_hooks {hook} {a
 @click.command("git-remote")
 @click.argument("app")
 @click.option("--of", "source", metavar="NAME", callback=new_app, help="Make APP another installation of the app NAME.")
-@answer_options
+@output_options
 @click.pass_obj
 def git_remote(cli: CliContext, app: str, source: str | None) -> None:
     """Set up deployment with `git push`.

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import click
 
 from headworks.cli.context import CliContext, print_lines
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.cli.text import Display
 from headworks.client import Answer
 from headworks.client.responses import Config
@@ -24,7 +24,7 @@ LEVELS_MAX = 30  # tree depth; a chain of thousands of units would be wider than
 @click.command()
 @click.option("--dot", "style", flag_value="dot", help="Print Graphviz DOT.")
 @click.option("--mermaid", "style", flag_value="mermaid", help="Print a Mermaid diagram.")
-@answer_options
+@output_options
 @click.pass_obj
 def graph(cli: CliContext, style: str | None) -> None:
     """Show the dependency graph.

@@ -9,13 +9,13 @@ from datetime import datetime, timedelta
 import click
 
 from headworks.cli.context import CliContext, unreachable_servers
-from headworks.cli.options import answer_options, which_node
-from headworks.cli.text import Display, age, wrapped
+from headworks.cli.options import output_options, which_node
+from headworks.cli.text import Display, age, wrap_line
 from headworks.client.responses import HealthPart, HealthReport
 from headworks.errors import Refused
 from headworks.exit_codes import Exit
-from headworks.foundation.control_characters import without_controls
-from headworks.foundation.sizes import many
+from headworks.foundation.control_characters import strip_controls
+from headworks.foundation.sizes import pluralize
 from headworks.names import short, short_names, split_node
 from headworks.operations.times import clock, instant, is_time
 
@@ -28,7 +28,7 @@ PROBLEMS_MAX = 10  # per group
     "--at", metavar="WHEN", help="Show a time within the last day: `14:05`, `10m` (ago) or `2026-05-01 08:00`."
 )
 @which_node
-@answer_options
+@output_options
 @click.pass_obj
 def health(cli: CliContext, part: str | None, at: str | None) -> None:
     """Show the health of the platform and its machine.
@@ -71,14 +71,16 @@ def view(response: HealthReport, display: Display) -> list[str]:
     for group in groups:
         faults = list(problems(group))
         state = display.state(group["state"]) + " " * (9 - len(group["state"]))
-        text = f"{many(len(faults), 'problem')}:" if faults else without_controls(group["reason"])
-        lines += wrapped(f"  {state} {group['name'].ljust(width)}  {text}", display.width, hang=width + 14)
+        text = f"{pluralize(len(faults), 'problem')}:" if faults else strip_controls(group["reason"])
+        lines += wrap_line(f"  {state} {group['name'].ljust(width)}  {text}", display.width, hang=width + 14)
         for problem in faults[:PROBLEMS_MAX]:
-            lines += wrapped(f"    {display.paint('✗', 'red')} {reason_text(problem, display)}", display.width, hang=6)
+            lines += wrap_line(
+                f"    {display.paint('✗', 'red')} {reason_text(problem, display)}", display.width, hang=6
+            )
         if len(faults) > PROBLEMS_MAX:
             lines.append(f"    … and {len(faults) - PROBLEMS_MAX} more: hw health {group['name']}")
     if healthy_nodes:
-        lines += wrapped(f"  {display.state('ok')}        {', '.join(sorted(healthy_nodes))}", display.width, hang=12)
+        lines += wrap_line(f"  {display.state('ok')}        {', '.join(sorted(healthy_nodes))}", display.width, hang=12)
     suggestions = list(
         dict.fromkeys(problem["try"] for group in response["parts"] for problem in problems(group) if problem["try"])
     )
@@ -102,7 +104,7 @@ def headline(response: HealthReport, display: Display) -> str:
 def reason_text(part: HealthPart, display: Display) -> str:
     """A problem's reason and start time."""
     since = f" (since {clock(part['since_at'], now=display.now)})" if part["since_at"] else ""
-    return f"{short_names(without_controls(part['reason']))}{display.paint(since, 'dim')}"
+    return f"{short_names(strip_controls(part['reason']))}{display.paint(since, 'dim')}"
 
 
 def problems(part: HealthPart) -> Iterator[HealthPart]:
@@ -119,8 +121,8 @@ def part_view(response: HealthReport, display: Display) -> list[str]:
     def add_part(part: HealthPart, depth: int) -> None:
         state = display.state(part["state"]) + " " * (9 - len(part["state"]))
         start = f"  {state} {'  ' * depth}{short(part['name'])}: "
-        text = short_names(without_controls(part["reason"])).removeprefix(f"{short(part['name'])}: ")
-        lines.extend(wrapped(f"{start}{text}", display.width, hang=14 + 2 * depth))
+        text = short_names(strip_controls(part["reason"])).removeprefix(f"{short(part['name'])}: ")
+        lines.extend(wrap_line(f"{start}{text}", display.width, hang=14 + 2 * depth))
         for child in part["parts"]:
             add_part(child, depth + 1)
         if part["more"]:

@@ -12,13 +12,13 @@ from typing import Any, cast
 
 import click
 
-from headworks.cli.context import CliContext, format_answer, print_lines
-from headworks.cli.options import answer_options, unit_name, which_node
+from headworks.cli.context import CliContext, format_response, print_lines
+from headworks.cli.options import output_options, unit_name, which_node
 from headworks.cli.text import Display, columns
 from headworks.client import Client
 from headworks.client.responses import Archives, Events, EventShape, Request, Requests
 from headworks.errors import Error, Refused
-from headworks.foundation.control_characters import without_controls
+from headworks.foundation.control_characters import strip_controls
 from headworks.names import instance_of, number_of, on_node, short, short_names, spellings, split_node, unit_of
 from headworks.operations.times import clock, instant
 
@@ -50,7 +50,7 @@ STATUS_COLOURS = {"waiting": "yellow", "open": "yellow", "done": "green", "faile
 @click.option("--since", metavar="WHEN", help="Start at this time: `10m`, `2h30m`, `14:05` or `2026-05-01 08:00`.")
 @click.option("--kind", "kinds", multiple=True, help="Only events of this kind, such as RunEnded. Repeatable.")
 @which_node
-@answer_options
+@output_options
 @click.pass_obj
 def events(cli: CliContext, name: str | None, follow: bool, limit: int, since: str | None, kinds: list[str]) -> None:
     """Show the event history.
@@ -76,7 +76,7 @@ def events(cli: CliContext, name: str | None, follow: bool, limit: int, since: s
 
     def show(response: Events) -> None:
         is_table = cli.form in ("table", "wide")
-        print_lines(event_lines(response, cli.display()) if is_table else format_answer(response, "jsonl"))
+        print_lines(event_lines(response, cli.display()) if is_table else format_response(response, "jsonl"))
 
     with until_output_closes():
         show(response)
@@ -146,7 +146,7 @@ def event_line(event: EventShape, display: Display) -> str:
     """An event as one line, with the date unless it is from today."""
     colour = next((colour for part, colour in KIND_COLOURS if part in event["kind"]), "")
     at, kind = display.paint(clock(event["at"], now=display.now), "dim"), display.paint(event["kind"], colour)
-    subject, text = short(event["about"]), short_names(without_controls(event.get("text") or ""))
+    subject, text = short(event["about"]), short_names(strip_controls(event.get("text") or ""))
     starts_with_run = instance_of(text.partition(" ")[0]) == subject  # `api.2#7@edge-1` is a run of `api.2@edge-1`
     has_subject = starts_with_run or re.match(
         rf"{re.escape(subject)}(?![\w-])", text
@@ -165,7 +165,7 @@ def event_line(event: EventShape, display: Display) -> str:
     "--tree", is_flag=True, help="Show which request caused which; with ID, only its ancestors and descendants."
 )
 @which_node
-@answer_options
+@output_options
 @click.pass_obj
 def requests(cli: CliContext, id: str | None, only_open: bool, old_too: bool, of_sessions: bool, tree: bool) -> None:
     """List change requests and their results.
@@ -250,7 +250,7 @@ def _outcome(request: Request, display: Display) -> str:
 @click.command()
 @click.option("--list", "only_list", is_flag=True, help="List existing archives.")
 @click.option("--restore", metavar="NAME", help="Restore this archive.")
-@answer_options
+@output_options
 @click.pass_obj
 def archive(cli: CliContext, only_list: bool, restore: str | None) -> None:
     """Archive or restore old events and completed requests.

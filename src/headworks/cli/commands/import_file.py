@@ -13,11 +13,11 @@ from pathlib import Path
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.cli.text import Display
 from headworks.errors import Conflict
 from headworks.foundation.files import sync_tree
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 
 WRITTEN = "platform.yaml"
 SCRIPTS = (".js", ".cjs", ".mjs")
@@ -41,7 +41,7 @@ SYSTEM_DIRECTORIES = re.compile(r"/(?:etc|lib|run|usr/(?:local/)?(?:lib|share)|v
 @click.option("--app", metavar="NAME", help="Produce an app.yaml for `hw deploy` and `git push` instead.")
 @click.option("--environment", metavar="NAME", default="", help="For PM2: add the variables of `env_NAME`.")
 @click.option("--evaluate", is_flag=True, help="For PM2: execute the files with Node.js and import their exports.")
-@answer_options
+@output_options
 @click.pass_obj
 def import_file(
     cli: CliContext,
@@ -63,7 +63,7 @@ def import_file(
     hw import --from-system nginx.service /etc/supervisord.conf --write
     """
     from headworks.config.importers import convert_files, read_file
-    from headworks.operations.import_sources import crontabs, evaluated, is_file, systemd_units
+    from headworks.operations.import_sources import crontabs, evaluate_javascript, is_file, systemd_units
     from headworks.operations.local_zone import local_zone
 
     if not files and not from_system:
@@ -79,7 +79,7 @@ def import_file(
         sources += [*systemd_units(name for name in files if not is_file(name)), *crontabs(cli.message)]
     if evaluate:
         sources = [
-            replace(source, text=evaluated(source.path)) if source.name.endswith(SCRIPTS) else source
+            replace(source, text=evaluate_javascript(source.path)) if source.name.endswith(SCRIPTS) else source
             for source in sources
         ]
     name = directory.resolve().name or os.uname().nodename
@@ -98,7 +98,7 @@ def import_file(
             opened.write(converted.text)
         sync_tree(target)
         left_out = sum(remark["kind"] == "left out" for remark in remarks)
-        missing = f", {many(left_out, 'key')} without an equivalent" if left_out else ""
+        missing = f", {pluralize(left_out, 'key')} without an equivalent" if left_out else ""
         cli.message(f"wrote {target} from {converted.format}{missing}")
     cli.show(response, lambda _, display: [] if write else _lines(converted.text, display), lambda _: [])
 

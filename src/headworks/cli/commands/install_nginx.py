@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import of_platform
+from headworks.cli.options import home_option
 from headworks.operations.machine.nginx_service import (
     NO_SSH,
     install,
@@ -14,7 +14,7 @@ from headworks.operations.machine.nginx_service import (
 
 @click.command("install-nginx")
 @click.option(f"--ssh/{NO_SSH}", default=None, help="Also forward SSH (default: if sshd is installed).")
-@of_platform
+@home_option
 @click.pass_obj
 def install_nginx(cli: CliContext, ssh: bool | None) -> None:
     """Route this node's traffic through port 443 with nginx.

@@ -8,7 +8,7 @@ from __future__ import annotations
 import click
 
 from headworks.cli.context import CliContext, print_lines
-from headworks.cli.options import of_platform
+from headworks.cli.options import home_option
 from headworks.operations.machine.systemd_service import (
     install,
     uninstall,
@@ -19,7 +19,7 @@ from headworks.operations.machine.systemd_service import (
 @click.command("install-service")
 @click.option("--print", "only_print", is_flag=True, help="Print the unit file without installing it.")
 @click.option("--remove", is_flag=True, help="Remove the unit file. The platform keeps running.")
-@of_platform
+@home_option
 @click.pass_obj
 def install_service(cli: CliContext, only_print: bool, remove: bool) -> None:
     """Install a systemd service that starts the platform at boot.

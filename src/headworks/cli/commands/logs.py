@@ -20,16 +20,16 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from headworks.cli.broken_pipe import until_output_closes
-from headworks.cli.context import CliContext, format_answer, print_lines
+from headworks.cli.context import CliContext, format_response, print_lines
 from headworks.cli.node_logs import OtherNodes, remote_query
-from headworks.cli.options import NO_UNIT, answer_options, fitting, selection_options, unit_names, which_node
+from headworks.cli.options import NO_UNIT, fitting, output_options, selection_options, unit_names, which_node
 from headworks.cli.text import Display
 from headworks.client import Client, name_of
 from headworks.client.boot import pid_of
 from headworks.client.find_home import not_running
 from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.exit_codes import Exit
-from headworks.foundation.control_characters import json_text, without_controls
+from headworks.foundation.control_characters import json_text, strip_controls
 from headworks.host.output.levels import LEVELS, LevelPattern
 from headworks.model.selection import Selector
 from headworks.names import (
@@ -72,7 +72,7 @@ TAIL = 100  # default number of lines, so that a whole day does not flood the te
 @click.option("--time", "times", is_flag=True, help="Show timestamps.")
 @click.option("--raw", is_flag=True, help="Print the raw bytes, without unit names or added colours.")
 @which_node
-@answer_options
+@output_options
 @click.pass_obj
 def logs(cli: CliContext, /, names: tuple[str, ...], follow: bool, raw: bool, times: bool, **options: Any) -> None:
     """Show the logs of units.
@@ -102,7 +102,7 @@ def logs(cli: CliContext, /, names: tuple[str, ...], follow: bool, raw: bool, ti
         if cli.form in ("json", "yaml") and not raw:
             lines = [entry(line, None if others is None else others.here) for line in past_lines]
             node_fields = {} if others is None else {"node": others.here, "unreachable": others.missing}
-            print_lines(format_answer({"schema": "hw.logs/1", "lines": lines, **node_fields}, cli.form))
+            print_lines(format_response({"schema": "hw.logs/1", "lines": lines, **node_fields}, cli.form))
         else:
             printer.print(past_lines)
             if names and cli.is_person and not raw and not printer.has_printed:
@@ -341,7 +341,7 @@ class Printer:
         (self._continued.add if line.continued else self._continued.discard)(key)
         data = line.data
         if self._display.width is not None:
-            data = without_controls(data.decode("utf-8", "replace")).encode()
+            data = strip_controls(data.decode("utf-8", "replace")).encode()
             if line.dropped:
                 data = self._display.paint(data.decode(), "red").encode()
             if b"\x1b" in data:

@@ -10,11 +10,11 @@ from pathlib import Path
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.cli.text import Display
 from headworks.client import Answer
 from headworks.exit_codes import Exit
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.operations.machine.configuration import MachineDescription
 
 
@@ -42,7 +42,7 @@ def machine() -> None:
 @machine.command()
 @file_argument
 @trust_option
-@answer_options
+@output_options
 @click.pass_obj
 def check(cli: CliContext, file: Path, trust: list[pwd.struct_passwd]) -> None:
     """Compare this machine with a pyinfra deploy file.
@@ -57,7 +57,7 @@ def check(cli: CliContext, file: Path, trust: list[pwd.struct_passwd]) -> None:
 @machine.command()
 @file_argument
 @trust_option
-@answer_options
+@output_options
 @click.pass_obj
 def repair(cli: CliContext, file: Path, trust: list[pwd.struct_passwd]) -> None:
     """Apply a pyinfra deploy file to this machine.
@@ -75,11 +75,11 @@ def _report(cli: CliContext, description: MachineDescription, advice: str) -> No
     result = {"schema": "hw.machine-drift/1", "file": str(description.file), "operations": operations, "drift": drift}
     cli.show(result, _view, lambda _: drift)
     if drift:
-        cli.message(f"drift in {len(drift)} of {many(operations, 'operation')}; {advice}", "yellow")
+        cli.message(f"drift in {len(drift)} of {pluralize(operations, 'operation')}; {advice}", "yellow")
         raise click.exceptions.Exit(Exit.UNMET)
 
 
 def _view(result: Answer, _: Display) -> Iterator[str]:
     yield from (f"drift: {name}" for name in result["drift"])
     if not result["drift"]:
-        yield f"no drift in {many(result['operations'], 'operation')}"
+        yield f"no drift in {pluralize(result['operations'], 'operation')}"

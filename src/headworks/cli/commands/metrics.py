@@ -15,7 +15,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import click
 
 from headworks.cli.context import CliContext, print_lines
-from headworks.cli.options import of_platform
+from headworks.cli.options import home_option
 from headworks.client import Client
 from headworks.errors import Error, Refused, from_dict
 
@@ -31,7 +31,7 @@ PATHS = ("/", "/metrics")
     metavar="HOST:PORT",
     help="Serve metrics on this address, such as 127.0.0.1:9464, until interrupted.",
 )
-@of_platform
+@home_option
 @click.pass_obj
 def metrics(cli: CliContext, listen: str | None) -> None:
     """Print platform and machine metrics in Prometheus format."""

@@ -16,7 +16,7 @@ from urllib.parse import quote
 import click
 
 from headworks.cli.context import CliContext, print_lines
-from headworks.cli.options import answer_options, timeout
+from headworks.cli.options import output_options, timeout
 from headworks.cli.text import Display, columns
 from headworks.client import ANY_BYTES, Client, find_home
 from headworks.client.responses import (
@@ -31,8 +31,8 @@ from headworks.client.responses import (
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import Conflict, Denied, NotFound, Unavailable
 from headworks.exit_codes import Exit
-from headworks.foundation.sizes import many
-from headworks.operations.platform_start import EarlyBoot, nothing_left, start, warn_if_outside_service
+from headworks.foundation.sizes import pluralize
+from headworks.operations.platform_start import EarlyBoot, rollback_on_failure, start, warn_if_outside_service
 from headworks.operations.times import clock
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -99,7 +99,7 @@ def node() -> None:
     help="With --cloud-init: the directory with the boot.sh, wheels and debs that the VM downloads from this node "
     "(default: the files that provisioned this machine).",
 )
-@answer_options
+@output_options
 @click.pass_obj
 def invite(cli: CliContext, /, cloud_init: bool, setup: Path | None, edge: bool, **options: Any) -> None:
     """Create a join token for a new node.
@@ -140,7 +140,7 @@ def invite(cli: CliContext, /, cloud_init: bool, setup: Path | None, edge: bool,
     help="Provision a bare server with the boot.sh, wheels and debs in this directory (default: the files that "
     "provisioned this machine, if any).",
 )
-@answer_options
+@output_options
 @click.pass_obj
 def add(cli: CliContext, /, host: str, **given: Any) -> None:
     """Add a machine to the cluster over SSH.
@@ -197,7 +197,7 @@ def _options(options: dict[str, Any]) -> list[str]:
 @node.command()
 @click.argument("word", metavar="TOKEN")
 @settings
-@answer_options
+@output_options
 @click.pass_obj
 def join(cli: CliContext, /, word: str, **options: Any) -> None:
     """Join this machine to a cluster.
@@ -221,9 +221,9 @@ def join(cli: CliContext, /, word: str, **options: Any) -> None:
         cli.home_given = str(find_home.home_for_node(invited.platform, name if options["node"] else ""))
     joining.check_home(cli.home, invited)
     name = options["node"] or former_membership.load(cli.home).node or name
-    joining.ask_to_join(invited, joining.authority_of(invited), name=name, check=True)
+    joining.request_join(invited, joining.authority_of(invited), name=name, check=True)
     early = EarlyBoot.begin(cli.home)
-    with nothing_left(cli.home, early):
+    with rollback_on_failure(cli.home, early):
         if early is not None:
             early.join()
         client = cli.client().at_once()
@@ -242,7 +242,7 @@ def join(cli: CliContext, /, word: str, **options: Any) -> None:
 
 @node.command()
 @click.argument("name", required=False)
-@answer_options
+@output_options
 @click.pass_obj
 def show(cli: CliContext, name: str | None) -> None:
     """Show a node's hardware, OS and capabilities.
@@ -266,7 +266,7 @@ def show(cli: CliContext, name: str | None) -> None:
 
 
 @node.command()
-@answer_options
+@output_options
 @click.pass_obj
 def status(cli: CliContext) -> None:
     """Show each node's releases, last contact and backlog.
@@ -282,7 +282,7 @@ def status(cli: CliContext) -> None:
 
 @node.command()
 @click.option("--ansible", is_flag=True, help="Print an Ansible inventory in YAML, with a group for each label.")
-@answer_options
+@output_options
 @click.pass_obj
 def ls(cli: CliContext, ansible: bool) -> None:
     """List the nodes of the cluster and their status."""
@@ -315,7 +315,7 @@ def ls(cli: CliContext, ansible: bool) -> None:
     help="Remove the node even if it has the topics, the only copy of other data or a backlog, or if a quorum needs "
     "it. For the local node, leave even if the first node is unreachable.",
 )
-@answer_options
+@output_options
 @click.pass_obj
 def rm(cli: CliContext, name: str, force: bool) -> None:
     """Remove a node from the cluster.
@@ -330,7 +330,7 @@ def rm(cli: CliContext, name: str, force: bool) -> None:
 @node.command()
 @click.argument("name")
 @click.argument("labels", nargs=-1, required=True, metavar="LABEL=VALUE...", callback=_labels)
-@answer_options
+@output_options
 @click.pass_obj
 def label(cli: CliContext, name: str, labels: dict[str, str]) -> None:
     """Set node labels for placement constraints.
@@ -346,7 +346,7 @@ def label(cli: CliContext, name: str, labels: dict[str, str]) -> None:
     "--listen", default="", metavar="[HOST:]PORT", help="Listen address, if different from the advertised address."
 )
 @click.option("--first", default="", metavar="HOST:PORT", help="New address of the first node.")
-@answer_options
+@output_options
 @click.pass_obj
 def address(cli: CliContext, /, **options: str) -> None:
     """Change the address of this node or the first node.
@@ -373,7 +373,7 @@ def _path(name: str, kind: str = "nodes") -> str:
 @click.option("--end", "ends", is_flag=True, help="End the drain and allow instances on the node again.")
 @click.option("--force", is_flag=True, help="Drain the node even if the quorum of a replicated service needs it.")
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def drain(cli: CliContext, name: str, ends: bool, force: bool, timeout_s: float | None) -> None:
     """Move instances off a node for maintenance.
@@ -447,13 +447,15 @@ def _remaining_lines(assignment: AssignmentShape, _: Display) -> list[str]:
     if not assignment["up"]:
         return [f"{name} is drained but unreachable; its units may still be running", *reasons]
     if assignment["own"]:
-        reasons.append(f"  {many(assignment['own'], 'local service')}: run `hw down` on the node to stop all units")
+        reasons.append(
+            f"  {pluralize(assignment['own'], 'local service')}: run `hw down` on the node to stop all units"
+        )
     return [f"{name} is drained, except for" if reasons else f"{name} is empty", *reasons]
 
 
 @node.command()
 @click.argument("name", required=False)
-@answer_options
+@output_options
 @click.pass_obj
 def accept(cli: CliContext, name: str | None) -> None:
     """Accept a replaced or restored cluster store.
@@ -475,7 +477,7 @@ def accept(cli: CliContext, name: str | None) -> None:
 @node.command()
 @click.argument("use", required=False, type=click.Choice(["own", "shared", "here"]), metavar="[own|shared|here]")
 @click.option("--yes", is_flag=True, help="Proceed even if existing records are left behind.")
-@answer_options
+@output_options
 @click.pass_obj
 def topics(cli: CliContext, use: str | None, yes: bool) -> None:
     """Show or choose which node stores the topics.

@@ -11,7 +11,7 @@ import click
 
 from headworks import plugins
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.errors import Error
@@ -30,16 +30,16 @@ def plugin() -> None:
 
 
 @plugin.command("ls")
-@answer_options
+@output_options
 @click.pass_obj
 def list_plugins(cli: CliContext) -> None:
     """List plugins with their versions and digests."""
-    _show(cli, plugins.installed(cli.home))
+    _print_plugins(cli, plugins.installed(cli.home))
 
 
 @plugin.command("add")
 @click.argument("package")
-@answer_options
+@output_options
 @click.pass_obj
 def add_plugin(cli: CliContext, package: str) -> None:
     """Install or update a plugin package.
@@ -48,14 +48,14 @@ def add_plugin(cli: CliContext, package: str) -> None:
     records; stages waiting for the plugin start immediately.
     """
     added = add_package(cli.home.absolute(), package)
-    _show(cli, added)
+    _print_plugins(cli, added)
     with suppress(Error):  # the package is installed, and the stages retry on their own
         restart_waiting(cli.message, cli.client().at_once(), {entry.name for entry in added})
 
 
 @plugin.command("rm")
 @click.argument("name", metavar="PLUGIN|PACKAGE")
-@answer_options
+@output_options
 @click.pass_obj
 def remove_plugin(cli: CliContext, name: str) -> None:
     """Remove a package and all its plugins.
@@ -65,12 +65,12 @@ def remove_plugin(cli: CliContext, name: str) -> None:
     installed, directory = plugins.installed(cli.home), cli.home / Layout.PLUGINS / plugins.package_name(name)
     if "/" in name or not name or not directory.is_dir():
         directory = plugins.find(cli.home, name).folder
-    response = listed([entry for entry in installed if entry.folder == directory])
+    response = plugins_response([entry for entry in installed if entry.folder == directory])
     remove_package(directory)
     cli.show(response, lambda data, _: [f"removed {directory.name}: {', '.join(_names(data)) or 'no plugins'}"], _names)
 
 
-def listed(installed: list[plugins.InstalledPlugin]) -> Answer:
+def plugins_response(installed: list[plugins.InstalledPlugin]) -> Answer:
     """The plugins as `hw.plugins/1`."""
     shown = [
         {**entry._asdict(), "folder": str(entry.folder), "digest": plugins.digest_of(entry)} for entry in installed
@@ -82,8 +82,8 @@ def _names(response: Answer) -> list[str]:
     return [entry["name"] for entry in response["plugins"]]
 
 
-def _show(cli: CliContext, installed: list[plugins.InstalledPlugin]) -> None:
-    cli.show(listed(installed), plugin_table, _names)
+def _print_plugins(cli: CliContext, installed: list[plugins.InstalledPlugin]) -> None:
+    cli.show(plugins_response(installed), plugin_table, _names)
 
 
 def plugin_table(response: Answer, display: Display) -> list[str]:

@@ -8,13 +8,13 @@ from contextlib import suppress
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import NO_UNIT, answer_options, fitting, selection_options, unit_names, which_node
+from headworks.cli.options import NO_UNIT, fitting, output_options, selection_options, unit_names, which_node
 from headworks.cli.text import Display, age, columns, times
 from headworks.client import Client, name_of
 from headworks.client.responses import ExitShape, Units, UnitShape
 from headworks.errors import Error
 from headworks.foundation.durations import span
-from headworks.foundation.sizes import many, size
+from headworks.foundation.sizes import pluralize, size
 from headworks.model.selection import Selector
 from headworks.names import resolve_all, short, unit_of
 from headworks.operations.times import clock
@@ -28,7 +28,7 @@ NEVER = "never started"  # not informative for a task that waits for its schedul
 @unit_names
 @selection_options
 @which_node
-@answer_options
+@output_options
 @click.pass_obj
 def ps(cli: CliContext, names: tuple[str, ...], labels: tuple[str, ...], app: str | None) -> None:
     """List units with their desired and actual state.
@@ -138,6 +138,6 @@ def summary(units: Iterable[UnitShape], display: Display) -> str:
     counts: dict[str, int] = {}
     for unit in units:
         counts[unit["found"]] = counts.get(unit["found"], 0) + 1
-    return f"{many(sum(counts.values()), 'instance')}: " + ", ".join(
+    return f"{pluralize(sum(counts.values()), 'instance')}: " + ", ".join(
         f"{count} {display.state(word)}" for word, count in counts.items()
     )

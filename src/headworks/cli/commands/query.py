@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.errors import Refused
 from headworks.extras import install_command, is_installed
 from headworks.operations.times import instant
@@ -22,7 +22,7 @@ from headworks.operations.times import instant
 @click.option("--until", metavar="TIME", help="Only records before this time.")
 @click.option("--memory", metavar="SIZE", default="512MB", show_default=True, help="Memory limit of DuckDB.")
 @click.option("--csv", "as_csv", is_flag=True, help="Print CSV that is safe to open in a spreadsheet.")
-@answer_options
+@output_options
 @click.pass_obj
 def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None, memory: str, as_csv: bool) -> None:
     """Run a SQL query over topics and Parquet targets.

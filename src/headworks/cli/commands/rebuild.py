@@ -10,7 +10,7 @@ from collections.abc import Callable
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.client.responses import Upgrade
 from headworks.errors import Error, NotFound, Refused
 from headworks.model.limits import NAME
@@ -20,7 +20,7 @@ from headworks.operations.listener import Listener
 @click.command()
 @click.argument("app")
 @click.argument("release", required=False)
-@answer_options
+@output_options
 @click.pass_obj
 def rebuild(cli: CliContext, app: str, release: str | None) -> None:
     """Rebuild a release on this node.

@@ -19,7 +19,7 @@ import msgspec
 
 from headworks.cli.commands.backup import content, exact_time, print_gaps, show_backups
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.cli.text import Display
 from headworks.client import Answer
 from headworks.client.boot import pid_of
@@ -57,7 +57,7 @@ CLUSTER_STEPS = (
 @click.option("--only", metavar="KIND:NAME", help=f"Restore one thing into the existing platform: {extraction.FORMS}.")
 @click.option("--as", "new_name", metavar="NAME", help="With --only: the name of the restored copy.")
 @click.option("--dumps", is_flag=True, help="Load the servers' fallback dumps instead of their snapshots.")
-@answer_options
+@output_options
 @click.pass_obj
 def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
     """Restore a platform from an archive or a recovery kit.

@@ -11,10 +11,10 @@ from typing import Any
 import click
 
 from headworks.cli.commands.logs import Printer
-from headworks.cli.commands.units import answer, ask, is_about_this_node
+from headworks.cli.commands.units import is_about_this_node, print_result, submit_request
 from headworks.cli.context import CliContext
 from headworks.cli.node_logs import follower_of
-from headworks.cli.options import answer_options, other_node, timeout, unit_name
+from headworks.cli.options import other_node, output_options, timeout, unit_name
 from headworks.cli.progress import REQUEST, print_output_of_cause
 from headworks.client import Client, name_of
 from headworks.client.responses import InstanceShape, Request
@@ -69,7 +69,7 @@ class _WithArguments(click.Command):
 )
 @other_node
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **options: Any) -> None:
     """Run a task now and follow its output.
@@ -95,11 +95,11 @@ def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **
         args["arguments"] = [readable(argument) for argument in options["arguments"]]
     if again is not None or options["arguments"]:
         refuse_first_version(cli.client(), "pass arguments or `--again`")
-    request = ask(cli, client, "run", [name], **args)
+    request = submit_request(cli, client, "run", [name], **args)
     turn = _Turn(cli, client, name, request)
     if detach or at is not None:
         turn.update()
-        answer(cli, request)
+        print_result(cli, request)
         if at is not None:
             cli.message(f"{name} will run at {clock(args['at'])}")
         return
@@ -109,7 +109,7 @@ def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **
         cli.message(f"\n{name} keeps running; follow it with `hw logs -f {name}` or stop it with `hw stop {name}`")
         raise
     if not cli.is_person:
-        answer(cli, request)
+        print_result(cli, request)
         return
     has_failed = request["status"] == "failed"
     cli.message(request["result"], "red" if has_failed else "")
@@ -176,7 +176,7 @@ def turn_of(instances: Iterable[InstanceShape], request: Request) -> tuple[bool,
 def _follow(cli: CliContext, client: Client, turn: _Turn, timeout_s: float | None) -> Request:
     """Stream the output of the request's runs until they have ended."""
     from headworks.host.output.reader import LogQuery
-    from headworks.host.output.written import all_taken_over
+    from headworks.host.output.written import is_fully_journaled
 
     request = turn.request
     before: dict[str, int] = request["runs"]  # the newest run of each instance at the time of the request
@@ -213,7 +213,7 @@ def _follow(cli: CliContext, client: Client, turn: _Turn, timeout_s: float | Non
                 names = " ".join(before)
                 cli.message(f"{names} failed and may be retried; see `hw why {names}`")
         local = {name: number for name, number in before.items() if "@" not in name}
-        _print_until(lambda: all(all_taken_over(client.home, name, number) for name, number in local.items()), show)
+        _print_until(lambda: all(is_fully_journaled(client.home, name, number) for name, number in local.items()), show)
         printer.print(line for line in follower.rest() if is_new(line.run))
     return request
 

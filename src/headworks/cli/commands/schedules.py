@@ -10,11 +10,11 @@ from typing import Any
 
 import click
 
-from headworks.cli.commands.units import answer, ask, nothing_selected, select
+from headworks.cli.commands.units import nothing_selected, print_result, select, submit_request
 from headworks.cli.context import CliContext
 from headworks.cli.options import (
-    answer_options,
     other_node,
+    output_options,
     selection_options,
     timeout,
     unit_name,
@@ -57,7 +57,7 @@ def _submit(cli: CliContext, verb: str, selection: Mapping[str, Any], timeout_s:
     elif any(selector):
         args |= {"labels": list(selector.labels), "app": selector.app}
     try:
-        request = ask(cli, client, verb, names, **args)
+        request = submit_request(cli, client, verb, names, **args)
     except NotFound as error:
         if not everything or error.code != "nothing_selected":
             raise
@@ -68,7 +68,7 @@ def _submit(cli: CliContext, verb: str, selection: Mapping[str, Any], timeout_s:
         raise
     else:
         request = until_closed(cli, client, request, timeout_s=timeout_s)
-    answer(cli, request)
+    print_result(cli, request)
 
 
 @click.command()
@@ -85,7 +85,7 @@ def _submit(cli: CliContext, verb: str, selection: Mapping[str, Any], timeout_s:
 )
 @click.option("--reason", default="", help="Reason shown in the console, up to 200 characters.")
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def pause(cli: CliContext, /, until: str | None, reason: str, timeout_s: float | None, **selection: Any) -> None:
     """Pause schedules and triggers.
@@ -107,7 +107,7 @@ def pause(cli: CliContext, /, until: str | None, reason: str, timeout_s: float |
 @other_node
 @click.option("--all", "everything", is_flag=True, help="Resume all paused schedules and triggers.")
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def resume(cli: CliContext, /, timeout_s: float | None, **selection: Any) -> None:
     """Resume paused schedules and triggers."""
@@ -119,7 +119,7 @@ def resume(cli: CliContext, /, timeout_s: float | None, **selection: Any) -> Non
 @selection_options
 @other_node
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def cancel(cli: CliContext, /, timeout_s: float | None, **selection: Any) -> None:
     """Cancel pending runs.
@@ -136,7 +136,7 @@ def cancel(cli: CliContext, /, timeout_s: float | None, **selection: Any) -> Non
 @click.argument("last", metavar="[TO]", required=False)
 @click.option("-d", "--detach", is_flag=True, help="Return without waiting for the result.")
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def backfill(cli: CliContext, name: str, first: str, last: str | None, detach: bool, timeout_s: float | None) -> None:
     """Run a scheduled task for a past time range.
@@ -152,10 +152,10 @@ def backfill(cli: CliContext, name: str, first: str, last: str | None, detach: b
     now = time.time()
     args = {"first": instant(first, now), "last": now if last is None else last_moment(last, now)}
     client = cli.client()
-    request = ask(cli, client, "backfill", [name], **args)
+    request = submit_request(cli, client, "backfill", [name], **args)
     if not detach:
         request = until_closed(cli, client, request, timeout_s=timeout_s)
-    answer(cli, request)
+    print_result(cli, request)
 
 
 @click.command()
@@ -169,7 +169,7 @@ def backfill(cli: CliContext, name: str, first: str, last: str | None, detach: b
     "--until", metavar="WHEN", help="End at this time: `2026-12-31`, `14:05` (next occurrence) or `2h` (from now)."
 )
 @click.option("--only-real", is_flag=True, help="Omit runs that will be skipped.")
-@answer_options
+@output_options
 @click.pass_obj
 def next(cli: CliContext, /, name: str | None, count: int | None, **options: Any) -> None:
     """Show upcoming scheduled runs.

@@ -8,14 +8,14 @@ from __future__ import annotations
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import of_platform
+from headworks.cli.options import home_option
 from headworks.errors import Refused
 
 
 @click.command("schema-registry")
 @click.option("--listen", metavar="HOST:PORT", default="127.0.0.1:8081", show_default=True, help="Listen address.")
 @click.option("--topic", default="_schemas", show_default=True, help="Topic that stores the schemas.")
-@of_platform
+@home_option
 @click.pass_obj
 def schema_registry(cli: CliContext, listen: str, topic: str) -> None:
     """Serve a schema registry for Kafka clients.

@@ -11,7 +11,7 @@ import msgspec
 
 from headworks.cli.commands.units import request_lines
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options, of_platform, timeout
+from headworks.cli.options import home_option, output_options, timeout
 from headworks.cli.progress import until_closed
 from headworks.cli.text import Display, columns
 from headworks.client import CHANGE_S
@@ -53,7 +53,7 @@ def secret() -> None:
 @_force
 @_no_restart
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def set_secret(cli: CliContext, /, name: str, generate: bool, **options: Any) -> None:
     """Set a secret from stdin or a prompt.
@@ -72,7 +72,7 @@ def set_secret(cli: CliContext, /, name: str, generate: bool, **options: Any) ->
 @_force
 @_no_restart
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def rotate(cli: CliContext, /, name: str, **options: Any) -> None:
     """Give a generated secret a new random value.
@@ -85,7 +85,7 @@ def rotate(cli: CliContext, /, name: str, **options: Any) -> None:
 
 
 @secret.command()
-@answer_options
+@output_options
 @click.pass_obj
 def ls(cli: CliContext) -> None:
     """List secrets and their users, without values.
@@ -114,7 +114,7 @@ def ls(cli: CliContext) -> None:
 @_local
 @_node
 @_force
-@answer_options
+@output_options
 @click.pass_obj
 def rm(cli: CliContext, name: str, local: bool, force: bool, node: str | None) -> None:
     """Remove a secret that is not in use."""
@@ -125,7 +125,7 @@ def rm(cli: CliContext, name: str, local: bool, force: bool, node: str | None) -
 
 @secret.command()
 @click.argument("name")
-@of_platform
+@home_option
 @click.pass_obj
 def pull(cli: CliContext, name: str) -> None:
     """Copy a shared secret to this node.

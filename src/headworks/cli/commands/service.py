@@ -10,7 +10,7 @@ import click
 from headworks.cli.commands.configuration import applied, layers
 from headworks.cli.commands.service_databases import clone_database, export_database, import_database
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options, of_platform
+from headworks.cli.options import home_option, output_options
 from headworks.cli.replicated_services import find_replicated, remove_replicated, upgrade_replicated
 from headworks.cli.service_lookup import find_service, unknown_service
 from headworks.cli.text import Display, age, columns
@@ -27,7 +27,7 @@ def service() -> None:
 
 
 @service.command()
-@answer_options
+@output_options
 @click.pass_obj
 def ls(cli: CliContext) -> None:
     """List services, and data that no unit uses."""
@@ -55,7 +55,7 @@ def _table(response: ServiceList, display: Display) -> list[str]:
 @service.command("exec", context_settings={"allow_interspersed_args": False})
 @click.argument("name")
 @click.argument("command", nargs=-1, required=True)
-@of_platform
+@home_option
 @click.pass_obj
 def exec_program(cli: CliContext, name: str, command: tuple[str, ...]) -> None:
     """Run a program with a service's credentials.
@@ -78,7 +78,7 @@ for database_command in (export_database, import_database, clone_database):
 @click.argument("name")
 @click.argument("version", default="")
 @click.option("--abort", is_flag=True, help="Roll back an unfinished upgrade.")
-@answer_options
+@output_options
 @click.pass_obj
 def upgrade(cli: CliContext, name: str, version: str, abort: bool) -> None:
     """Upgrade a service's programs and recipe.
@@ -118,7 +118,7 @@ def _upgrade_lines(result: Answer, display: Display) -> list[str]:
 @click.argument("name")
 @click.argument("node")
 @click.argument("new_node", default="")
-@answer_options
+@output_options
 @click.pass_obj
 def replace_member(cli: CliContext, name: str, node: str, new_node: str) -> None:
     """Replace a member of a replicated service.
@@ -145,7 +145,7 @@ def replace_member(cli: CliContext, name: str, node: str, new_node: str) -> None
 @click.argument("node", default="")
 @click.option("--empty", is_flag=True, help="Start without any data, by default on this node.")
 @click.option("--yes", is_flag=True, help="Accept the loss. Without this option, the command only describes it.")
-@answer_options
+@output_options
 @click.pass_obj
 def recover(cli: CliContext, name: str, node: str, empty: bool, yes: bool) -> None:
     """Restart a replicated service that has lost its quorum for good.
@@ -165,7 +165,7 @@ def recover(cli: CliContext, name: str, node: str, empty: bool, yes: bool) -> No
 @click.argument("name")
 @click.option("--old", is_flag=True, help="Delete only the data that upgrades have set aside.")
 @click.option("--yes", is_flag=True, help="Confirm the deletion. Without this option, nothing is deleted.")
-@of_platform
+@home_option
 @click.pass_obj
 def rm(cli: CliContext, name: str, old: bool, yes: bool) -> None:
     """Delete the data of a service.

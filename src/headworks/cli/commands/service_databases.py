@@ -10,7 +10,7 @@ from typing import IO, TYPE_CHECKING
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import of_platform
+from headworks.cli.options import home_option
 from headworks.cli.service_lookup import find_service
 from headworks.client import name_of
 from headworks.client.responses import Units
@@ -36,7 +36,7 @@ def _app(_context: click.Context, _parameter: click.Parameter, name: str) -> str
 @click.argument("app", callback=_app)
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
 @click.option("--overwrite", is_flag=True, help="Replace FILE if it exists.")
-@of_platform
+@home_option
 @click.pass_obj
 def export_database(cli: CliContext, name: str, app: str, file: str, overwrite: bool) -> None:
     """Write an app's database to a file.
@@ -59,7 +59,7 @@ def export_database(cli: CliContext, name: str, app: str, file: str, overwrite: 
 @click.argument("app", callback=_app)
 @click.argument("file", type=click.File("rb"))
 @replace_option
-@of_platform
+@home_option
 @click.pass_obj
 def import_database(cli: CliContext, name: str, app: str, file: IO[bytes], replace: bool) -> None:
     """Load a dump as an app's database.
@@ -75,7 +75,7 @@ def import_database(cli: CliContext, name: str, app: str, file: IO[bytes], repla
 @click.argument("source", callback=_app)
 @click.argument("target", callback=_app)
 @replace_option
-@of_platform
+@home_option
 @click.pass_obj
 def clone_database(cli: CliContext, name: str, source: str, target: str, replace: bool) -> None:
     """Copy one app's database to another app.

@@ -8,7 +8,7 @@ from __future__ import annotations
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options, of_platform
+from headworks.cli.options import home_option, output_options
 from headworks.cli.text import Display, age, columns
 from headworks.client.responses import Sessions
 from headworks.errors import Refused
@@ -32,7 +32,7 @@ def _duration(_: click.Context, __: click.Parameter, text: str | None) -> float 
     callback=_duration,
     help="Keep the session open this long afterwards, so that timers and triggers can fire.",
 )
-@of_platform
+@home_option
 @click.pass_obj
 def session(cli: CliContext, lines: tuple[str, ...], for_s: float | None) -> int:
     """Open an interactive shell with timers and triggers.
@@ -48,7 +48,7 @@ def session(cli: CliContext, lines: tuple[str, ...], for_s: float | None) -> int
 
 @click.command()
 @click.option("-a", "--all", "ended_too", is_flag=True, help="Include closed sessions.")
-@answer_options
+@output_options
 @click.pass_obj
 def sessions(cli: CliContext, ended_too: bool) -> None:
     """List interactive sessions."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options
+from headworks.cli.options import output_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.responses import AcknowledgedIncidents
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 
 
 @click.group()
@@ -19,7 +19,7 @@ def stage() -> None:
 
 @stage.command()
 @click.argument("name")
-@answer_options
+@output_options
 @click.pass_obj
 def ack(cli: CliContext, name: str) -> None:
     """Clear the incidents of a stage.
@@ -27,7 +27,7 @@ def ack(cli: CliContext, name: str) -> None:
     Incidents, such as lost records, appear in `hw status` until they are acknowledged. Run this on the stage's node.
     """
     response = cli.client().fetch(AcknowledgedIncidents, "DELETE", "/v1/stages/incidents", stage=name)
-    cli.show(response, lambda data, _: [f"acknowledged {many(len(data['incidents']), 'incident')} of {name}"])
+    cli.show(response, lambda data, _: [f"acknowledged {pluralize(len(data['incidents']), 'incident')} of {name}"])
 
 
 @stage.command("try")
@@ -41,7 +41,7 @@ def ack(cli: CliContext, name: str) -> None:
     help="Number of recent records to read.",
 )
 @click.option("--sql", help="Use this query instead of the configured one.")
-@answer_options
+@output_options
 @click.pass_obj
 def try_stage(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
     """Preview the output of a stage.
@@ -65,7 +65,7 @@ def try_stage(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
 )
 @click.option("--target", metavar="ADDRESS", help="Move the position of this target only.")
 @click.option("--yes", is_flag=True, help="Move the positions instead of showing them.")
-@answer_options
+@output_options
 @click.pass_obj
 def replay_stage(cli: CliContext, name: str, start: str, target: str | None, yes: bool) -> None:
     """Reprocess a stage's source from a given position.

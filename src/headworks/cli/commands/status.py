@@ -12,8 +12,8 @@ import click
 
 from headworks.cli.commands.history import event_line
 from headworks.cli.context import CliContext, unreachable_servers
-from headworks.cli.options import answer_options, unit_name, which_node
-from headworks.cli.text import Display, age, cut, wrapped
+from headworks.cli.options import output_options, unit_name, which_node
+from headworks.cli.text import Display, age, cut, wrap_line
 from headworks.client import Answer, Client, name_of
 from headworks.client.find_home import label
 from headworks.client.responses import (
@@ -31,12 +31,12 @@ from headworks.client.responses import (
 from headworks.client.waiting import trouble_of
 from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
-from headworks.foundation.control_characters import without_controls
+from headworks.foundation.control_characters import strip_controls
 from headworks.foundation.durations import span
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.names import instance_of, short, short_names, split_node, unit_of
 from headworks.operations.applied_files import edited
-from headworks.operations.drift import older_system, outdated, without_folder
+from headworks.operations.drift import missing_directory_warnings, older_system, outdated
 from headworks.operations.times import clock
 
 EVENTS, LINES = 5, 5
@@ -57,7 +57,7 @@ KINDS_WITH_FIELDS = frozenset(
 @which_node
 @click.option("--at", metavar="WHEN", help="Show a past time, as in `hw health --at`: `14:05` or `10m` (ago).")
 @click.option("--strict", is_flag=True, help="Exit with status 3 on any condition, including warnings.")
-@answer_options
+@output_options
 @click.pass_obj
 def status(cli: CliContext, name: str | None, at: str | None, strict: bool) -> None:
     """Show an overview of the platform or a unit.
@@ -126,7 +126,10 @@ def _fetch_details(client: Client, name: str | None, platform: Platform | None =
     digest = (platform.get("digest") or "") if platform else ""
     details: dict[str, Any] = {"events": [], "lines": [], "edited": edited(client.home, digest)}
     if platform is not None:
-        details |= {"label": label(client.home), "outdated": [*outdated(client), *without_folder(client.home)]}
+        details |= {
+            "label": label(client.home),
+            "outdated": [*outdated(client), *missing_directory_warnings(client.home)],
+        }
         details["older"] = older_system(client.home, platform.get("system_pid"))
     try:
         subject = client.unit(name)["name"] if name else None
@@ -157,35 +160,41 @@ def _verdict(response: Platform) -> tuple[str, str]:
     unmet = response.get("unmet") or []
     count = sum(response["counts"].values())
     if "stale" in response:
-        headline, colour = f"{many(count, 'instance')}; the system process is unavailable", "yellow"
+        headline, colour = f"{pluralize(count, 'instance')}; the system process is unavailable", "yellow"
     elif trouble_of(response):
-        headline, colour = f"{many(count, 'instance')}; cannot persist state: {trouble_of(response)}", "red"
+        headline, colour = f"{pluralize(count, 'instance')}; cannot persist state: {trouble_of(response)}", "red"
     elif response.get("topics_trouble") and not unmet:
-        headline, colour = f"{many(count, 'instance')}; topics have problems", "red"
+        headline, colour = f"{pluralize(count, 'instance')}; topics have problems", "red"
     elif unmet:
-        headline, colour = f"{len(unmet)} of {many(count, 'instance')} unhealthy", "red"
+        headline, colour = f"{len(unmet)} of {pluralize(count, 'instance')} unhealthy", "red"
     elif unplaced := response.get("without_node"):
-        headline, colour = f"{many(count, 'instance')}; {len(unplaced)} more cannot be placed", "red"
+        headline, colour = f"{pluralize(count, 'instance')}; {len(unplaced)} more cannot be placed", "red"
     elif response.get("store_unreachable"):
-        headline, colour = f"{many(count, 'instance')}; the cluster store is unreachable", "red"
+        headline, colour = f"{pluralize(count, 'instance')}; the cluster store is unreachable", "red"
     elif nodes := unreachable_servers(response):
-        headline, colour = f"{many(count, 'instance')}; {many(len(nodes), 'node')} unreachable", "red"
+        headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(nodes), 'node')} unreachable", "red"
     elif faults := response.get("faults"):
-        headline, colour = f"{many(count, 'instance')}; {many(len(faults), 'platform fault')}", "red"
+        headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(faults), 'platform fault')}", "red"
     elif degraded := _degraded_count(response):
-        headline, colour = f"{many(count, 'instance')}; {many(degraded, 'replicated service')} degraded", "red"
+        headline, colour = (
+            f"{pluralize(count, 'instance')}; {pluralize(degraded, 'replicated service')} degraded",
+            "red",
+        )
     elif stages := {unit_of(problem.partition(" ")[0]) for problem in response.get("stage_problems") or ()}:
-        headline, colour = f"{many(count, 'instance')}; {many(len(stages), 'stage')} cannot deliver", "yellow"
+        headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(stages), 'stage')} cannot deliver", "yellow"
     elif alarms := [condition for condition in response.get("conditions") or () if condition["kind"] == "rule"]:
-        headline, colour = f"{many(count, 'instance')}; {many(len(alarms), 'rule violation')}", "yellow"
+        headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(alarms), 'rule violation')}", "yellow"
     elif warnings := response.get("stage_warnings"):
-        headline, colour = f"{many(count, 'instance')}; {many(len(warnings), 'stage warning')}", "yellow"
+        headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(warnings), 'stage warning')}", "yellow"
     elif edges := response.get("unreachable"):
-        headline, colour = f"{many(count, 'instance')} healthy; {many(len(edges), 'edge node')} unreachable", "yellow"
+        headline, colour = (
+            f"{pluralize(count, 'instance')} healthy; {pluralize(len(edges), 'edge node')} unreachable",
+            "yellow",
+        )
     elif problems := response.get("conditions") or response.get("machine") or response.get("damages"):
-        headline, colour = f"{many(count, 'instance')}; {many(len(problems), 'warning')}", "yellow"
+        headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(problems), 'warning')}", "yellow"
     else:
-        headline, colour = f"{many(count, 'instance')}, all healthy", "green"
+        headline, colour = f"{pluralize(count, 'instance')}, all healthy", "green"
     return headline, colour
 
 
@@ -219,8 +228,8 @@ def platform_view(response: Platform, display: Display, details: Answer) -> list
             *(f"  {display.paint('✗', 'red')} {problem}" for problem in response["topics_trouble"].splitlines()),
         ]
     if machine := [*filter(None, [response.get("shared_store")]), *(response.get("machine") or ())]:
-        marked = (f"  {display.paint('✗', 'red')} {without_controls(problem)}" for problem in machine)
-        lines += ["", *(part for problem in marked for part in wrapped(problem, display.width, hang=4))]
+        marked = (f"  {display.paint('✗', 'red')} {strip_controls(problem)}" for problem in machine)
+        lines += ["", *(part for problem in marked for part in wrap_line(problem, display.width, hang=4))]
     for damage in response.get("damages") or ():
         lines += ["", f"  {display.paint('✗', 'red')} {damage['text']}", f"    {display.paint(damage['fix'], 'dim')}"]
     notes = _upgrade_notes(response)
@@ -243,10 +252,10 @@ def _fault_tolerance(tolerance: FaultTolerance | None, display: Display) -> list
     if not tolerance:
         return []
     summary = display.paint(tolerance["summary"], "green" if tolerance["survives_node_loss"] else "yellow")
-    details = (f"    {without_controls(text)}" for text in tolerance["details"])
+    details = (f"    {strip_controls(text)}" for text in tolerance["details"])
     return [
         f"  fault tolerance: {summary}",
-        *(part for text in details for part in wrapped(text, display.width, hang=6)),
+        *(part for text in details for part in wrap_line(text, display.width, hang=6)),
     ]
 
 
@@ -274,7 +283,7 @@ def _degraded_count(response: Platform) -> int:
 def _nodes(instances: dict[str, int]) -> str:
     """`on 2 nodes: main 5, edge-1 3`."""
     named = ", ".join(f"{node} {count}" for node, count in instances.items())
-    return f"on {many(len(instances), 'node')}" + (f": {named}" if len(instances) <= NODES_MAX else "")
+    return f"on {pluralize(len(instances), 'node')}" + (f": {named}" if len(instances) <= NODES_MAX else "")
 
 
 def _pools(pools: list[PoolShape], with_nodes: bool) -> list[str]:
@@ -285,10 +294,10 @@ def _pools(pools: list[PoolShape], with_nodes: bool) -> list[str]:
             f" on {pool['node']}" if with_nodes else "",
             f", {pool['waiting']} waiting" * bool(pool["waiting"]),
         )
-        line = f"  pool {pool['name']}{node}: {pool['used']} of {many(pool['slots'], 'slot')} in use{waiting}"
+        line = f"  pool {pool['name']}{node}: {pool['used']} of {pluralize(pool['slots'], 'slot')} in use{waiting}"
         lines.append(line if pool["declared"] else f"{line}; platform.yaml does not declare it")
     omitted = len(pools) - POOLS_MAX
-    return [*lines, f"  … and {many(omitted, 'more pool')}: hw status --json"] if omitted > 0 else lines
+    return [*lines, f"  … and {pluralize(omitted, 'more pool')}: hw status --json"] if omitted > 0 else lines
 
 
 def _skipped_lines(tasks: list[str]) -> list[str]:
@@ -305,11 +314,11 @@ def _unmet(response: Platform, display: Display) -> list[str]:
     )
     lines = [""] if unmet else []
     for reason in unmet[:UNMET_MAX]:
-        lines += wrapped(
-            f"  {display.paint('✗', 'red')} {short_names(without_controls(reason))}", display.width, hang=4
+        lines += wrap_line(
+            f"  {display.paint('✗', 'red')} {short_names(strip_controls(reason))}", display.width, hang=4
         )[:REASON_LINES]
         tail = [line for line in output.get(reason.partition(" ")[0], ()) if any(map(str.isalnum, line))]  # no `^^^^`
-        lines += [cut(f"      {display.paint(without_controls(line), 'dim')}", display.width) for line in tail[-WORDS:]]
+        lines += [cut(f"      {display.paint(strip_controls(line), 'dim')}", display.width) for line in tail[-WORDS:]]
     return [*lines, f"  … and {len(unmet) - UNMET_MAX} more: hw ps"] if len(unmet) > UNMET_MAX else lines
 
 
@@ -320,7 +329,7 @@ def _upgrade_notes(response: Platform) -> list[str]:
     for note in response.get("upgrades") or ():
         instance, _, reason = note.partition(": ")
         if instance not in response.get("without_node", ()) or reason not in listed:
-            notes.append(short_names(without_controls(note)))
+            notes.append(short_names(strip_controls(note)))
     return notes
 
 
@@ -338,9 +347,9 @@ def _faults(faults: Sequence[Fault | Condition], display: Display) -> list[str]:
     lines = [""] if faults else []
     for fault in faults[:UNMET_MAX]:
         mark = display.paint("✗", "red") if fault.get("failed", True) else display.paint("!", "yellow")
-        lines += wrapped(f"  {mark} {without_controls(fault['text'])}", display.width, hang=4)
+        lines += wrap_line(f"  {mark} {strip_controls(fault['text'])}", display.width, hang=4)
         if fault["fix"]:
-            lines += wrapped(f"    {display.paint(without_controls(fault['fix']), 'dim')}", display.width, hang=4)
+            lines += wrap_line(f"    {display.paint(strip_controls(fault['fix']), 'dim')}", display.width, hang=4)
     omitted = len(faults) - UNMET_MAX
     return [*lines, f"  … and {omitted} more: hw status --json"] if omitted > 0 else lines
 
@@ -349,8 +358,8 @@ def _stage_problems(problems: list[str], display: Display) -> list[str]:
     """Format stage problems as warnings: the records wait in the source, which is normal at the edge."""
     lines = [""] if problems else []
     for problem in problems[:TARGETS_MAX]:
-        marked = f"  {display.paint('!', 'yellow')} {short(without_controls(problem))}"
-        lines += wrapped(marked, display.width, hang=4)[:REASON_LINES]
+        marked = f"  {display.paint('!', 'yellow')} {short(strip_controls(problem))}"
+        lines += wrap_line(marked, display.width, hang=4)[:REASON_LINES]
     omitted = len(problems) - TARGETS_MAX
     return [*lines, f"  … and {omitted} more: hw ps"] if omitted > 0 else lines
 
@@ -376,7 +385,7 @@ def _suggested_command(response: Platform) -> str:
     if response.get("without_node"):
         return "hw app ls"
     if faults := response.get("faults"):
-        return without_controls(faults[0]["command"])
+        return strip_controls(faults[0]["command"])
     if response.get("store_unreachable") or response.get("unreachable"):
         return "hw node ls"
     if response.get("machine"):
@@ -384,7 +393,7 @@ def _suggested_command(response: Platform) -> str:
     if problems := response.get("stage_problems") or response.get("stage_warnings"):
         return f"hw why {short(problems[0].partition(' ')[0])}"
     if conditions := response.get("conditions"):
-        return without_controls(conditions[0]["command"])
+        return strip_controls(conditions[0]["command"])
     return "hw top" if response["counts"] else "hw up DIRECTORY"
 
 
@@ -392,7 +401,7 @@ def unit_view(response: UnitDetail, display: Display, details: Answer) -> list[s
     """`hw.unit/1` as text."""
     spec = response.get("spec") or {}
     lines = [f"{display.paint(short(response['name']), 'bold')}  {spec.get('kind', 'no longer in the configuration')}"]
-    lines += [f"  {without_controls(spec['description'])}"] if spec.get("description") else []
+    lines += [f"  {strip_controls(spec['description'])}"] if spec.get("description") else []
     lines += [display.paint(f"  runs    {' '.join(spec['command'])}", "dim")] if spec.get("command") else []
     for instance in response["instances"]:
         lines += _instance(instance, display)
@@ -408,7 +417,7 @@ def unit_view(response: UnitDetail, display: Display, details: Answer) -> list[s
         lines += [
             "",
             "  recent stderr",
-            *(f"    {display.paint(without_controls(line), 'red')}" for line in response["stderr"][-LINES:]),
+            *(f"    {display.paint(strip_controls(line), 'red')}" for line in response["stderr"][-LINES:]),
         ]
     conditions = [condition for condition in response.get("conditions") or () if condition["kind"] != "unit"]
     lines += _faults(conditions or response.get("faults") or [], display) + _tail(details, display)
@@ -423,13 +432,11 @@ def _instance(instance: InstanceShape, display: Display) -> list[str]:
     line = f"  {name_of(unit).partition('/')[2]}  {state}"
     lines = [line + (f", pid {unit['pid']}" if unit["pid"] else f": {unit['reason']}")]
     lines += (
-        [f"    update  {unit['update']}: {without_controls(unit['update_reason'])}"]
-        if unit.get("update_reason")
-        else []
+        [f"    update  {unit['update']}: {strip_controls(unit['update_reason'])}"] if unit.get("update_reason") else []
     )
-    lines += [f"    says    {without_controls(run['status'])}"] if run and run["status"] else []
+    lines += [f"    says    {strip_controls(run['status'])}"] if run and run["status"] else []
     if (newest := run or last) and newest.get("arguments"):
-        lines.append(f"    given   {without_controls(shlex.join(newest['arguments']))}")
+        lines.append(f"    given   {strip_controls(shlex.join(newest['arguments']))}")
     if last:
         when = f"{age(last['ended_at'], display)} ago after {span(last['ran_s'])}"
         lines.append(f"    last    {short(last['id'])} ended {when}: {last['end']}")
@@ -443,6 +450,6 @@ def _tail(details: Answer, display: Display) -> list[str]:
     lines += [cut(f"    {event_line(event, display)}", display.width) for event in details["events"]]
     lines += ["", "  recent output"] if details["lines"] else []
     return lines + [
-        cut(f"    {display.paint(short(name), 'cyan')} {without_controls(text)}", display.width)
+        cut(f"    {display.paint(short(name), 'cyan')} {strip_controls(text)}", display.width)
         for name, text in details["lines"]
     ]

@@ -14,8 +14,8 @@ from urllib.parse import quote
 import click
 
 from headworks.cli.broken_pipe import until_output_closes
-from headworks.cli.context import CliContext, format_answer, print_lines
-from headworks.cli.options import ValueCommand, answer_options, of_platform
+from headworks.cli.context import CliContext, format_response, print_lines
+from headworks.cli.options import ValueCommand, home_option, output_options
 from headworks.cli.text import Display, columns
 from headworks.client import ANY_BYTES
 from headworks.client.responses import Changed, Entries, StorePlaceShape
@@ -40,7 +40,7 @@ def store() -> None:
 
 @store.command()
 @click.argument("prefix", default="/user")
-@answer_options
+@output_options
 @click.pass_obj
 def ls(cli: CliContext, prefix: str) -> None:
     """List the keys under PREFIX (default: /user)."""
@@ -55,7 +55,7 @@ def ls(cli: CliContext, prefix: str) -> None:
 
 @store.command()
 @click.argument("key")
-@of_platform
+@home_option
 @click.pass_obj
 def get(cli: CliContext, key: str) -> None:
     """Print the value of KEY, byte for byte."""
@@ -65,7 +65,7 @@ def get(cli: CliContext, key: str) -> None:
 @store.command(cls=ValueCommand)
 @click.argument("key")
 @click.argument("value")
-@of_platform
+@home_option
 @click.pass_obj
 def put(cli: CliContext, key: str, value: str) -> None:
     """Set KEY to VALUE.
@@ -81,7 +81,7 @@ def put(cli: CliContext, key: str, value: str) -> None:
 
 @store.command()
 @click.argument("key")
-@of_platform
+@home_option
 @click.pass_obj
 def rm(cli: CliContext, key: str) -> None:
     """Remove KEY."""
@@ -94,7 +94,7 @@ def rm(cli: CliContext, key: str) -> None:
     "--replace", is_flag=True, help="Overwrite the store of another platform with the same name at the destination."
 )
 @click.option("--force", is_flag=True, help="Move even if a running node cannot be reached to test the new address.")
-@answer_options
+@output_options
 @click.pass_obj
 def move(cli: CliContext, address: str, replace: bool, force: bool) -> None:
     """Migrate the cluster store to another engine.
@@ -126,7 +126,7 @@ def _show_location(cli: CliContext, response: StorePlaceShape) -> None:
 )
 @click.option("--rebuild", is_flag=True, help="Replace healthy members too, to upgrade them and rotate the password.")
 @click.option("--clean", is_flag=True, help="Only delete unused members, such as those of an unfinished attempt.")
-@answer_options
+@output_options
 @click.pass_obj
 def host(
     cli: CliContext, nodes: tuple[str, ...], *, engine: str | None, port: int | None, rebuild: bool, clean: bool
@@ -155,7 +155,7 @@ def host(
 @store.command()
 @click.argument("file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.option("--yes", is_flag=True, help="Confirm that the other members are lost and will stay off.")
-@of_platform
+@home_option
 @click.pass_obj
 def recover(cli: CliContext, file: Path | None, yes: bool) -> None:
     """Recover a store that has lost its majority or is corrupt.
@@ -185,7 +185,7 @@ def recover(cli: CliContext, file: Path | None, yes: bool) -> None:
 
 @store.command()
 @click.argument("prefix", default="/user")
-@answer_options
+@output_options
 @click.pass_obj
 def watch(cli: CliContext, prefix: str) -> None:
     """Watch PREFIX and the keys under it (default: /user)."""
@@ -200,7 +200,7 @@ def watch(cli: CliContext, prefix: str) -> None:
                 if cli.form in ("table", "wide"):
                     print_lines([f"{clock(time.time())}  {change['key']}{'  removed' if change['removed'] else ''}"])
                 else:
-                    print_lines([change["key"]] if cli.form == "name" else format_answer(change, "json"))
+                    print_lines([change["key"]] if cli.form == "name" else format_response(change, "json"))
             time.sleep(POLL_INTERVAL_S)
 
 

@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from headworks.cli.context import CliContext, cannot_write
-from headworks.cli.options import of_platform
+from headworks.cli.options import home_option
 from headworks.cli.progress import Progress
-from headworks.cli.text import wrapped
+from headworks.cli.text import wrap_line
 from headworks.client import Client
 from headworks.client.find_home import command
 from headworks.client.responses import Units
@@ -38,7 +38,7 @@ ALTERNATIVES_HINT = "use `hw ps` or `hw events -f` instead"
 
 
 @click.command()
-@of_platform
+@home_option
 @click.pass_obj
 def top(cli: CliContext) -> None:
     """Monitor the platform in a live terminal view.
@@ -106,7 +106,7 @@ def _erase_question(cli: CliContext) -> None:
     """Erase the prompt, so that repeated prompts do not accumulate on the screen."""
     if sys.stderr.isatty():
         width = cli.display(sys.stderr).width
-        lines = sum(len(wrapped(line, width)) for line in QUESTION.split("\n"))
+        lines = sum(len(wrap_line(line, width)) for line in QUESTION.split("\n"))
         print(f"\r\x1b[{lines}A\x1b[J", end="", file=sys.stderr, flush=True)
 
 
@@ -138,7 +138,7 @@ def _print_changes(cli: CliContext, client: Client) -> None:
     """Print a line for each state change until a signal ends this command. The platform keeps running."""
     cli.message("reporting changes until interrupted; use `hw up -d` to return immediately")
     progress, last_problem = Progress(cli, (), at_once=True), ""
-    received = _remembered(signal.SIGINT, signal.SIGTERM)
+    received = _record_signals(signal.SIGINT, signal.SIGTERM)
     try:
         while not received:
             try:
@@ -161,7 +161,7 @@ def _print_changes(cli: CliContext, client: Client) -> None:
     raise click.exceptions.Exit(Exit.TERMINATED if signal.SIGTERM in received else Exit.INTERRUPTED)
 
 
-def _remembered(*numbers: signal.Signals) -> list[int]:
+def _record_signals(*numbers: signal.Signals) -> list[int]:
     """Return a list that collects these signals from now on.
 
     The existing handlers still raise, but Python discards an exception raised during a finalizer, for example at the

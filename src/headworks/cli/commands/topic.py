@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options, of_platform
+from headworks.cli.options import home_option, output_options
 from headworks.client import Answer
 from headworks.client.responses import AcknowledgedIncidents, Stages, Topics
 from headworks.errors import Error, NotFound, Refused
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.operations.topics.connection import (
     connected,
     shared_topics_node,
@@ -76,7 +76,7 @@ def topic() -> None:
 
 @topic.command()
 @click.option("-a", "--all", "all_of_them", is_flag=True, help="Include internal topics.")
-@answer_options
+@output_options
 @click.pass_obj
 def ls(cli: CliContext, all_of_them: bool) -> None:
     """List topics."""
@@ -93,7 +93,7 @@ def ls(cli: CliContext, all_of_them: bool) -> None:
 
 @topic.command()
 @click.argument("name")
-@answer_options
+@output_options
 @click.pass_obj
 def describe(cli: CliContext, name: str) -> None:
     """Show a topic's partitions, settings and consumer groups."""
@@ -121,7 +121,7 @@ def describe(cli: CliContext, name: str) -> None:
 @click.option("--group", help="Consume as a member of this group, starting at its committed offsets.")
 @click.option("--converted", is_flag=True, help="Convert records to the topic's current schema version.")
 @click.option("--raw", is_flag=True, help="Print only the raw values, one per line.")
-@answer_options
+@output_options
 @click.pass_obj
 def tail(cli: CliContext, /, name: str, **options: Any) -> None:
     """Print the newest records, or read from an offset or time.
@@ -159,7 +159,7 @@ def tail(cli: CliContext, /, name: str, **options: Any) -> None:
 @click.option("--string", "strings", multiple=True, metavar="COLUMN", help="CSV: import as text. Repeatable.")
 @click.option("--field", "fields", multiple=True, metavar="NAME=DEFINITION", help="CSV: as in `fields`. Repeatable.")
 @click.option("--null", "nulls", multiple=True, metavar="TEXT", help="CSV: marks a missing value. Repeatable.")
-@of_platform
+@home_option
 @click.pass_obj
 def produce(cli: CliContext, /, name: str, values: tuple[str, ...], **choice: Any) -> None:
     """Write records to a topic.
@@ -197,7 +197,7 @@ def produce(cli: CliContext, /, name: str, values: tuple[str, ...], **choice: An
     metavar="SECONDS",
     help="Sample throughput for this long.",
 )
-@answer_options
+@output_options
 @click.pass_obj
 def lag(cli: CliContext, groups: tuple[str, ...], name: str | None, over_s: float) -> None:
     """Show consumer group lag and the time to catch up.
@@ -217,20 +217,20 @@ def lag(cli: CliContext, groups: tuple[str, ...], name: str | None, over_s: floa
 
 
 @topic.command()
-@answer_options
+@output_options
 @click.pass_obj
 def limits(cli: CliContext) -> None:
     """Show usage of the embedded broker's limits and quotas."""
-    from headworks.cli.topics.limits import limits_view, used
+    from headworks.cli.topics.limits import limits_response, limits_view
 
     with connected(cli.client()) as (_, topics_info):
         _require_local_broker(topics_info, "show the limits of the broker")
-        cli.show(used(cli.home, topics_info), limits_view)
+        cli.show(limits_response(cli.home, topics_info), limits_view)
 
 
 @topic.command()
 @click.argument("name")
-@answer_options
+@output_options
 @click.pass_obj
 def ack(cli: CliContext, name: str) -> None:
     """Clear the incidents about missed or dropped records.
@@ -238,14 +238,14 @@ def ack(cli: CliContext, name: str) -> None:
     NAME is the unit or topic that `hw status` shows with the incident. Run this on the node that reports it.
     """
     response = cli.client().fetch(AcknowledgedIncidents, "DELETE", "/v1/stages/incidents", stage=name)
-    cli.show(response, lambda data, _: [f"acknowledged {many(len(data['incidents']), 'incident')} of {name}"])
+    cli.show(response, lambda data, _: [f"acknowledged {pluralize(len(data['incidents']), 'incident')} of {name}"])
 
 
 @topic.command()
 @click.argument("group")
 @click.argument("name")
 @click.option("--yes", is_flag=True, help="Confirm the deletion. Without this option, nothing is deleted.")
-@of_platform
+@home_option
 @click.pass_obj
 def forget(cli: CliContext, group: str, name: str, yes: bool) -> None:
     """Delete a consumer group's offsets in a topic.
@@ -266,7 +266,7 @@ def forget(cli: CliContext, group: str, name: str, yes: bool) -> None:
     "--to", "target", required=True, metavar="WHERE", help="`earliest`, `latest`, an offset, or a time: `2h`."
 )
 @click.option("--yes", is_flag=True, help="Apply the change instead of previewing it.")
-@answer_options
+@output_options
 @click.pass_obj
 def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> None:
     """Reset a consumer group's offsets.
@@ -305,7 +305,7 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
     is_flag=True,
     help="Discard dead letters that came from a table, or from a stage whose source has changed.",
 )
-@of_platform
+@home_option
 @click.pass_obj
 def redrive(cli: CliContext, /, name: str, **options: Any) -> None:
     """Send dead-letter records back to their source topic."""
@@ -319,7 +319,7 @@ def redrive(cli: CliContext, /, name: str, **options: Any) -> None:
 @topic.command()
 @click.argument("name")
 @click.option("--yes", is_flag=True, help="Confirm the deletion. Without this option, nothing is deleted.")
-@of_platform
+@home_option
 @click.pass_obj
 def rm(cli: CliContext, name: str, yes: bool) -> None:
     """Delete a topic and all its records.
@@ -336,7 +336,7 @@ def rm(cli: CliContext, name: str, yes: bool) -> None:
 @topic.command()
 @click.argument("name")
 @click.option("--yes", is_flag=True, help="Confirm the deletion. Without this option, nothing is deleted.")
-@of_platform
+@home_option
 @click.pass_obj
 def empty(cli: CliContext, name: str, yes: bool) -> None:
     """Delete all records of a topic.
@@ -353,7 +353,7 @@ def empty(cli: CliContext, name: str, yes: bool) -> None:
 @topic.command()
 @click.argument("name")
 @click.option("--yes", is_flag=True, help="Apply the change instead of previewing it.")
-@of_platform
+@home_option
 @click.pass_obj
 def repair(cli: CliContext, name: str, yes: bool) -> None:
     """Discard corrupt or missing records to unblock consumers.
@@ -371,7 +371,7 @@ def repair(cli: CliContext, name: str, yes: bool) -> None:
 @topic.command()
 @click.argument("name")
 @click.argument("copies", required=False, type=click.IntRange(min=1))
-@of_platform
+@home_option
 @click.pass_obj
 def replicas(cli: CliContext, name: str, copies: int | None) -> None:
     """Generate a plan to change a topic's replication factor.
@@ -389,7 +389,7 @@ def replicas(cli: CliContext, name: str, copies: int | None) -> None:
 @topic.command()
 @click.argument("name")
 @click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
-@of_platform
+@home_option
 @click.pass_obj
 def export(cli: CliContext, name: str, directory: Path) -> None:
     """Export a topic to DIRECTORY in Kafka's log format."""
@@ -402,7 +402,7 @@ def export(cli: CliContext, name: str, directory: Path) -> None:
 @topic.command("import")
 @click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
 @click.argument("name", required=False)
-@of_platform
+@home_option
 @click.pass_obj
 def import_(cli: CliContext, directory: Path, name: str | None) -> None:
     """Import an exported topic from DIRECTORY.
@@ -421,7 +421,7 @@ def import_(cli: CliContext, directory: Path, name: str | None) -> None:
 @click.argument("service")
 @click.option("--force", is_flag=True, help="Migrate even if a feature of the embedded broker is in use.")
 @click.option("--abort", is_flag=True, help="Give up an unfinished migration, and keep the embedded topics.")
-@answer_options
+@output_options
 @click.pass_obj
 def migrate(cli: CliContext, service: str, force: bool, abort: bool) -> None:
     """Move the cluster's topics to a replicated Kafka SERVICE.

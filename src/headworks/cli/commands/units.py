@@ -19,13 +19,13 @@ from typing import Any, cast
 import click
 
 from headworks.cli.context import CliContext, missing_nodes
-from headworks.cli.options import answer_options, other_node, selection_options, timeout, unit_names
+from headworks.cli.options import other_node, output_options, selection_options, timeout, unit_names
 from headworks.cli.progress import REQUEST, print_last_output, until_closed
 from headworks.cli.text import Display, scalar
 from headworks.client import Client
 from headworks.client.responses import PushesSent, Request, Units
 from headworks.client.waiting import retry_unavailable
-from headworks.errors import NODE_AWAY, Error, NotFound, Refused
+from headworks.errors import NODE_UNAVAILABLE, Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.model.selection import Candidates, Selector, targets
 from headworks.names import EVERY, abbreviations, short, unit_of
@@ -84,7 +84,7 @@ def _verb(name: str, text: str) -> click.Command:
     @other_node
     @click.option("-d", "--detach", is_flag=True, help="Return without waiting for the result.")
     @timeout
-    @answer_options
+    @output_options
     @click.pass_obj
     def command(
         cli: CliContext, /, names: tuple[str, ...], detach: bool, timeout_s: float | None, **options: Any
@@ -92,19 +92,22 @@ def _verb(name: str, text: str) -> click.Command:
         selector, everything = Selector(options["labels"], options["app"]), options["everything"]
         if not names and not everything and not any(selector):
             raise Refused(f"cannot {name}: no units specified", hint=f"specify units, or use `hw {name} --all`")
-        client, typed = cli.client(node=cli.node), words(names, everything, selector)
+        client, typed = cli.client(node=cli.node), selection_arguments(names, everything, selector)
         args = {"force": True} if options.get("force") else {}
         if name in DRIFT_CHECKED_VERBS and is_about_this_node(cli, names):
             warn_of_edits(cli.message, client)
         if cli.node is None and (everything or any(selector)):
             names = tuple(select(name, client, () if everything else names, selector))
             if not names:
-                answer(cli, nothing_selected(name))
+                print_result(cli, nothing_selected(name))
                 return
         if cli.node is None or not (everything or any(selector)):
             request, refused = request_startable(cli, client, name, names, **args)
         else:
-            request, refused = ask_selected(cli, client, name, () if everything else names, selector, **args), None
+            request, refused = (
+                submit_with_selector(cli, client, name, () if everything else names, selector, **args),
+                None,
+            )
         is_incomplete = request.get("incomplete")
         if not detach:
             request = until_closed(cli, client, request, timeout_s=timeout_s)
@@ -112,7 +115,7 @@ def _verb(name: str, text: str) -> click.Command:
             note_states(client.home)
         if refused is not None:
             cli.message(refused.message, "red")
-        answer(cli, request)
+        print_result(cli, request)
         if refused is not None:
             raise click.exceptions.Exit(Exit.FAILED)
         if name == "stop" and cli.is_person:
@@ -130,7 +133,7 @@ def is_about_this_node(cli: CliContext, names: Sequence[str]) -> bool:
     return cli.node in (None, EVERY) and not (names and all("@" in name for name in names))
 
 
-def words(names: Sequence[str], everything: bool, choice: Selector) -> str:
+def selection_arguments(names: Sequence[str], everything: bool, choice: Selector) -> str:
     """The command-line arguments that select the same units."""
     labels = [word for label in choice.labels for word in ("-l", label)]
     app = [] if choice.app is None else ["-a", choice.app]
@@ -149,13 +152,13 @@ def warn_of_schedules(cli: CliContext, client: Client, targets: Sequence[str], t
             cli.message(f"schedules will still start {name_list}; use `hw hold {typed}` to prevent that", "yellow")
 
 
-def ask(cli: CliContext, client: Client, verb: str, names: Sequence[str], **args: Any) -> Request:
+def submit_request(cli: CliContext, client: Client, verb: str, names: Sequence[str], **args: Any) -> Request:
     """Submit a request, and report which unit each abbreviated name resolved to."""
     if os.environ.get(EXACT_NAMES, "") not in ("", "0") and names:
         _refuse_abbreviations(cli, client, verb, names)
     request_id = uuid.uuid4().hex[:12]  # makes retries idempotent
     submit = partial(client.ask, verb, names, id=request_id, node=cli.node, **args)
-    request = retry_unavailable(client, submit, final=NODE_AWAY)
+    request = retry_unavailable(client, submit, final=NODE_UNAVAILABLE)
     if missing := request.get("unreachable"):
         cli.message(missing_nodes(missing), "yellow")
     for word, name in abbreviations(names, request["targets"]).items():
@@ -171,13 +174,13 @@ def _refuse_abbreviations(cli: CliContext, client: Client, verb: str, names: Seq
         raise NotFound(f"cannot {verb} {word!r}: no such unit", hint=hint, code="no_such_unit")
 
 
-def ask_selected(
+def submit_with_selector(
     cli: CliContext, client: Client, verb: str, names: Sequence[str], choice: Selector, **args: Any
 ) -> Request:
     """Submit a request with a selector that each node evaluates, since only it has the labels of its units."""
     chosen = {"labels": list(choice.labels), "app": choice.app} if any(choice) else {"everything": True}
     try:
-        return ask(cli, client, verb, names, **chosen, **args)
+        return submit_request(cli, client, verb, names, **chosen, **args)
     except NotFound as error:
         if error.code != "nothing_selected":
             raise
@@ -192,13 +195,13 @@ def request_startable(
     Omitted units keep running, and the returned error explains why.
     """
     try:
-        return ask(cli, client, verb, names, **args), None
+        return submit_request(cli, client, verb, names, **args), None
     except Refused as error:
         omitted = set(error.detail.get("units", ()))
         remaining = [name for name in client.with_nodes_of(names).resolve(*names) if unit_of(name) not in omitted]
         if not omitted or not remaining:
             raise
-        return ask(cli, client, verb, remaining, **args), error
+        return submit_request(cli, client, verb, remaining, **args), error
 
 
 def nothing_selected(verb: str) -> Request:
@@ -208,7 +211,7 @@ def nothing_selected(verb: str) -> Request:
     return cast(Request, {**request, **outcome})
 
 
-def answer(cli: CliContext, request: Request) -> None:
+def print_result(cli: CliContext, request: Request) -> None:
     """Print a request's result. If it failed, print the last output of the failed units and exit with status 1."""
     cli.show(
         {"schema": REQUEST, **request}, lambda _, display: request_lines(request, display), lambda _: [request["id"]]
@@ -256,7 +259,7 @@ def select(verb: str, client: Client, names: Sequence[str], choice: Selector) ->
 @click.argument("name")
 @click.argument("kind")
 @click.argument("data", nargs=-1, metavar="[KEY=VALUE]...")
-@answer_options
+@output_options
 @click.pass_obj
 def send(cli: CliContext, name: str, kind: str, data: tuple[str, ...]) -> None:
     """Send a message to running units.

@@ -33,21 +33,27 @@ from headworks.cli.commands.configuration import (
     warn_of_abandoned_data,
 )
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options, move_option, timeout
-from headworks.cli.progress import Progress, print_last_output, print_pending, rest_s
+from headworks.cli.options import move_option, output_options, timeout
+from headworks.cli.progress import Progress, poll_delay_s, print_last_output, print_pending
 from headworks.cli.replicated_services import await_replicas, replica_lines, submit_replicas
 from headworks.client import Client, find_home, name_of
 from headworks.client.responses import Platform, Units, UnitShape
 from headworks.client.waiting import check_writable, retry_unavailable
 from headworks.errors import NotFound, Refused
 from headworks.exit_codes import Exit
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
 from headworks.names import short, short_names
 from headworks.operations.applied_files import note_files
 from headworks.operations.drift import older_system, other_version, warn_of_edits, warn_of_outdated
 from headworks.operations.listener import state_phrase
-from headworks.operations.platform_start import EarlyBoot, nothing_left, start, start_with, warn_if_outside_service
+from headworks.operations.platform_start import (
+    EarlyBoot,
+    rollback_on_failure,
+    start,
+    start_with,
+    warn_if_outside_service,
+)
 from headworks.operations.services.downloads import reinstall_programs
 
 if TYPE_CHECKING:
@@ -77,7 +83,7 @@ STOPPED_GRACE_S = 5.0  # an update stopped for this long counts as failed; until
 )
 @click.option("--exit-with-any", is_flag=True, help="Like --exit-with, for the first service that exits.")
 @timeout
-@answer_options
+@output_options
 @click.pass_obj
 def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool, wait: bool, **options: Any) -> None:
     """Start the platform, or apply configuration changes.
@@ -113,7 +119,7 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
     if is_tied:
         from headworks.cli.exit_with import ExitWith, check_names, run_until_end, stopped_on_failure
 
-        with nothing_left(client.home, early):
+        with rollback_on_failure(client.home, early):
             check_names(options["exit_with"], loaded.spec if loaded else None, Path(client.home))
         with stopped_on_failure(cli):
             _start(cli, client, loaded, early, _Start(was_running, options["again"]))
@@ -139,7 +145,7 @@ class _Start(NamedTuple):
 def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyBoot | None, options: _Start) -> None:
     """Ensure that the platform is running, with this configuration or else the last one applied."""
     if loaded is not None:
-        with nothing_left(client.home, early):
+        with rollback_on_failure(client.home, early):
             prepare_home(cli, loaded)
             move_apps(cli, loaded, runs=options.has_run or early is not None)
             start_with(client, loaded, _user_name(), early)
@@ -186,14 +192,16 @@ def _after_apply(cli: CliContext, client: Client, timeout_s: float | None, *, wa
             cli.message("the platform is up with no units; run `hw up DIRECTORY` to apply a configuration")
         else:
             hw = find_home.command(client.home)
-            cli.message(f"{cli.platform} is up: {counted(units)}; list units with `{hw} ps`, stop with `{hw} down`")
+            cli.message(
+                f"{cli.platform} is up: {instance_summary(units)}; list units with `{hw} ps`, stop with `{hw} down`"
+            )
         _show_result(cli)
 
 
-def counted(units: Units) -> str:
+def instance_summary(units: Units) -> str:
     """The number of instances, with stopped, held and manual services counted separately."""
     down = sum(unit["kind"] == "service" and unit["wanted"] in ("down", "held") for unit in units["units"])
-    count = many(len(units["units"]) - down, "instance")
+    count = pluralize(len(units["units"]) - down, "instance")
     return f"{count}, {down} stopped" if down else count
 
 
@@ -254,7 +262,7 @@ def _load(cli: CliContext, paths: list[str]) -> tuple[Loaded, EarlyBoot | None]:
         find_home.check_platform(cli.home, loaded.spec.name, move=cli.move)
     except BaseException:
         if early is not None:
-            early.take_back()
+            early.roll_back()
         raise
     if early is not None and not is_given:
         _print_former_homes(cli, loaded)
@@ -329,7 +337,7 @@ def wait_until_ready(cli: CliContext, client: Client, timeout_s: float | None = 
                 cli.message(f"timed out after {timeout_s:g} s waiting for these units (see `hw why NAME`):")
                 print_pending(cli, client.at_once(), [name_of(unit) for unit in pending])
                 raise click.exceptions.Exit(Exit.TIMEOUT)
-            rest = rest_s(polled_at, POLL_INTERVAL_S)
+            rest = poll_delay_s(polled_at, POLL_INTERVAL_S)
             time.sleep(rest if deadline is None else max(0.0, min(rest, deadline - time.monotonic())))
     finally:
         progress.clear()
@@ -354,7 +362,7 @@ def _wait_for_topics(cli: CliContext, client: Client, deadline: float) -> None:
         if polled_at > deadline:
             cli.message("the topics do not match their declarations yet; see `hw topic ls`", "yellow")
             return
-        time.sleep(rest_s(polled_at, POLL_INTERVAL_S))
+        time.sleep(poll_delay_s(polled_at, POLL_INTERVAL_S))
 
 
 def _print_failures(cli: CliContext, client: Client, failed: Sequence[UnitShape], pending: Sequence[UnitShape]) -> None:

@@ -20,15 +20,15 @@ from typing import Any
 import click
 
 from headworks.cli.broken_pipe import until_output_closes
-from headworks.cli.context import CliContext, format_answer, print_lines
-from headworks.cli.options import ValueCommand, answer_options
+from headworks.cli.context import CliContext, format_response, print_lines
+from headworks.cli.options import ValueCommand, output_options
 from headworks.cli.text import Display, age, columns, cut, scalar
 from headworks.client import Answer, Client
 from headworks.client.calls import stream
 from headworks.client.responses import SetResult, Value, Values
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import Error, NotFound, Refused, Unavailable
-from headworks.foundation.control_characters import without_controls
+from headworks.foundation.control_characters import strip_controls
 from headworks.foundation.http_client import with_query
 from headworks.home import Layout
 from headworks.operations.times import clock
@@ -52,7 +52,7 @@ def values() -> None:
 
 @values.command()
 @click.argument("patterns", nargs=-1)
-@answer_options
+@output_options
 @click.pass_obj
 def ls(cli: CliContext, patterns: tuple[str, ...]) -> None:
     """List values.
@@ -64,7 +64,7 @@ def ls(cli: CliContext, patterns: tuple[str, ...]) -> None:
 
 @values.command()
 @click.argument("names", nargs=-1, required=True)
-@answer_options
+@output_options
 @click.pass_obj
 def get(cli: CliContext, names: tuple[str, ...]) -> None:
     """Print the values of NAMES, one per line."""
@@ -85,7 +85,7 @@ def get(cli: CliContext, names: tuple[str, ...]) -> None:
 @click.option(
     "--quality", type=click.Choice(["good", "uncertain", "bad"]), default="good", help="Quality of the reading."
 )
-@answer_options
+@output_options
 @click.pass_obj
 def write(cli: CliContext, name: str, value: str, quality: str) -> None:
     """Set NAME to a number, `true`, `false`, `null` or a string.
@@ -96,7 +96,7 @@ def write(cli: CliContext, name: str, value: str, quality: str) -> None:
     if response["refused"]:
         raise Refused(f"cannot set `{name}`", hint=next(iter(response["refused"].values())))
     if cli.form not in ("table", "wide", "name"):
-        print_lines(format_answer(response, cli.form))
+        print_lines(format_response(response, cli.form))
     elif _DECIMAL_COMMA.fullmatch(value):
         cli.message(
             f"{name} was set to the string `{value}`; for a number, use a decimal point, as in "
@@ -116,7 +116,7 @@ def reading(typed: str) -> Any:
 
 @values.command()
 @click.argument("patterns", nargs=-1)
-@answer_options
+@output_options
 @click.pass_obj
 def watch(cli: CliContext, patterns: tuple[str, ...]) -> None:
     """Watch values for changes.
@@ -138,7 +138,7 @@ def watch(cli: CliContext, patterns: tuple[str, ...]) -> None:
             elif cli.form == "name":
                 print_lines(entry["name"] for entry in changes["values"])
             else:
-                print_lines(line for entry in changes["values"] for line in format_answer(entry, "json"))
+                print_lines(line for entry in changes["values"] for line in format_response(entry, "json"))
 
 
 def follow(client: Client, patterns: tuple[str, ...]) -> Iterator[Answer]:
@@ -185,7 +185,9 @@ def _draw(cli: CliContext, client: Client, patterns: tuple[str, ...]) -> None:
     drawn = 0
     while not errors:
         width, height = shutil.get_terminal_size()
-        lines = picture(list(seen.values()), {name: list(points) for name, points in moves.items()}, cli.display())
+        lines = render_values(
+            list(seen.values()), {name: list(points) for name, points in moves.items()}, cli.display()
+        )
         frame = [f"\r\x1b[K{cut(line, width)}\n" for line in lines[: max(1, height - 1)]]
         sys.stdout.write("\x1b[A" * drawn + "".join(frame) + "\x1b[J")  # overwrites the previous frame
         sys.stdout.flush()
@@ -194,7 +196,7 @@ def _draw(cli: CliContext, client: Client, patterns: tuple[str, ...]) -> None:
     raise errors[0]
 
 
-def picture(readings: list[Value], moves: dict[str, list[tuple[float, float]]], display: Display) -> list[str]:
+def render_values(readings: list[Value], moves: dict[str, list[tuple[float, float]]], display: Display) -> list[str]:
     """The values as a table, with sparklines of the last minute."""
     if not readings:
         return ["no values yet"]
@@ -202,7 +204,7 @@ def picture(readings: list[Value], moves: dict[str, list[tuple[float, float]]], 
         [
             entry["name"],
             value_text(entry),
-            curve(moves.get(entry["name"], []), display.now),
+            sparkline(moves.get(entry["name"], []), display.now),
             _quality(entry, display),
             _age(entry, display),
         ]
@@ -211,7 +213,7 @@ def picture(readings: list[Value], moves: dict[str, list[tuple[float, float]]], 
     return columns(["NAME", "VALUE", "LAST MINUTE", "QUALITY", "AGE"], rows, display)
 
 
-def curve(points: list[tuple[float, float]], now: float) -> str:
+def sparkline(points: list[tuple[float, float]], now: float) -> str:
     """A sparkline of the last minute, scaled to its range. An older reading carries in from the left."""
     bars: list[float | None] = [None] * BARS_SHOWN
     for at, value in points:
@@ -241,7 +243,7 @@ def view(response: Values, display: Display) -> list[str]:
 def value_text(reading: Value) -> str:
     """A string without quotes, or any other value as JSON."""
     value = reading["value"]
-    return without_controls(value) if isinstance(value, str) else json.dumps(value)
+    return strip_controls(value) if isinstance(value, str) else json.dumps(value)
 
 
 def _quality(entry: Value, display: Display) -> str:

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options, of_platform
+from headworks.cli.options import home_option, output_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.responses import VolumeList, VolumeShape
@@ -34,7 +34,7 @@ def volume() -> None:
 
 
 @volume.command()
-@answer_options
+@output_options
 @click.pass_obj
 def ls(cli: CliContext) -> None:
     """List volumes, including orphans."""
@@ -65,7 +65,7 @@ def _table(response: VolumeList, display: Display) -> list[str]:
 @click.option("--no-systemd", is_flag=True, help="Do not install the units that attach the volumes at boot.")
 @click.option("--dry-run", is_flag=True, help="Check and print the changes without making them.")
 @_directory_option
-@answer_options
+@output_options
 @click.pass_obj
 def apply(
     cli: CliContext,
@@ -124,7 +124,7 @@ def _actions(result: Answer, display: Display) -> list[str]:
 @click.argument("name")
 @click.option("--yes", is_flag=True, help="Confirm the deletion. Without this option, nothing is deleted.")
 @_directory_option
-@of_platform
+@home_option
 @click.pass_obj
 def rm(cli: CliContext, name: str, yes: bool, directory: Path) -> None:
     """Delete an unused volume and its data.

@@ -8,14 +8,14 @@ import click
 
 from headworks.cli.commands.history import event_line
 from headworks.cli.context import CliContext
-from headworks.cli.options import answer_options, unit_name, which_node
-from headworks.cli.text import Display, age, cut, wrapped
+from headworks.cli.options import output_options, unit_name, which_node
+from headworks.cli.text import Display, age, cut, wrap_line
 from headworks.client import Client
 from headworks.client.responses import Apps, Condition, Fault, Why
 from headworks.errors import NotFound
-from headworks.foundation.control_characters import without_controls
+from headworks.foundation.control_characters import strip_controls
 from headworks.names import EVERY, short, short_names, spellings, split_node, unit_of
-from headworks.operations.drift import missed_files, without_folder
+from headworks.operations.drift import missed_files, missing_directory_warnings
 
 CONDITIONS_MAX = 10
 EVENTS = 5  # more would push the reason off the screen; `hw events NAME` has the rest
@@ -24,7 +24,7 @@ EVENTS = 5  # more would push the reason off the screen; `hw events NAME` has th
 @click.command()
 @unit_name()
 @which_node
-@answer_options
+@output_options
 @click.pass_obj
 def why(cli: CliContext, name: str) -> None:
     """Explain the state of a unit.
@@ -47,7 +47,9 @@ def why(cli: CliContext, name: str) -> None:
     )  # the API picks one that fails
     response = client.why(unit if is_whole_unit else instances[0])
     cli.show(response, view, lambda data: [data["instance"]])
-    for line in (*without_folder(client.home, unit), *missed_files(client.home, unit)) if "@" not in unit else ():
+    for line in (
+        (*missing_directory_warnings(client.home, unit), *missed_files(client.home, unit)) if "@" not in unit else ()
+    ):
         cli.message(line, "yellow")
     if len(instances) > 1:
         other = instances[0] if is_whole_unit and response["instance"] != instances[0] else instances[1]
@@ -92,35 +94,35 @@ def view(response: Why, display: Display) -> list[str]:
     name, state = display.paint(short(response["instance"]), "bold"), display.state(response["found"])
     lines = [f"{name}: {state}{since} (desired: {desired})"]
     if response.get("description"):
-        lines.append(cut(f"  {without_controls(response['description'])}", display.width))
+        lines.append(cut(f"  {strip_controls(response['description'])}", display.width))
     prefix = f"{response['instance']} is {response['found']}: "  # already in the first line
     for index, reason in enumerate(cause.removeprefix(prefix) for cause in response.get("because") or []):
         label = "" if index else "because"
-        lines += wrapped(f"  {label:<7} {short_names(without_controls(reason))}", display.width, hang=10)
+        lines += wrap_line(f"  {label:<7} {short_names(strip_controls(reason))}", display.width, hang=10)
     if response.get("output"):
         lines += ["", f"  recent output of {short(response['output_of'])}"]
         lines += [
-            cut(f"    {display.paint(without_controls(line), 'red')}", display.width) for line in response["output"]
+            cut(f"    {display.paint(strip_controls(line), 'red')}", display.width) for line in response["output"]
         ]
         lines += [""]
     for label, _, guarantee in (line.partition(" ") for line in response.get("delivery") or ()):
-        lines += wrapped(f"  {label:<7} {without_controls(guarantee)}", display.width, hang=10)
+        lines += wrap_line(f"  {label:<7} {strip_controls(guarantee)}", display.width, hang=10)
     if response.get("topics_trouble"):
-        lines += wrapped(f"  topics  {without_controls(response['topics_trouble'])}", display.width, hang=10)
+        lines += wrap_line(f"  topics  {strip_controls(response['topics_trouble'])}", display.width, hang=10)
     if response.get("shared_store"):
-        lines += wrapped(f"  store   {without_controls(response['shared_store'])}", display.width, hang=10)
+        lines += wrap_line(f"  store   {strip_controls(response['shared_store'])}", display.width, hang=10)
     for condition in _conditions(response):
         label = "fault" if condition.get("failed", True) else "warning"
-        lines += wrapped(f"  {label:<7} {short_names(without_controls(condition['text']))}", display.width, hang=10)
+        lines += wrap_line(f"  {label:<7} {short_names(strip_controls(condition['text']))}", display.width, hang=10)
         if condition["fix"]:
-            lines += wrapped(f"  fix     {without_controls(condition['fix'])}", display.width, hang=10)
+            lines += wrap_line(f"  fix     {strip_controls(condition['fix'])}", display.width, hang=10)
     if response.get("next"):
         lines.append(f"  next    {response['next']}")
     if command := response.get("try"):
         lines.append(f"  try     {display.paint(short_names(command), 'cyan')}")
     if (alert := response.get("alert")) and alert["taken_by"]:
-        note = f": {without_controls(alert['note'])}" if alert["note"] else ""
-        lines += wrapped(f"  acknowledged by {alert['taken_by']}{note}", display.width, hang=10)
+        note = f": {strip_controls(alert['note'])}" if alert["note"] else ""
+        lines += wrap_line(f"  acknowledged by {alert['taken_by']}{note}", display.width, hang=10)
     events = (response.get("events") or [])[-EVENTS:]
     return [
         *lines,

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from headworks.cli.top.model import PlatformState, UnitAction
 from headworks.client.responses import UnitShape
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.names import short, unit_of
 
 EFFECTS = {
@@ -85,10 +85,10 @@ def key_of(verb: str) -> str:
 def title(action: UnitAction) -> str:
     """`Stop web`, `Restart 3 units`."""
     names = action.targets
-    return f"{action.verb.capitalize()} {short(names[0]) if len(names) == 1 else many(len(names), 'unit')}"
+    return f"{action.verb.capitalize()} {short(names[0]) if len(names) == 1 else pluralize(len(names), 'unit')}"
 
 
-def named(action: UnitAction) -> str:
+def format_targets(action: UnitAction) -> str:
     """The names of an action's targets, truncated to `NAMES_SHOWN_MAX`."""
     names = [short(name) for name in action.targets[:NAMES_SHOWN_MAX]]
     omitted = len(action.targets) - len(names)

@@ -111,10 +111,10 @@ def _move(scene: Scene, key: str) -> Result:
     else:
         steps = {"up": -1, "down": 1, "page-up": -page, "page-down": page, "home": -len(names), "end": len(names)}
         index = min(max(names.index(choice.selected) + steps[key], 0), len(names) - 1)
-    return selected(choice, names[index]), None
+    return select_instance(choice, names[index]), None
 
 
-def selected(choice: Choice, name: str) -> Choice:
+def select_instance(choice: Choice, name: str) -> Choice:
     """Select an instance. If the selection changes, reset the scroll position and search of the lower pane."""
     return choice if name == choice.selected else replace(choice, selected=name, place=None, find="")
 
@@ -139,7 +139,7 @@ def _escape(scene: Scene) -> Choice:
         return replace(choice, filter="", top=0)
     if choice.marked:
         return replace(choice, marked=frozenset())
-    return replace(selected(choice, ""), pane=OUTPUT, top=0)
+    return replace(select_instance(choice, ""), pane=OUTPUT, top=0)
 
 
 def _enter(scene: Scene) -> Choice:
@@ -151,14 +151,14 @@ def _tab(scene: Scene) -> Choice:
     return replace(scene.choice, focus=PANE if scene.choice.focus == LIST else LIST)
 
 
-def _show(pane: str) -> Callable[[Scene], Choice]:
+def _pane_action(pane: str) -> Callable[[Scene], Choice]:
     """A handler that shows this view in the lower pane, or returns to the output if it is already shown."""
 
     def chosen(scene: Scene) -> Choice:
         choice = scene.choice
         if pane == WHY and not choice.selected:
             first = next((row.name for row in scene.rows if row.name), "")
-            choice = selected(choice, first)
+            choice = select_instance(choice, first)
         return replace(choice, pane=OUTPUT if choice.pane == pane else pane, place=None)
 
     return chosen
@@ -198,8 +198,8 @@ CHOICES: dict[str, Callable[[Scene], Choice]] = {
     "esc": _escape,
     "enter": _enter,
     "tab": _tab,
-    "w": _show(WHY),
-    "H": _show(HEALTH),
+    "w": _pane_action(WHY),
+    "H": _pane_action(HEALTH),
     "/": _search,
     "o": _cycle_order(1),
     "O": _cycle_order(-1),
@@ -256,7 +256,7 @@ def _act(scene: Scene, key: str) -> Choice:
     action = actions.action_of(key, actions.possible(platform, names))
     if action is not None:
         return replace(choice, question=action)
-    verb, name = actions.KEYS[key][0], actions.named(UnitAction("", names))
+    verb, name = actions.KEYS[key][0], actions.format_targets(UnitAction("", names))
     return replace(
         choice, notices=(Notice(KEY_NOTICE, f"cannot {verb} {name} now; press `a` for available actions", "yellow"),)
     )

@@ -24,7 +24,7 @@ from headworks.cli.top.model import Notice, UnitAction
 from headworks.client import Answer, Client, name_of
 from headworks.client.responses import Pauses, Problems, Request, TargetResult, TargetResults, Units, UnitShape
 from headworks.client.waiting import retry_unavailable, trouble_of
-from headworks.errors import NODE_AWAY, Error
+from headworks.errors import NODE_UNAVAILABLE, Error
 from headworks.names import short_names
 
 if TYPE_CHECKING:
@@ -229,7 +229,7 @@ class Feed:
         self._inbox.put(Notice(id, f"{title} …"))
         try:
             submit = partial(self._client.ask, action.verb, action.targets, id=id)
-            request = retry_unavailable(self._client, submit, final=NODE_AWAY)
+            request = retry_unavailable(self._client, submit, final=NODE_UNAVAILABLE)
             while request["status"] == "open" and not self._is_closed:
                 request = retry_unavailable(self._client, partial(self._client.request, request["id"], wait_s=WAIT_S))
             notice = replace(result_of(request, title, self._results(request)), id=id)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from headworks.cli.context import cannot_write
-from headworks.cli.text import wrapped
+from headworks.cli.text import wrap_line
 from headworks.cli.top import actions
 from headworks.cli.top.model import FULL, LIST, Scene
 from headworks.operations.times import clock
@@ -79,8 +79,8 @@ def _footer_lines(scene: Scene) -> list[Text]:
         action = choice.question
         where = " on ".join(filter(None, [scene.platform.name, scene.platform.host]))
         lines = [f"{actions.title(action)}? {actions.EFFECTS[action.verb]}"]
-        lines += [actions.named(action)] if len(action.targets) > 1 else []
-        prompt = [Text(part, "bold") for line in lines for part in wrapped(line, width, hang=0)]
+        lines += [actions.format_targets(action)] if len(action.targets) > 1 else []
+        prompt = [Text(part, "bold") for line in lines for part in wrap_line(line, width, hang=0)]
         return [*prompt, Text(f"{actions.command(action)}   ({where})", "dim")]
     if choice.menu:
         return [
@@ -90,5 +90,5 @@ def _footer_lines(scene: Scene) -> list[Text]:
     return [
         Text(part, notice.colour)
         for notice in choice.notices[-NOTICES_MAX:]
-        for part in wrapped(notice.text, width, hang=2)[:NOTICES_MAX]
+        for part in wrap_line(notice.text, width, hang=2)[:NOTICES_MAX]
     ]

@@ -18,7 +18,7 @@ from headworks.cli.top.model import Choice, PlatformState, Row
 from headworks.client.responses import Problem, UnitShape
 from headworks.foundation.control_characters import one_line
 from headworks.foundation.durations import span
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.names import app_of, number_of, short, short_names, unit_of
 
 TROUBLED = ("failed", "retrying", "backoff", "unknown", "degraded", "skipped")  # the worst first
@@ -92,7 +92,7 @@ def _advice(problem: Problem) -> str:
         wait = "waits" if problem["waiting_count"] == 1 else "wait"
         parts.append(f"{', '.join(names)}{f' and {omitted} more' if omitted else ''} {wait} for it")
     if problem["instances"] > 1:
-        parts.append(f"also affects {many(problem['instances'] - 1, 'other instance')}")
+        parts.append(f"also affects {pluralize(problem['instances'] - 1, 'other instance')}")
     if problem["again_at"] is None:
         parts.append(f"next: {short_names(problem['next'])}")
     return " · ".join(parts)
@@ -106,7 +106,7 @@ def _group_by_app(units: Mapping[str, UnitShape], names: Iterable[str], *, has_h
         if has_headings or len(apps) > 1:
             unhealthy = sum(not units[name].get("ok", True) for name in members)
             yield Row(
-                "", f"{app}: {many(len(members), 'unit')}{f', {unhealthy} unhealthy' if unhealthy else ''}", "bold"
+                "", f"{app}: {pluralize(len(members), 'unit')}{f', {unhealthy} unhealthy' if unhealthy else ''}", "bold"
             )
         yield from (Row(name) for name in sorted(members, key=lambda name: _severity(units[name])))
 

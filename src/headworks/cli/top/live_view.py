@@ -35,7 +35,7 @@ from headworks.cli.top.inbox import Inbox
 from headworks.cli.top.listing import listing
 from headworks.cli.top.model import WHY, Notice, OutputText, PlatformState, Scene
 from headworks.cli.top.output_reader import OutputReader, WantedOutput
-from headworks.cli.top.picture import picture
+from headworks.cli.top.picture import render_frame
 from headworks.cli.top.screen import Screen, is_ascii
 from headworks.client import Client
 from headworks.client.responses import Units
@@ -192,7 +192,7 @@ class LiveView:
         elif effect.kind == "redraw":
             self._screen.redraw()
         elif effect.kind == "suspend":
-            self._screen.give_back()
+            self._screen.restore()
             os.killpg(0, signal.SIGTSTP)  # emulate Ctrl-Z; returns after SIGCONT
             self._screen.take()
         elif effect.kind == "newest" or output.lines[-1].offset < 0:
@@ -220,6 +220,6 @@ class LiveView:
         choice = replace(self._scene.choice, notices=notices)
         self._scene = replace(self._scene, choice=choice, columns=columns, lines=lines)
         self._list()
-        frame = picture(self._scene, Display(now, columns, self._has_colour))
+        frame = render_frame(self._scene, Display(now, columns, self._has_colour))
         self._scene = replace(self._scene, choice=replace(choice, top=frame.top))
         self._screen.draw(frame.lines)

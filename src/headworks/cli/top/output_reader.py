@@ -20,7 +20,7 @@ from headworks.client import Client
 from headworks.client.responses import LogPart
 from headworks.errors import Error
 from headworks.foundation import polling
-from headworks.foundation.control_characters import last_state, one_line, without_controls
+from headworks.foundation.control_characters import last_state, one_line, strip_controls
 
 if TYPE_CHECKING:
     from headworks.client.node_output import AllFollower
@@ -94,7 +94,7 @@ class OutputReader:
         if selection.name:
             self._read_back(selection, None, NEW)
         else:
-            self._inbox.put(OutputRead(selection.turn, shown(follower.past(), is_of_one=False)))
+            self._inbox.put(OutputRead(selection.turn, display_lines(follower.past(), is_of_one=False)))
 
     def _follow(self, selection: WantedOutput, follower: Follower | AllFollower) -> None:
         from headworks.host.output.lines import join_parts
@@ -106,7 +106,9 @@ class OutputReader:
                 lines = [*lines, *batch][-4 * PART :]
             took_s = time.monotonic() - started_at
             if lines:
-                self._inbox.put(OutputRead(selection.turn, shown(join_parts(lines), is_of_one=bool(selection.name))))
+                self._inbox.put(
+                    OutputRead(selection.turn, display_lines(join_parts(lines), is_of_one=bool(selection.name)))
+                )
             while self._parts:
                 self._read_part(selection, *self._parts.pop(0))
             self._sleep(max(PAUSE_S_MIN, took_s / DUTY_CYCLE_MAX))
@@ -150,7 +152,7 @@ def lines_of(part: LogPart) -> list[OutputLine]:
     ]
 
 
-def shown(lines: Iterable[Line], *, is_of_one: bool) -> list[OutputLine]:
+def display_lines(lines: Iterable[Line], *, is_of_one: bool) -> list[OutputLine]:
     """Convert journal lines for display. Offsets are meaningless in merged output, and are dropped."""
     return [
         OutputLine(
@@ -166,4 +168,4 @@ def shown(lines: Iterable[Line], *, is_of_one: bool) -> list[OutputLine]:
 
 def for_terminal(text: str) -> str:
     """Reduce program output to one line that is safe for a terminal, keeping its colours."""
-    return one_line(without_controls("\n".join(map(last_state, text.split("\n")))[:TEXT_MAX]).expandtabs())
+    return one_line(strip_controls("\n".join(map(last_state, text.split("\n")))[:TEXT_MAX]).expandtabs())

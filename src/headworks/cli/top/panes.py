@@ -132,7 +132,7 @@ def _render_line(scene: Scene, number: int, display: Display) -> list[str]:
     text = line.text if display.colour else plain(line.text)
     text = display.paint(text, "red") if line.is_bad and "\x1b" not in text else text
     text_width = max(1, width - cells(prefix))
-    pieces = list(folded(text, text_width)) if scene.choice.focus == FULL else [cut(text, text_width)]
+    pieces = list(fold_line(text, text_width)) if scene.choice.focus == FULL else [cut(text, text_width)]
     lines = [prefix + pieces[0], *(" " * (width - text_width) + piece for piece in pieces[1:])]
     is_newest = number + 1 == output.end
     following = "" if is_newest else output.lines[number + 1 - output.first].run
@@ -164,7 +164,7 @@ def _prefix(line: OutputLine, display: Display, *, is_of_one: bool, has_time: bo
     return f" {' '.join(parts)}{mark}" if parts else mark
 
 
-def folded(text: str, width: int) -> Iterator[str]:
+def fold_line(text: str, width: int) -> Iterator[str]:
     """Split a long line into pieces that fit, carrying its colour across them."""
     if len(text) <= width or cells(text) <= width:
         yield text

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from headworks.cli.text import STATE_COLOURS, Display, cells, cut, shortened
+from headworks.cli.text import STATE_COLOURS, Display, cells, cut, elide_middle
 from headworks.cli.top.layout import Text, divide
 from headworks.cli.top.listing import about
 from headworks.cli.top.model import FULL, LIST, PANE, Choice, PlatformState, Row, Scene
@@ -16,7 +16,7 @@ from headworks.cli.top.panes import pane
 from headworks.client.responses import UnitShape
 from headworks.foundation.control_characters import one_line, plain
 from headworks.foundation.durations import span
-from headworks.foundation.sizes import many, size
+from headworks.foundation.sizes import pluralize, size
 from headworks.names import short
 from headworks.operations.times import clock
 
@@ -42,7 +42,7 @@ class Frame(NamedTuple):
     top: int
 
 
-def picture(scene: Scene, display: Display) -> Frame:
+def render_frame(scene: Scene, display: Display) -> Frame:
     """Render the whole screen, filling its height and never exceeding its width."""
     parts = divide(scene)
     rows, top = _list(scene, parts.rows, display)
@@ -82,8 +82,8 @@ def _title(scene: Scene, display: Display) -> str:
 def _summary(platform: PlatformState) -> list[tuple[str, str]]:
     count = platform.problems.get("count", 0) + len(platform.problems.get("platform", ()))
     healthy = sum(unit.get("ok", True) for unit in platform.units.values())
-    total = many(len(platform.units), "unit")
-    parts = [(many(count, "problem"), "red")] if count else []
+    total = pluralize(len(platform.units), "unit")
+    parts = [(pluralize(count, "problem"), "red")] if count else []
     parts.append((f"{healthy} of {total} healthy" if healthy < len(platform.units) else f"{total} healthy", ""))
     if platform.health.get("enabled"):
         state = platform.health["state"]
@@ -137,7 +137,7 @@ def _head(scene: Scene, columns: Mapping[str, int], display: Display) -> str:
     headers = {name: titles.get(name, name.upper()) + ("↓" if name == choice.order else "") for name in columns}
     if choice.filter or choice.typing == "filter":
         count = sum(bool(row.name) for row in scene.rows)
-        headers["info"] = f"/{choice.filter}  {count} of {many(len(scene.platform.units), 'unit')}"
+        headers["info"] = f"/{choice.filter}  {count} of {pluralize(len(scene.platform.units), 'unit')}"
     return display.paint("  " + _align_cells(headers, columns), "dim")
 
 
@@ -149,7 +149,7 @@ def _row(scene: Scene, row: Row, columns: Mapping[str, int], display: Display) -
     unit = platform.units[row.name]
     state = unit["found"]
     content = {
-        "name": shortened(short(row.name), columns["name"]),
+        "name": elide_middle(short(row.name), columns["name"]),
         "state": display.paint(f"{SIGNS.get(state, TROUBLE)} {state}", STATE_COLOURS.get(state, "")),
         **_metric_cells(unit, display),
         "info": one_line(row.text) or about(platform, row.name, display),

@@ -20,8 +20,8 @@ from headworks.cli.top.keys import next_key
 from headworks.foundation import polling
 
 # Switch to the alternate screen, disable line wrapping and hide the cursor.
-TAKE = "\x1b[?1049h\x1b[?7l\x1b[?25l\x1b[2J"
-GIVE_BACK = "\x1b[0m\x1b[?25h\x1b[?7h\x1b[?1049l"
+ENTER_ALT_SCREEN = "\x1b[?1049h\x1b[?7l\x1b[?25l\x1b[2J"
+LEAVE_ALT_SCREEN = "\x1b[0m\x1b[?25h\x1b[?7h\x1b[?1049l"
 ESCAPE_TIMEOUT_S = 0.05  # a terminal sends the rest of a key's sequence within this time
 COLUMNS_MAX, LINES_MAX = 1000, 500
 _UTF8 = re.compile(r"utf-?8", re.IGNORECASE)
@@ -42,7 +42,7 @@ class Screen:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.give_back()
+        self.restore()
 
     def take(self) -> None:
         """Enter raw mode and the alternate screen, and force a full redraw."""
@@ -51,13 +51,13 @@ class Screen:
         settings[3] &= ~(termios.ECHO | termios.ICANON | termios.ISIG | termios.IEXTEN)
         settings[6][termios.VMIN], settings[6][termios.VTIME] = 1, 0
         termios.tcsetattr(self._in, termios.TCSADRAIN, settings)
-        self._write(TAKE)
+        self._write(ENTER_ALT_SCREEN)
         self._last_frame = []
 
-    def give_back(self) -> None:
+    def restore(self) -> None:
         """Restore the terminal."""
         with suppress(OSError, termios.error):  # it may be gone
-            self._write(GIVE_BACK)
+            self._write(LEAVE_ALT_SCREEN)
             termios.tcsetattr(self._in, termios.TCSADRAIN, self._saved_termios)
 
     def redraw(self) -> None:

@@ -18,7 +18,7 @@ from headworks.streams.broker.usage import read_usage
 FIRST_REPORT_WAIT_S = 2.0  # a newly started broker needs a moment to report its usage
 
 
-def used(home: Path, topics_info: Topics) -> Answer:
+def limits_response(home: Path, topics_info: Topics) -> Answer:
     """Return `hw.limits/1`. `topics_info` is the `hw.topics/1` response."""
     if topics_info.get("broker") == "external":
         hint = "use Kafka's tools: kafka-configs.sh --describe --entity-type users"

@@ -12,7 +12,7 @@ from headworks.cli.topics.tables import count_records
 from headworks.client import ANY_BYTES, Answer, Client
 from headworks.client.responses import Topics
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
 from headworks.operations.topics.positions import parse_position
 from headworks.operations.topics.records import partitions_of
@@ -116,8 +116,8 @@ def _content(cluster: KafkaClient, partitions: Sequence[TopicPartition]) -> str:
 
 
 def _counts_text(counts: Mapping[TopicPartition, int], damaged: Mapping[TopicPartition, Error]) -> str:
-    text = many(sum(counts.values()), "record")
-    return text + (f" and {many(len(damaged), 'corrupt partition')}" if damaged else "")
+    text = pluralize(sum(counts.values()), "record")
+    return text + (f" and {pluralize(len(damaged), 'corrupt partition')}" if damaged else "")
 
 
 def repair_topic(cli: CliContext, cluster: KafkaClient, name: str, *, confirmed: bool) -> None:

@@ -17,8 +17,8 @@ from headworks.cli.context import CliContext, print_lines
 from headworks.cli.text import Display, cut
 from headworks.client.responses import Topics
 from headworks.errors import NotFound, Refused
-from headworks.foundation.control_characters import spelled, spelled_json
-from headworks.foundation.sizes import many
+from headworks.foundation.control_characters import escape_controls, escape_json_controls
+from headworks.foundation.sizes import pluralize
 from headworks.model.predicate import parse
 from headworks.operations.times import clock
 from headworks.operations.topics.as_read import TopicReader
@@ -178,7 +178,7 @@ def print_records(cli: CliContext, name: str, records: Iterable[tuple[int, Recor
             sys.stdout.buffer.write((record.value or b"") + b"\n")
             sys.stdout.buffer.flush()
         elif cli.form in ("json", "jsonl"):
-            print_lines([spelled_json(RecordFields(partition, record).line(name).decode())])
+            print_lines([escape_json_controls(RecordFields(partition, record).line(name).decode())])
         else:
             print_lines([line_of(partition, record, display)])
 
@@ -195,7 +195,7 @@ def line_of(partition: int, record: Record, display: Display) -> str:
 def _data_text(data: bytes, display: Display) -> str:
     """Decode data for printing: verbatim in a pipe, with control characters escaped on a terminal."""
     text = data.decode("utf-8", "surrogateescape")
-    return text if display.width is None else spelled(text)
+    return text if display.width is None else escape_controls(text)
 
 
 # --- writing
@@ -226,13 +226,13 @@ def write_records(
         numbered = [item for item in enumerate(batch, line + 1) if not holds_json or item[1].strip()]
         pairs = [(key, value) for _, value in numbered]
         if separator:
-            progress = f"; {many(count, 'earlier record')} written" if count else ""
+            progress = f"; {pluralize(count, 'earlier record')} written" if count else ""
             pairs = [_with_key(value, separator, "" if given else f" (line {at})", progress) for at, value in numbered]
-        records = [dead_letters.signed(Record(key, value, headers), "hw", spec) for key, value in pairs]
+        records = [dead_letters.with_provenance(Record(key, value, headers), "hw", spec) for key, value in pairs]
         for (at, _), record in zip(numbered, records, strict=True):
             if fault := readers.usable(record, spec)[1]:
-                progress = f"; {many(count, 'earlier record')} written" if count else ""
-                shown = spelled((record.value or b"").decode("utf-8", "replace"))[:200]
+                progress = f"; {pluralize(count, 'earlier record')} written" if count else ""
+                shown = escape_controls((record.value or b"").decode("utf-8", "replace"))[:200]
                 where_from = "" if given else f" (line {at})"
                 hint = JSON_LINES_HINT if _opens_json(record.value) else ""
                 raise Refused(f"cannot write `{shown}`{where_from} to {name}: {fault}{progress}", hint=hint)
@@ -242,14 +242,14 @@ def write_records(
             writer.append(name, records, choice["partition"])
         line += len(batch)
         count += len(records)
-    cli.message(f"{many(count, 'record')} written to {name}")
+    cli.message(f"{pluralize(count, 'record')} written to {name}")
 
 
 def _with_key(value: bytes, separator: bytes, where: str, progress: str) -> tuple[bytes, bytes]:
     """Split a line into key and value. A line without a key is rejected, since it would land in another partition."""
     key, has_key, rest = value.partition(separator)
     if not has_key:
-        shown, sign = (spelled(data.decode("utf-8", "replace"))[:200] for data in (value, separator))
+        shown, sign = (escape_controls(data.decode("utf-8", "replace"))[:200] for data in (value, separator))
         raise Refused(
             f"cannot write `{shown}`{where}: the key separator `{sign}` is missing{progress}",
             hint="put the separator between the key and the value",

@@ -21,7 +21,7 @@ from headworks.cli.topics.records import line_of, print_records
 from headworks.config.run_environment import Launch, RunFacts, expand_unit
 from headworks.connectors.table import SOURCES, parse_address, shown_address
 from headworks.errors import NotFound, Refused
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.model.field_types import FieldTypes
 from headworks.model.schema_types import schema_types
 from headworks.model.specs import UnitSpec
@@ -84,7 +84,8 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
         print_lines([_line(record, display) for record in results])
     sys.stdout.flush()
     cli.message(
-        f"{many(len(inputs), 'record')} from {origin} produced {many(len(results), 'result')}; nothing was written"
+        f"{pluralize(len(inputs), 'record')} from {origin} produced {pluralize(len(results), 'result')}; "
+        "nothing was written"
     )
     if unit.bypass and sql is None:
         cli.message("records pass unchanged, because of `bypass: true`", "yellow")

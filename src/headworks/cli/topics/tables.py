@@ -11,7 +11,7 @@ from headworks.client.responses import TargetState, Topics
 from headworks.errors import Corrupt, Error, NotFound
 from headworks.foundation.control_characters import one_line
 from headworks.foundation.durations import span
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.names import short
 from headworks.operations.topics.records import partitions_of, reported_damage
 from headworks.streams.client import group_offsets
@@ -115,7 +115,7 @@ def list_view(response: Answer, display: Display, all_of_them: bool = True) -> l
         if all_of_them or topic["fault"] or not is_reserved(topic["name"])
     ]
     hidden = len(response["topics"]) - len(rows)
-    more = [display.paint(f"{many(hidden, 'internal topic')} hidden; see hw topic ls -a", "dim")] if hidden else []
+    more = [display.paint(f"{pluralize(hidden, 'internal topic')} hidden; see hw topic ls -a", "dim")] if hidden else []
     return [*(columns(["TOPIC", "PARTITIONS", "RECORDS", "INFO"], rows, display) if rows else ["no topics"]), *more]
 
 
@@ -154,7 +154,7 @@ def _settings(cluster: KafkaClient, name: str, declared: Answer | None) -> dict[
 
 def topic_view(response: Answer, display: Display) -> list[str]:
     """Render `hw.topic/1`."""
-    size = f"{many(len(response['partitions']), 'partition')}, {many(response['records'], 'record')}"
+    size = f"{pluralize(len(response['partitions']), 'partition')}, {pluralize(response['records'], 'record')}"
     lines = [f"{display.paint(response['name'], 'bold')}  {size}"]
     lines += [display.paint(f"  {response['fault']}", "red")] if response["fault"] else []
     lines += [f"  replication factor {response['replicas']}"] if response.get("replicas", 1) > 1 else []

@@ -31,7 +31,7 @@ from headworks.config.building.policies import (
 from headworks.config.building.proxy import build_proxy
 from headworks.config.building.stages import PROGRAM, build_stage
 from headworks.config.building.triggers import build_finish_by, build_triggers
-from headworks.config.schema.other_tools import stands_for
+from headworks.config.schema.other_tools import is_synonym
 from headworks.config.schema.stages import Stage
 from headworks.config.schema.units import Service, Task
 from headworks.model.containers import ENTRYPOINT
@@ -138,7 +138,7 @@ def _command(declared: Declared) -> tuple[str, ...]:
         return (ENTRYPOINT, *(declared.words(command, "command") if command else ()))
     if command is None:
         reported = get_close_matches("command", declared.wrong, 1) or any(  # as `comand` or `cmd`
-            stands_for(type(declared.settings).__name__, key, "command") for key in declared.wrong
+            is_synonym(type(declared.settings).__name__, key, "command") for key in declared.wrong
         )
         if not reported:
             message = f"the {declared.kind} `{declared.name}` has no `command`"

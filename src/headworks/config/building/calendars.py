@@ -16,7 +16,7 @@ from operator import and_, or_
 from typing import TYPE_CHECKING, TypeVar
 
 from headworks.config.building.declared import Declared, NamedCalendars
-from headworks.config.reading.regular_files import decoded, read_regular_file
+from headworks.config.reading.regular_files import decode_text, read_regular_file
 from headworks.schedules.calendar import (
     EVERY_DAY,
     NO_DAY,
@@ -164,7 +164,7 @@ def _file(declared: Declared, path: Path, name: str, read: Callable[[str], T]) -
         if len(data) > FILE_BYTES_MAX:
             declared.refuse(path, f"`{name}` is larger than {FILE_BYTES_MAX // 1024} KiB", "remove past years")
             return None
-        return read(decoded(data))
+        return read(decode_text(data))
     except OSError as error:
         reason = (error.strerror or "unknown error").lower()
         declared.refuse(path, f"cannot read `{name}`: {reason}", "paths are relative to the file that contains them")

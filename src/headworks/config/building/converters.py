@@ -16,7 +16,7 @@ from typing import Any
 from headworks.config.building.declared import Declared
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.errors import Refused
-from headworks.model.schema_versions import ordered
+from headworks.model.schema_versions import parse_version
 from headworks.model.specs import TopicSchema
 
 SQL_CHARS_MAX = 100_000
@@ -26,14 +26,14 @@ def build_converters(
     declared: Declared, topic: str, written: Mapping[str, str], schema: TopicSchema, history: Path | None
 ) -> dict[str, str]:
     """Return the valid converters. `history` is the directory of previously applied schemas."""
-    newest = max(filter(None, map(ordered, written)), default=None)
+    newest = max(filter(None, map(parse_version, written)), default=None)
     converters = {}
     for version, sql in written.items():
         path = ("topics", topic, "schema", "convert", version)
         if not _is_older(declared, path, schema):
             continue
         old = _applied_schema(history, version)
-        required = json.loads(schema.text).get("required", []) if ordered(version) == newest else []
+        required = json.loads(schema.text).get("required", []) if parse_version(version) == newest else []
         if _is_valid_query(declared, path, sql, old) and _is_one_to_one(
             declared, path, sql, old=old, required=required
         ):
@@ -43,7 +43,7 @@ def build_converters(
 
 def _is_older(declared: Declared, path: tuple[str, ...], schema: TopicSchema) -> bool:
     version = path[-1]
-    older, current = ordered(version), ordered(schema.version)
+    older, current = parse_version(version), parse_version(schema.version)
     if older is None or current is None or version != f"{older[0]}.{older[1]}":
         declared.refuse(path, f"invalid schema version `{version}`", "use MAJOR.MINOR, such as 1.0", key=True)
     elif older >= current:

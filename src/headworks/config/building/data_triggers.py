@@ -58,7 +58,7 @@ def build_file_trigger(declared: Declared, settings: Trigger, zone: str, path: P
     assert settings.file is not None
     path = (*path, "file")
     _check_unit(declared, path)
-    directory, pattern = folder_and_pattern(declared, settings.file.path, (*path, "path"))
+    directory, pattern = split_glob(declared, settings.file.path, (*path, "path"))
     pattern = any_case(pattern) if settings.file.ignore_case else pattern
     _check_input(declared, settings.file, path)
     return (settings.file.to_spec(triggers.File, folder=directory, pattern=pattern),)
@@ -72,11 +72,11 @@ def build_watch(declared: Declared) -> Watch | None:
     if settings.files in ([], ["true"]):
         declared.refuse(("watch",), "no files are specified", "add a pattern, such as `watch: [config/*.toml]`")
     texts = [f"{text}**/*" if text.endswith("/") else text for text in settings.files]
-    pairs = (folder_and_pattern(declared, text, ("watch", "files", index)) for index, text in enumerate(texts))
+    pairs = (split_glob(declared, text, ("watch", "files", index)) for index, text in enumerate(texts))
     return settings.to_spec(Watch, files=tuple(pairs))
 
 
-def folder_and_pattern(declared: Declared, text: str, path: Path) -> tuple[str, str]:
+def split_glob(declared: Declared, text: str, path: Path) -> tuple[str, str]:
     """Split a path into its fixed directory, with a trailing `/`, and a glob pattern."""
     if not text:
         declared.refuse(path, "no files are specified", "add a pattern, such as `inbox/*.csv`")

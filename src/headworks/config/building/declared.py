@@ -115,7 +115,7 @@ class Declared(Struct, frozen=True):
     def folder(self, *path: str | int) -> str:
         """The directory of the file that defines a value."""
         location = find_node(self.node, path)[0].location if path else self.location
-        return self.context.report.folder_of(location.file)
+        return self.context.report.directory_of(location.file)
 
     def path(self, written: str, *path: str | int) -> str:
         """Resolve a file system path relative to the file that contains it."""

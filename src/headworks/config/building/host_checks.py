@@ -308,12 +308,12 @@ def _check_program(
 
 def _meant_for_shell(text: str) -> str:
     """A hint for shell syntax such as `~/bin/job` or `sh -c job`; otherwise empty."""
-    from headworks.config.schema.yaml_snippets import as_list, command_words
+    from headworks.config.schema.yaml_snippets import as_list, command_argv
 
     if text.startswith("~/"):
         return f'`~` is not expanded; write "${{env:HOME}}{text[1:]}"'
     return (
-        f"commands do not run in a shell; use one list item per argument, as in {as_list(command_words(text))}"
+        f"commands do not run in a shell; use one list item per argument, as in {as_list(command_argv(text))}"
         if " " in text
         else ""
     )

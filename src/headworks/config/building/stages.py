@@ -97,7 +97,7 @@ def build_stage(declared: Declared) -> StageSpec | None:
 def _fields(declared: Declared, settings: Stage, source: str) -> tuple[tuple[str, str], ...]:
     """Validate `fields` in the syntax of the source."""
     try:
-        address = known(source)
+        address = parse_with_placeholders(source)
         check = SOURCES[address.kind].check_fields
     except (ValueError, KeyError):
         return ()
@@ -143,7 +143,10 @@ def _destination(target: str) -> tuple[str, ...]:
 def _check_instances(declared: Declared, settings: Stage, source: str, targets: Sequence[str]) -> None:
     """Reject `instances` if a connector cannot be shared between processes."""
     with suppress(ValueError):
-        connectors = [*(TARGETS.get(known(target).kind) for target in targets), SOURCES.get(known(source).kind)]
+        connectors = [
+            *(TARGETS.get(parse_with_placeholders(target).kind) for target in targets),
+            SOURCES.get(parse_with_placeholders(source).kind),
+        ]
         reasons = [connector.single_instance for connector in connectors if connector and connector.single_instance]
         if (settings.instances or 1) > 1 and reasons:
             declared.refuse(("instances",), reasons[0], "remove `instances`", key=True)
@@ -152,18 +155,22 @@ def _check_instances(declared: Declared, settings: Stage, source: str, targets: 
 def _check_live_source(declared: Declared, settings: Stage, source: str, targets: Sequence[str]) -> None:
     """Targets and instances each read the source separately, and a window rereads it after a crash."""
     with suppress(ValueError, KeyError):
-        connector = SOURCES[known(source).kind]
+        connector = SOURCES[parse_with_placeholders(source).kind]
         if connector.replayable:
             return
         if connector is WEBHOOK:
             sockets = [declared.text(text, "listen", name) for name, text in settings.listen.items()]
-            if problem := listen_problem(known(source), sockets, is_published=bool(settings.publish or settings.proxy)):
+            if problem := listen_problem(
+                parse_with_placeholders(source), sockets, is_published=bool(settings.publish or settings.proxy)
+            ):
                 declared.refuse(("from",), problem.message, problem.hint)
         reason = f"`{connector.scheme.name}:` cannot be replayed"
         hint = "write to one topic, and add a second stage that reads it"
-        if len(targets) > 1 or any(known(target).kind != "topic" for target in targets):
+        if len(targets) > 1 or any(parse_with_placeholders(target).kind != "topic" for target in targets):
             declared.refuse(("to",), f"{reason}, so the target must be a single topic of the platform", hint)
-        elif not connector.commit_interval_s and any("every" in known(target).options for target in targets):
+        elif not connector.commit_interval_s and any(
+            "every" in parse_with_placeholders(target).options for target in targets
+        ):
             message = f"`{connector.scheme.name}:` responds after the commit, so the target cannot have `every`"
             declared.refuse(("to",), message, "remove `every`")
         for key, is_set in (("window", settings.window is not None), ("instances", (settings.instances or 1) > 1)):
@@ -174,8 +181,10 @@ def _check_live_source(declared: Declared, settings: Stage, source: str, targets
 def _check_transactions(declared: Declared, settings: Stage, source: str, targets: Sequence[str]) -> None:
     """A target without transactions identifies each record by its offset in a topic."""
     with suppress(ValueError, KeyError):
-        for index, target in enumerate(map(known, targets)):
-            if not TARGETS[target.kind].transactional and (settings.window or not known(source).in_kafka):
+        for index, target in enumerate(map(parse_with_placeholders, targets)):
+            if not TARGETS[target.kind].transactional and (
+                settings.window or not parse_with_placeholders(source).in_kafka
+            ):
                 message = f"`{target.kind}:` requires a topic as the source, and no `window`"
                 declared.refuse(("to", index), message, "write to a topic, and add a second stage that reads it")
 
@@ -201,7 +210,7 @@ def _window(declared: Declared, settings: Stage, sql: str) -> float:
 def _address(declared: Declared, written: str, *path: str | int) -> str:
     text = declared.text(written, *path, secrets=True)
     try:
-        address = known(text)
+        address = parse_with_placeholders(text)
     except ValueError as error:
         declared.refuse(path, str(error))
         return text
@@ -219,7 +228,7 @@ def _address(declared: Declared, written: str, *path: str | int) -> str:
     return text
 
 
-def known(text: str) -> Address:
+def parse_with_placeholders(text: str) -> Address:
     """Parse an address with a placeholder for each unexpanded `${…}`."""
     return parse_address(_REFERENCE.sub(UNRESOLVED, text))
 
@@ -302,7 +311,7 @@ def with_wiring(units: Mapping[str, UnitSpec]) -> dict[str, UnitSpec]:
     stages = {name: (unit, unit.stage) for name, unit in units.items() if unit.stage and is_topic(unit.stage.source)}
     chains = list[tuple[set[str], dict[str, str]]]()  # each with its topics and other targets
     for unit, stage in stages.values():
-        targets = [known(target) for target in stage.targets]
+        targets = [parse_with_placeholders(target) for target in stage.targets]
         endpoints = {stage.source, *(target.label for target in targets)}
         wiring = {group_of(stage.position_name(unit.app, unit.name), target): stage.source for target in targets}
         for other in [chain for chain in chains if chain[0] & endpoints]:
@@ -323,7 +332,9 @@ def with_commit_interval(units: Mapping[str, UnitSpec], interval_s: float) -> di
     every local topic that they pass through.
     """
     stages = {name: unit.stage for name, unit in units.items() if unit.stage is not None}
-    live = [name for name, stage in stages.items() if SOURCES[known(stage.source).kind].commit_interval_s]
+    live = [
+        name for name, stage in stages.items() if SOURCES[parse_with_placeholders(stage.source).kind].commit_interval_s
+    ]
     affected, is_longer = list(live), interval_s > COMMIT_INTERVAL_S
     for name in affected if is_longer else ():  # the list grows
         topics = set(map(without_topic_options, stages[name].targets))
@@ -345,7 +356,11 @@ def with_commit_interval(units: Mapping[str, UnitSpec], interval_s: float) -> di
 
 
 def _with_default(target: str, option: str, value: str) -> str:
-    return target if option in known(target).options else f"{target}{'&' if '?' in target else '?'}{option}={value}"
+    return (
+        target
+        if option in parse_with_placeholders(target).options
+        else f"{target}{'&' if '?' in target else '?'}{option}={value}"
+    )
 
 
 def _check_columns(declared: Declared, sql: str, schema: str) -> None:

@@ -22,11 +22,11 @@ from headworks.config.building.converters import build_converters
 from headworks.config.building.declared import Declared
 from headworks.config.building.schema_evolution import incompatible_changes, unreadable_records
 from headworks.config.building.topic_settings import build_settings
-from headworks.config.reading.regular_files import decoded, read_regular_file
+from headworks.config.reading.regular_files import decode_text, read_regular_file
 from headworks.config.schema.topics import RecordSchema, Topic
 from headworks.home import Layout
 from headworks.model.record_schema import CONSTRAINTS, names_old_draft, schema_fault
-from headworks.model.schema_versions import VERSION, converters_for, ordered
+from headworks.model.schema_versions import VERSION, converters_for, parse_version
 from headworks.model.specs import TopicSchema, TopicSpec
 from headworks.model.stages import SHARED
 from headworks.streams.log.topic_settings import SCHEMA_BYTES_MAX
@@ -156,7 +156,7 @@ def _read(data: bytes) -> tuple[str, dict[str, Any]]:
     if len(data) > SCHEMA_BYTES_MAX:
         return f"the file is larger than {SCHEMA_BYTES_MAX} bytes", {}
     try:
-        schema = json.loads(text := decoded(data))
+        schema = json.loads(text := decode_text(data))
     except json.JSONDecodeError as error:
         if not text.strip():
             return "the file is empty", {}
@@ -220,7 +220,7 @@ def _applied_schemas(
     """The stored schemas of a topic by version. Damaged files are skipped with a warning."""
     schemas = {}
     for file in sorted(directory.glob("*.json")):
-        if version := ordered(file.stem):
+        if version := parse_version(file.stem):
             try:
                 schemas[version] = dict(json.loads(file.read_bytes()))
             except (ValueError, TypeError):
@@ -234,7 +234,7 @@ def _check_history(
 ) -> None:
     """Check that an applied version is unchanged, and that a new one is compatible within its major version."""
     versions = _applied_schemas(declared, path, directory)
-    current = ordered(spec.version) or (0, 0)
+    current = parse_version(spec.version) or (0, 0)
     if current in versions:
         if versions[current] != schema:
             hint = f'increase the version: "version": "{current[0]}.{max(versions)[1] + 1}"'

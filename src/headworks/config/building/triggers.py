@@ -23,7 +23,7 @@ from headworks.config.building.policies import one_kind, time_zone
 from headworks.config.schema.triggers import Hours, Trigger
 from headworks.config.schema.units import Service, Task
 from headworks.model import triggers
-from headworks.model.keys import OWN, key_fault
+from headworks.model.keys import RESERVED_PREFIXES, key_fault
 from headworks.model.limits import EVERY_S_MIN
 from headworks.model.specs import FinishBy
 from headworks.schedules.calendar import EVERY_DAY, NO_DAY, Blackout, Calendar, DayRule, Window, combined, time_of_day
@@ -255,7 +255,7 @@ def _change(declared: Declared, settings: Trigger, zone: str, path: Path) -> Seq
     if fault := key_fault(settings.change):
         message = f"invalid store key `{settings.change}`: {fault}"
         declared.refuse((*path, "change"), message, "use a path such as /user/recipes")
-    elif f"/{first}" in (*OWN, "/_cs"):
+    elif f"/{first}" in (*RESERVED_PREFIXES, "/_cs"):
         message = f"cannot watch keys under /{first}: they change with all platform activity"
         declared.refuse((*path, "change"), message, "store your own keys under /user")
     return (triggers.StoreChange(prefix=settings.change, overlap=settings.overlap or "buffer_one"),)

@@ -22,10 +22,10 @@ from pathlib import PurePath
 from typing import Any
 from unicodedata import normalize
 
-from headworks.config.importers.keys import Key, folded
+from headworks.config.importers.keys import Key, normalize_path
 from headworks.config.importers.unit_files import template_of
 from headworks.config.reading.diagnostics import Location, Report
-from headworks.config.reading.regular_files import decoded
+from headworks.config.reading.regular_files import decode_text
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX
 from headworks.errors import NotFound, Refused
@@ -113,7 +113,7 @@ class Draft:
         """Add a unit that runs to completion."""
         self._add(DraftUnit("tasks", name, settings, location, made))
 
-    def folder_of(self, file: str) -> str:
+    def directory_of(self, file: str) -> str:
         """The directory of an input file, relative to `${root_dir}` if it is inside the output directory."""
         directory = os.path.dirname(os.path.abspath(file))
         relative = os.path.relpath(directory, self.folder)
@@ -123,7 +123,7 @@ class Draft:
 
     def directory(self, written: str, file: str) -> str:
         """A unit's working directory. A relative or empty path is resolved against the input file's directory."""
-        base = self.folder_of(file)
+        base = self.directory_of(file)
         if base == "${root_dir}" or written.startswith(("/", "${")):
             return written
         return f"{base}/{written.removeprefix('./')}" if written else base
@@ -151,8 +151,8 @@ class Draft:
 
     def documented(self, path: str) -> Key | None:
         """Look up a path in the key table. `processes.*` falls back to `classes.*`, whose keys it can override."""
-        rows = {folded(key.path): key for key in self.format.keys}
-        return rows.get(folded(path)) or rows.get(folded(path.replace("processes.", "classes.", 1)))
+        rows = {normalize_path(key.path): key for key in self.format.keys}
+        return rows.get(normalize_path(path)) or rows.get(normalize_path(path.replace("processes.", "classes.", 1)))
 
     def _add(self, unit: DraftUnit) -> None:
         """Add a unit, reporting an error if its file already defines the name."""
@@ -168,7 +168,7 @@ class Draft:
             self.remarks.append(remark)
 
 
-def filled(settings: dict[str, Any]) -> dict[str, Any]:
+def drop_empty(settings: dict[str, Any]) -> dict[str, Any]:
     """Drop settings with falsy values."""
     return {key: value for key, value in settings.items() if value}
 
@@ -194,6 +194,6 @@ def read_file(path: str) -> ForeignFile:
     if len(data) > TEXT_BYTES_MAX:
         raise Refused(f"cannot read {path}: it is larger than {TEXT_BYTES_MAX // 1024**2} MiB")
     try:
-        return ForeignFile(path, decoded(data))
+        return ForeignFile(path, decode_text(data))
     except UnicodeDecodeError:
         raise Refused(f"cannot read {path}: it is not valid UTF-8", hint="save it as UTF-8") from None

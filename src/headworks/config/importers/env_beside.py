@@ -21,7 +21,7 @@ def variables_beside(file: ForeignFile, draft: Draft) -> dict[str, str]:
         env = read_file(path)
     except NotFound:
         return {}
-    directory = draft.folder_of(file.path)
+    directory = draft.directory_of(file.path)
     draft.shared.setdefault(file.path, {})["env_file"] = (
         ENV_FILE if directory == "${root_dir}" else f"{directory}/{ENV_FILE}"
     )

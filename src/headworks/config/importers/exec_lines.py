@@ -14,7 +14,7 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from headworks.config.importers.unit_files import Directive, words
+from headworks.config.importers.unit_files import Directive, split_words
 from headworks.config.reading.diagnostics import Location, Report
 from headworks.config.reading.variables import escape
 
@@ -54,7 +54,7 @@ def exec_lines(settings: Sequence[Directive], report: Report) -> list[ExecLine]:
     lines = []
     for directive in settings:
         try:
-            rest = words(re.sub(r"(?<=\s)\\;(?=\s|$)", "\\\\\\\\;", directive.value))
+            rest = split_words(re.sub(r"(?<=\s)\\;(?=\s|$)", "\\\\\\\\;", directive.value))
         except ValueError as error:
             report.add(directive.location, str(error), "add the closing quote", width=len(directive.name))
             continue

@@ -25,7 +25,7 @@ from headworks.config.importers import (
     toml,
 )
 from headworks.config.importers.draft import ForeignFile, Format
-from headworks.config.importers.keys import folded
+from headworks.config.importers.keys import normalize_path
 from headworks.config.reading.diagnostics import Report
 from headworks.errors import Refused
 
@@ -69,7 +69,7 @@ def _detect_by_keys(file: ForeignFile) -> Format | None:
         (murmur.FORMAT, murmur.SUFFIXES, hocon.read, murmur.TOP),
     ):
         top = parse(file.text, file.path, Report()) if file.name.lower().endswith(suffixes) else None
-        if top is not None and set(map(folded, keys)) & set(map(folded, top.entries)):
+        if top is not None and set(map(normalize_path, keys)) & set(map(normalize_path, top.entries)):
             return candidate
     return None
 

@@ -20,7 +20,7 @@ from collections.abc import Callable
 
 from headworks.config.importers.line_index import LineIndex
 from headworks.config.reading.diagnostics import Location, Report
-from headworks.config.reading.variables import escape, joined
+from headworks.config.reading.variables import concatenate, escape
 from headworks.config.reading.yaml_nodes import DEPTH_MAX, MappingNode, Node, ScalarNode, SequenceNode
 
 _SPACE = re.compile(r"(?:[\s\ufeff]|//[^\n]*|/\*.*?\*/)*", re.DOTALL)
@@ -136,7 +136,7 @@ class _Reader:
             if operator == "+":
                 if not left.quoted and not right.quoted:
                     raise _Unknown  # numeric addition
-                left = _text(left.location, joined([left.text, right.text]))
+                left = _text(left.location, concatenate([left.text, right.text]))
             elif left.text.startswith("${env:") and left.text.endswith("}") and ":-" not in left.text:
                 left = _text(left.location, f"{left.text[:-1]}:-{right.text}}}", right)
             else:
@@ -276,7 +276,7 @@ class _Reader:
                 raise _Unknown
             parts.append(value.text)
             inner.at += 1
-        return _text(location, joined([*parts, escape(self._unescape(inner.text[inner.at :]))]))
+        return _text(location, concatenate([*parts, escape(self._unescape(inner.text[inner.at :]))]))
 
     def _number(self, literal: str, location: Location) -> ScalarNode:
         value = int(literal, 16) if "x" in literal.lower() else float(literal)

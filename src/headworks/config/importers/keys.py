@@ -23,7 +23,7 @@ class Key:
     remark: str = ""
 
 
-def folded(path: str) -> str:
+def normalize_path(path: str) -> str:
     """Normalize a path for comparison."""
     normalized = "".join(char for char in path.lower() if char.isalnum() or char == ".")
     return normalized.replace("trygger", "trigger")

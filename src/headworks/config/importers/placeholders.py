@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
-from headworks.config.reading.variables import joined
+from headworks.config.reading.variables import concatenate
 
 _FIRST, _LAST = 0xE000, 0xF8FF  # the Unicode private use area
 
@@ -29,4 +29,4 @@ class Placeholders:
             return text
         references = {char: reference for reference, char in self.signs.items()}
         pieces = re.split(f"([{''.join(references)}])", text)
-        return joined(references.get(piece, piece) for piece in pieces)
+        return concatenate(references.get(piece, piece) for piece in pieces)

@@ -19,10 +19,10 @@ from pathlib import PurePath
 from typing import Any
 
 from headworks.config.importers import foreign_yaml, javascript
-from headworks.config.importers.draft import Draft, ForeignFile, Format, filled
+from headworks.config.importers.draft import Draft, ForeignFile, Format, drop_empty
 from headworks.config.importers.env_beside import ENV_FILE, variables_beside
 from headworks.config.importers.javascript import ExpressionNode
-from headworks.config.importers.keys import Key, folded
+from headworks.config.importers.keys import Key, normalize_path
 from headworks.config.importers.merging import plain_name
 from headworks.config.importers.restarts import restart_limit
 from headworks.config.importers.shell_lines import command_of, outer_variables
@@ -177,7 +177,7 @@ class _App:
         triggers: list[Any] = [] if self._has_value("autostart", "false") else ["on-start"]
         if self._has_value("autorestart", "false") and cron not in ("", "0"):
             entry.report_unread()
-            self.draft.task(name, {**filled(settings), "trigger": [*triggers, {"cron": cron}]}, self.location)
+            self.draft.task(name, {**drop_empty(settings), "trigger": [*triggers, {"cron": cron}]}, self.location)
             return
         settings |= {"trigger": "" if triggers else "manual", "ready": self._ready(), "restart": self._restart()}
         settings["watch"] = self._watch(entry.text("cwd"))
@@ -187,7 +187,7 @@ class _App:
                 f"{name}-restart", {"command": command, "trigger": {"cron": cron}}, self.location, made=True
             )
         entry.report_unread()
-        self._services(name, filled(settings), 1 if CLUSTER_NAME in settings["command"] else count)
+        self._services(name, drop_empty(settings), 1 if CLUSTER_NAME in settings["command"] else count)
 
     def _services(self, name: str, settings: dict[str, Any], count: int) -> None:
         """Add a service, or one per instance, since PM2 passes each its zero-based number."""
@@ -391,13 +391,13 @@ class _App:
 
     def _normalize_keys(self, node: MappingNode) -> MappingNode:
         """Replace key aliases with canonical names, and report and drop expressions."""
-        names = {folded(alias): name for name, aliases in ALIASES.items() for alias in aliases}
+        names = {normalize_path(alias): name for name, aliases in ALIASES.items() for alias in aliases}
         normalized = MappingNode(node.location)
         for key, value in node.entries.items():
             if isinstance(value, ExpressionNode):
                 self._report_expression(node.keys[key], f"apps.{key}")
             else:
-                normalized.put(names.get(folded(key), key), node.keys[key], value)
+                normalized.put(names.get(normalize_path(key), key), node.keys[key], value)
         return normalized
 
     def _report_expression(self, location: Location, key: str) -> None:

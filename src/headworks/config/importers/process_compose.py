@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from headworks.config.importers import foreign_yaml
-from headworks.config.importers.draft import Draft, ForeignFile, Format, filled, read_file
+from headworks.config.importers.draft import Draft, ForeignFile, Format, drop_empty, read_file
 from headworks.config.importers.env_beside import ENV_FILE, variables_beside
 from headworks.config.importers.keys import Key
 from headworks.config.importers.process_compose_texts import Texts
@@ -248,7 +248,7 @@ class _Process:
                 draft.to_check(self.location, "processes.availability.restart", text)
             unit |= self._watch()
             probes = self._probes(can_restart=restart["policy"] != "never")
-            unit |= filled({"restart": restart["policy"] if len(restart) == 1 else restart, **probes})
+            unit |= drop_empty({"restart": restart["policy"] if len(restart) == 1 else restart, **probes})
             if count > 1 and self.name in self.file.numbered:
                 draft.classes[self.name] = unit
                 for number, name in enumerate(self.file.numbered[self.name]):
@@ -278,7 +278,7 @@ class _Process:
         if self._lowercase("is_tty") == "true":
             settings["tty"] = True
         entry.node("extends")
-        return filled(settings)
+        return drop_empty(settings)
 
     def _directory(self) -> str:
         return self.draft.directory(self.texts.text(self.entry.node("working_dir")), self.file.path)

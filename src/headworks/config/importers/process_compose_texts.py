@@ -15,7 +15,7 @@ from headworks.config.importers.draft import Draft
 from headworks.config.importers.env_beside import ENV_FILE
 from headworks.config.importers.placeholders import Placeholders
 from headworks.config.importers.shell_lines import command_of
-from headworks.config.reading.variables import EARLY, LATE, escape, joined
+from headworks.config.reading.variables import EARLY, LATE, concatenate, escape
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode
 
 _SPECIAL = re.compile(  # `$$`, `${NAME:-text}`, `{{.NAME}}`, another template, `$NAME`
@@ -33,7 +33,7 @@ class Texts:
         """Convert a string that no shell will process. Empty if the value is missing."""
         if not isinstance(node, ScalarNode) or node.value is None:
             return ""
-        return joined(self._parts(node, templates))
+        return concatenate(self._parts(node, templates))
 
     def constant(self, node: ScalarNode) -> str:
         """Expand variables immediately, for a value that is needed at import time."""

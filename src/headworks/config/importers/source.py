@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from headworks.config.importers.draft import Draft
-from headworks.config.importers.keys import folded
+from headworks.config.importers.keys import normalize_path
 from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode
@@ -25,12 +25,12 @@ class SourceMapping:
 
     def __init__(self, draft: Draft, mapping: MappingNode, path: str = "") -> None:
         self.draft, self.mapping, self.path = draft, mapping, path
-        self.keys = {folded(key): key for key in mapping.entries}
+        self.keys = {normalize_path(key): key for key in mapping.entries}
         self.asked: set[str] = set()
 
     def node(self, name: str) -> Node | None:
         """Return a key's value and mark the key as converted."""
-        key = self.keys.get(folded(name))
+        key = self.keys.get(normalize_path(name))
         if key is None:
             return None
         self.asked.add(key)
@@ -41,7 +41,7 @@ class SourceMapping:
 
     def location(self, name: str) -> Location:
         """The location of a key, or of the map if the key is missing."""
-        key = self.keys.get(folded(name))
+        key = self.keys.get(normalize_path(name))
         return self.mapping.keys[key] if key else self.mapping.location
 
     def text(self, name: str, *, needed: bool = False) -> str:

@@ -25,7 +25,7 @@ from headworks.config.importers.placeholders import Placeholders
 from headworks.config.importers.restarts import restart_limit
 from headworks.config.importers.source import SourceMapping
 from headworks.config.reading.diagnostics import Location
-from headworks.config.reading.variables import escape, joined
+from headworks.config.reading.variables import concatenate, escape
 from headworks.config.reading.yaml_nodes import MappingNode, ScalarNode
 from headworks.errors import Error
 from headworks.foundation.durations import duration_text
@@ -231,7 +231,7 @@ class _Texts:
 
     def text(self, node: object) -> str:
         """Convert a value to Headworks syntax. Empty if it is missing."""
-        return joined(self._parts(node)) if isinstance(node, ScalarNode) else ""
+        return concatenate(self._parts(node)) if isinstance(node, ScalarNode) else ""
 
     def words(self, node: ScalarNode) -> list[str]:
         """Split a command by shell quoting rules, as supervisord does."""
@@ -278,7 +278,7 @@ class _Texts:
     def _value(self, expression: re.Match[str], location: Location) -> str:
         name, flags, kind = expression[1], expression[2], expression[3]
         if name == "here":
-            return self.draft.folder_of(location.file)
+            return self.draft.directory_of(location.file)
         if name.startswith("ENV_"):
             if name[4:] not in (*self.env, "HOME", "PATH", "USER"):
                 self.draft.to_check(location, expression[0], "read from the environment of `hw up`")

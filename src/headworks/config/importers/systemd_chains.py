@@ -18,7 +18,7 @@ from headworks.config.importers.unit_files import UnitFile, is_true, names
 _REQUIRES = ("Requires", "BindsTo")
 
 
-def comes_first(first: UnitFile, second: UnitFile) -> bool:
+def starts_before(first: UnitFile, second: UnitFile) -> bool:
     """Whether either unit declares this start order."""
     return _names(first, second, "Before") or _names(second, first, "After")
 
@@ -47,9 +47,9 @@ def chain(
     for name, others in pulled.items():
         unit = services[name]
         for other in (services[member] for member in others):
-            if not comes_first(unit, other):
+            if not starts_before(unit, other):
                 triggers[name].append(
-                    {"after": {other.stem: _required_outcome(unit, other) if comes_first(other, unit) else "started"}}
+                    {"after": {other.stem: _required_outcome(unit, other) if starts_before(other, unit) else "started"}}
                 )
             elif len(others) == 1 and not triggers[name]:
                 first.setdefault(other.name, []).append(name)

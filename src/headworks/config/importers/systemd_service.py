@@ -17,7 +17,7 @@ from typing import Any
 from headworks.config.building.build import DESCRIPTION_MAX
 from headworks.config.importers.draft import Draft, home_of
 from headworks.config.importers.exec_lines import ExecLine, command, exec_lines
-from headworks.config.importers.unit_files import Directive, UnitFile, is_true, seconds, words
+from headworks.config.importers.unit_files import Directive, UnitFile, is_true, seconds, split_words
 from headworks.config.reading.variables import escape
 from headworks.foundation.durations import duration_text
 
@@ -253,7 +253,7 @@ class _Service:
 
     def _words(self, directive: Directive) -> list[str]:
         try:
-            return words(directive.value)
+            return split_words(directive.value)
         except ValueError as error:
             self.draft.report.add(directive.location, str(error), "add the closing quote", width=len(directive.name))
             return []

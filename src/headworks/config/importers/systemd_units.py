@@ -20,7 +20,7 @@ from headworks.config.importers.calendar_events import cron_trigger
 from headworks.config.importers.draft import Draft, ForeignFile, Format, read_file
 from headworks.config.importers.exec_lines import command
 from headworks.config.importers.keys import NO_MEMORY_LIMIT, Key
-from headworks.config.importers.systemd_chains import chain, comes_first, pulled_in
+from headworks.config.importers.systemd_chains import chain, pulled_in, starts_before
 from headworks.config.importers.systemd_service import preparations, settings, span, wants
 from headworks.config.importers.unit_files import (
     SUFFIXES,
@@ -343,7 +343,7 @@ def _needs(unit: UnitFile, services: Mapping[str, UnitFile]) -> list[str]:
     return [
         name
         for name, other in others.items()
-        if comes_first(other, unit) or (name in named and not comes_first(unit, other))
+        if starts_before(other, unit) or (name in named and not starts_before(unit, other))
     ]
 
 

@@ -113,12 +113,12 @@ class UnitFile:
             "n": self.name,
             "N": self.stem,
             "p": prefix,
-            "P": unescaped(prefix),
+            "P": unescape(prefix),
             "i": self.instance,
-            "I": unescaped(self.instance),
+            "I": unescape(self.instance),
             "j": prefix.rpartition("-")[2],
-            "J": unescaped(prefix.rpartition("-")[2]),
-            "f": "/" + unescaped(self.instance or prefix).lstrip("/"),
+            "J": unescape(prefix.rpartition("-")[2]),
+            "f": "/" + unescape(self.instance or prefix).lstrip("/"),
             "h": home,
             "u": pwd.getpwuid(uid).pw_name,
             "U": str(uid),
@@ -175,13 +175,13 @@ def template_of(path: str) -> str:
     return str(PurePath(path).with_name(f"{prefix}@.{suffix}")) if at and instance else ""
 
 
-def unescaped(text: str) -> str:
+def unescape(text: str) -> str:
     """Unescape a name like `systemd-escape --unescape`."""
     text = text.replace("-", "/")
     return re.sub(r"\\x([0-9a-fA-F]{2})", lambda match: chr(int(match[1], 16)), text)
 
 
-def words(text: str) -> list[str]:
+def split_words(text: str) -> list[str]:
     """Split a value into unquoted words. Raises ValueError for an unterminated quote."""
     result: list[str] = []
     word: str | None = None

@@ -91,7 +91,7 @@ def state_of(path: str) -> FileState:
     return FileState(status.st_ctime, status.st_mtime_ns, status.st_size, status.st_ino)
 
 
-def current_folder() -> str:
+def current_directory() -> str:
     """The working directory. Raises Error if it was removed, for example by a deployment while a shell was open."""
     try:
         return os.getcwd()
@@ -110,7 +110,7 @@ def shortest_path(path: str) -> str:
 
 def as_typed(path: str | os.PathLike[str]) -> str:
     """Make a path absolute without resolving symlinks, using the logical directory that shells keep in PWD."""
-    for start in (os.environ.get("PWD", ""), "/" if os.path.isabs(path) else current_folder()):
+    for start in (os.environ.get("PWD", ""), "/" if os.path.isabs(path) else current_directory()):
         candidate = os.path.normpath(os.path.join(start, path))
         if os.path.isabs(candidate) and is_same(candidate, path):
             return candidate

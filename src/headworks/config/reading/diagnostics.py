@@ -122,7 +122,7 @@ class Report(Struct):
     unreadable: set[Location] = field(default_factory=set)  # other errors there are not reported
     folders: dict[str, str] = field(default_factory=dict)
 
-    def folder_of(self, file: str) -> str:
+    def directory_of(self, file: str) -> str:
         """The absolute path of the directory that contains a file."""
         return self.folders.get(file) or os.path.dirname(os.path.abspath(file))
 

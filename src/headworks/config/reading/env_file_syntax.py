@@ -22,7 +22,7 @@ from collections.abc import Mapping
 from headworks.errors import Refused
 from headworks.foundation.regexes import regex
 
-OWN_PREFIX = "HEADWORKS_"  # variables that only the platform sets
+RESERVED_PREFIX = "HEADWORKS_"  # variables that only the platform sets
 INSERTED_MAX = 1024 * 1024  # total characters that the `${…}` of one file may expand to
 
 _SKIPPED = regex(r"[ \t]*(?:#[^\n]*)?(?:\n|\Z)")
@@ -77,7 +77,7 @@ class _Reader:
                 raise self._error("expected `NAME=value`", hint)
             self.line += self.text.count("\n", self.at, end)
             self.at = end
-        return {name: self.seen[name] for name in names if not name.startswith(OWN_PREFIX)}
+        return {name: self.seen[name] for name in names if not name.startswith(RESERVED_PREFIX)}
 
     def _value(self, offset: int) -> tuple[str, int]:
         """Parse the value at an offset. Return it and the offset of the next line."""

@@ -192,7 +192,7 @@ def _layer(visit: _Visit, file: str, named_at: Location, ancestors: tuple[str, .
         visit = _Visit(sources, report, app.text)
     for item, name in _included_files(node, file, visit):
         included = os.path.normpath(os.path.join(os.path.dirname(file), name))
-        directory = os.path.normpath(os.path.join(report.folder_of(file), os.path.dirname(name)))
+        directory = os.path.normpath(os.path.join(report.directory_of(file), os.path.dirname(name)))
         report.folders.setdefault(included, directory)
         _layer(visit, included, item.location, (*ancestors, real))
     merged = merge(sources.apps.get(visit.app), node)

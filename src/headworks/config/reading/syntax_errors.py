@@ -110,10 +110,10 @@ def _diagnose_value(
         row = _row(rows, start[0])
         text = _value_at(row, start[1])
         message = f"a string that starts with `{row[start[1]]}` must be quoted"
-        return Explained(*start, message, f"write {quoted(text)}", len(text))
+        return Explained(*start, message, f"write {quote_yaml(text)}", len(text))
     if "escape" in problem or "hexdecimal" in problem:
         whole = re.match(r'"((?:[^"\\]|\\.)*)"', row[opened[1] :]) if opened[0] == position[0] else None
-        hint = f"write {quoted(whole[1])}" if whole else "write \\\\ for a backslash, or use single quotes"
+        hint = f"write {quote_yaml(whole[1])}" if whole else "write \\\\ for a backslash, or use single quotes"
         return Explained(*position, "invalid backslash escape in a double-quoted string", hint)
     return None
 
@@ -138,7 +138,7 @@ def _trailing_text(rows: Sequence[str], line: int, col: int) -> Explained:
         return Explained(line, col, f"unmatched `{row[col]}`", "remove it")
     text = _value_at(row, _value_start(row, col))
     inner = text[1:-1] if len(text) > 2 and text[0] == text[-1] and text[0] in "'\"" else text
-    return Explained(line, col, "unexpected text after the closing quote", f"write {quoted(inner)}")
+    return Explained(line, col, "unexpected text after the closing quote", f"write {quote_yaml(inner)}")
 
 
 def comment_for_value(rows: Sequence[str], line: int, col: int) -> str:
@@ -177,7 +177,10 @@ def _second_colon(rows: Sequence[str], line: int, col: int) -> Explained:
         start = first.end() + 1 if first else 0
         text = _value_at(row, start)
         return Explained(
-            line, col, "unexpected second `:` on this line", f"quote strings that contain `: `, as in {quoted(text)}"
+            line,
+            col,
+            "unexpected second `:` on this line",
+            f"quote strings that contain `: `, as in {quote_yaml(text)}",
         )
     number = next((n for n in range(line - 1, -1, -1) if rows[n].strip() and rows[n].lstrip()[0] != "#"), 0)
     if explained := _glued_key(rows, number):
@@ -195,7 +198,7 @@ def _glued_key(rows: Sequence[str], line: int) -> Explained | None:
     return Explained(line, glued.end() - 1, "missing space after `:`", hint)
 
 
-def quoted(text: str) -> str:
+def quote_yaml(text: str) -> str:
     """Quote a string for YAML."""
     return f'"{text}"' if '"' not in text and "\\" not in text else f"""'{text.replace("'", "''")}'"""
 
@@ -234,7 +237,7 @@ def _diagnose_unclosed(rows: Sequence[str], opened: tuple[int, int], position: t
             above = _row(rows, number)
             text = above[_value_start(above, start) : start + comment.rindex(close)]
             message = "this `#` begins a comment, which hides the rest of the line"
-            return Explained(number, start, message, f"write {quoted(text)}")
+            return Explained(number, start, message, f"write {quote_yaml(text)}")
     if row[col : col + 1] in ("]", "}"):
         message = f"expected `{close}`, got `{row[col]}`"
         return Explained(line, col, message, f"close the `{begin}` from line {opened[0] + 1}")
@@ -249,7 +252,7 @@ def _diagnose_unclosed(rows: Sequence[str], opened: tuple[int, int], position: t
         if kind == "map":
             start += len(part.lstrip()) - len(part.lstrip().partition(": ")[2].lstrip())
         text = _value_at(row, start)
-        hint = f"quote strings that contain `: `, as in {quoted(text)}\nor check for a missing comma"
+        hint = f"quote strings that contain `: `, as in {quote_yaml(text)}\nor check for a missing comma"
         return Explained(line, start, "unexpected second `:` in this value", hint, len(text))
     return Explained(*_end_of_token(rows, line, col), "missing comma", f"separate the {parts} with commas")
 

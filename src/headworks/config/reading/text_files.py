@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from headworks.config.reading.regular_files import decoded
+from headworks.config.reading.regular_files import decode_text
 from headworks.errors import Refused
 
 FILE_BYTES_MAX = 64 * 1024
@@ -25,7 +25,7 @@ def read_text(path: Path, kind: str) -> str | None:
     if len(data) > FILE_BYTES_MAX:
         raise Refused(f"cannot use the {kind}: it is larger than {FILE_BYTES_MAX // 1024} KiB")
     try:
-        text = decoded(data)
+        text = decode_text(data)
     except UnicodeDecodeError:
         raise Refused(f"cannot use the {kind}: it is not valid UTF-8") from None
     if "\0" in text:

@@ -55,7 +55,9 @@ def variables_of(mapping: MappingNode, report: Report) -> VisibleVariables:
         _check_name(name, mapping, report)
     texts = {name: text_of(node) for name, node in mapping.entries.items()}
     directories: dict[str | None, str] = {
-        name: report.folder_of(mapping.entries[name].location.file) for name, text in texts.items() if "${file:" in text
+        name: report.directory_of(mapping.entries[name].location.file)
+        for name, text in texts.items()
+        if "${file:" in text
     }
     return VisibleVariables(mapping.entries, texts, directories)
 

@@ -145,7 +145,7 @@ def escape(text: str) -> str:
     return _BEFORE_BRACE.sub(lambda match: match[0] * 2, text)
 
 
-def joined(parts: Iterable[str]) -> str:
+def concatenate(parts: Iterable[str]) -> str:
     """Concatenate escaped strings and references, escaping a trailing `$` that ends up before the next part's `{`."""
     result = ""
     for part in parts:
@@ -195,7 +195,7 @@ class Scope(Struct):
             if error.owner is None:
                 error.owner = owner
             raise
-        resolved = joined(parts)
+        resolved = concatenate(parts)
         if len(resolved) > TEXT_MAX:
             raise VariableError(f"the value expands to more than {TEXT_MAX // 1024} KiB", owner=owner)
         return resolved

@@ -23,7 +23,7 @@ import yaml
 from msgspec import Struct, field
 
 from headworks.config.reading.diagnostics import Location, Report
-from headworks.config.reading.regular_files import decoded
+from headworks.config.reading.regular_files import decode_text
 from headworks.config.reading.syntax_errors import ODD, ODD_SPACE, explain
 
 TEXT_BYTES_MAX = 16 * 1024 * 1024
@@ -149,7 +149,7 @@ def read(text: str | bytes, file: str, report: Report, *, merge_keys: bool = Fal
         )
         return None
     try:
-        source = decoded(text)
+        source = decode_text(text)
     except UnicodeDecodeError as error:
         line = text.count(b"\n", 0, error.start) + 1
         report.add(Location(file, line), "this line is not valid UTF-8", "save the file as UTF-8")
@@ -178,7 +178,7 @@ def read(text: str | bytes, file: str, report: Report, *, merge_keys: bool = Fal
 def top_scalar(text: bytes, key: str) -> str:
     """The value of a top-level key; empty if it has none or if an error precedes it. Later errors are ignored."""
     try:
-        events = yaml.parse(decoded(text), Loader=yaml.CLoader)
+        events = yaml.parse(decode_text(text), Loader=yaml.CLoader)
         root = next(event for event in events if isinstance(event, yaml.NodeEvent))
         while isinstance(root, yaml.MappingStartEvent) and isinstance(name := next(events), yaml.NodeEvent):
             _skip(name, events)

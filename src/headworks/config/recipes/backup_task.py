@@ -37,7 +37,7 @@ def with_backup_task(tree: MappingNode, context: ValidationContext, home: str | 
     def scalar(value: str) -> ScalarNode:
         return ScalarNode(location, value, value)
 
-    directory, to = context.report.folder_of(location.file), str(settings.to)
+    directory, to = context.report.directory_of(location.file), str(settings.to)
     is_directory = ":" not in to and not to.startswith("$")
     path = os.path.normpath(os.path.join(directory, os.path.expanduser(to)))
     if is_directory and home is not None and Path(path).resolve().is_relative_to(Path(home).resolve()):

@@ -174,7 +174,7 @@ def _validate_use(use: Use) -> Use:
 
 def _expand(use: Use, pinned: Pin | None, reserved: set[int], checks: Checks) -> Expansion | None:
     pin = _initial_pin(use, pinned, checks)
-    recipe = find_recipe(pin, use.context.report.folder_of(use.location.file), checks.home)
+    recipe = find_recipe(pin, use.context.report.directory_of(use.location.file), checks.home)
     if (parsed := _parse(use, recipe)) is None:
         return None
     ports = _ports(use, parsed.settings, pin, reserved, checks)
@@ -196,7 +196,7 @@ def _define(use: Use, old: Definition | None, reserved: set[int], checks: Checks
     if old.recipe == name and is_stored:
         recipe = Recipe(Path(name), old.files)
     else:
-        recipe = find_recipe(Pin(name), use.context.report.folder_of(use.location.file), None)
+        recipe = find_recipe(Pin(name), use.context.report.directory_of(use.location.file), None)
     if (parsed := _parse(use, recipe, replicated=True)) is None:
         return None
     settings, remote_checks = parsed.settings, replace(checks, machine=False, root=False)

@@ -17,7 +17,7 @@ from pydantic import BeforeValidator, Field, ValidationInfo, WithJsonSchema
 
 from headworks.config.reading import value_parsers
 from headworks.config.reading.yaml_nodes import TypedText, core_value, typed_text
-from headworks.config.schema.yaml_snippets import as_list, command_words
+from headworks.config.schema.yaml_snippets import as_list, command_argv
 from headworks.foundation.durations import duration
 from headworks.model.limits import NAME
 
@@ -114,9 +114,7 @@ def _name(value: Any) -> Any:
 
 def _command(value: Any) -> Any:
     if isinstance(value, str) and value.strip():
-        raise ValueError(
-            f"a command must be a list because it does not run in a shell: {as_list(command_words(value))}"
-        )
+        raise ValueError(f"a command must be a list because it does not run in a shell: {as_list(command_argv(value))}")
     if isinstance(value, list) and not value:
         raise ValueError("the command is empty: specify a program, such as [python, main.py]")
     return value

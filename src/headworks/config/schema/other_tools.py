@@ -1,7 +1,7 @@
 """Maps the keys of docker compose, systemd, supervisord, PM2, cron and Kubernetes to their equivalents. Pure.
 
-`translated` builds the hint for such a key, including its converted value: `cwd: /srv` gets "write `directory: /srv`".
-A key without an equivalent gets an explanation instead.
+`translation_hint` builds the hint for such a key, including its converted value: `cwd: /srv` gets "write `directory:
+/srv`". A key without an equivalent gets an explanation instead.
 
 Read next: `validate.py`, the caller. `config/importers/` translates whole files.
 """
@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from headworks.config.reading.value_parsers import signal_name, size
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode
-from headworks.config.schema.yaml_snippets import as_list, as_text, as_written, command_words
+from headworks.config.schema.yaml_snippets import as_list, as_text, as_written, command_argv
 from headworks.foundation.durations import duration
 from headworks.schedules.cron_expression import parse as parse_cron
 
@@ -42,7 +42,7 @@ class _Key(Struct, frozen=True):
 _Table = Mapping[str, _Key | str]  # normalized name → the equivalent key, or a hint
 
 
-def translated(section: str, known: Iterable[str], key: str, node: Node) -> str:
+def translation_hint(section: str, known: Iterable[str], key: str, node: Node) -> str:
     """The hint for an unknown key; empty unless another tool uses it. `known` lists the section's valid keys."""
     equivalent = _TABLES.get(section, {}).get(_normalize_key(key))
     if isinstance(equivalent, str):
@@ -53,7 +53,7 @@ def translated(section: str, known: Iterable[str], key: str, node: Node) -> str:
     return f"write `{text if len(text) <= SHOWN_MAX else equivalent.path.replace('.', ': ') + ': …'}`"
 
 
-def stands_for(section: str, key: str, ours: str) -> bool:
+def is_synonym(section: str, key: str, ours: str) -> bool:
     """Whether `key` is another tool's name for the key `ours`."""
     equivalent = _TABLES.get(section, {}).get(_normalize_key(key))
     return isinstance(equivalent, _Key) and equivalent.path == ours
@@ -95,9 +95,9 @@ def _command(node: Node) -> str:
     """Convert a command to a list, dropping compose's `CMD` or `CMD-SHELL` prefix."""
     words = _texts(node)
     if isinstance(node, ScalarNode):
-        return as_list(command_words(node.text))
+        return as_list(command_argv(node.text))
     if words[:1] == ["CMD-SHELL"]:
-        return as_list(command_words(" ".join(words[1:])))
+        return as_list(command_argv(" ".join(words[1:])))
     return as_list(words[1:] if words[:1] == ["CMD"] else words)
 
 

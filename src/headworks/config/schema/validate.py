@@ -17,7 +17,7 @@ from pydantic import ValidationError
 
 from headworks.config.reading.diagnostics import Location, Report
 from headworks.config.reading.suggestions import did_you_mean
-from headworks.config.reading.syntax_errors import comment_for_value, quoted
+from headworks.config.reading.syntax_errors import comment_for_value, quote_yaml
 from headworks.config.reading.variables import Scope, VariableError
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode, core_value, plain
 from headworks.config.schema.field_lookup import (
@@ -30,7 +30,7 @@ from headworks.config.schema.field_lookup import (
     section_of,
     type_below,
 )
-from headworks.config.schema.other_tools import as_map, translate_choice, translated
+from headworks.config.schema.other_tools import as_map, translate_choice, translation_hint
 from headworks.config.schema.section import Section
 from headworks.config.schema.upgrade import Upgrade
 from headworks.config.schema.yaml_snippets import as_text
@@ -169,7 +169,7 @@ def _report_error(model: type[Section], root: MappingNode, error: Any, context: 
     if isinstance(node, ScalarNode) and not node.text and not node.quoted:
         rows = report.lines.get(node.location.file, [])
         if text := comment_for_value(rows, node.location.line - 1, node.location.col - 1):
-            message, hint = f"missing value because `{text}` is a comment", f"write {quoted(text)}"
+            message, hint = f"missing value because `{text}` is a comment", f"write {quote_yaml(text)}"
     report.add(node.location, message, hint, width=_width(node))
 
 
@@ -183,7 +183,7 @@ def _unknown_key(section: type[Section], loc: Sequence[str | int], node: Node) -
         return f"`{key}` is not allowed in this file", hint
     if "upgrade" in fields_of(section) and key in fields_of(Upgrade):
         suggestion = f"did you mean `upgrade.{key}`? Write `upgrade: {{{key}: …}}`"
-    hint = translated(section.__name__, fields_of(section), key, node) or suggestion
+    hint = translation_hint(section.__name__, fields_of(section), key, node) or suggestion
     if other := other_kind(section, key):
         return f"`{key}` is valid only for {other}", hint
     return f"unknown key `{key}` in {where}", hint
@@ -210,7 +210,7 @@ def _wrong_value(error: Any, node: Node, annotation: Any) -> tuple[str, str]:
         if isinstance(value, ScalarNode):
             return (
                 "expected a string, got a map",
-                f"quote strings that contain `: `, as in {quoted(f'{key}: {value.text}')}",
+                f"quote strings that contain `: `, as in {quote_yaml(f'{key}: {value.text}')}",
             )
     if kind in ("dict_type", "model_type", "model_attributes_type") and (
         suggestion := as_map(str(error["loc"][-1]), node)

@@ -28,7 +28,7 @@ def needs_shell(line: str) -> bool:
     return bool(_SHELL_SYNTAX.search(_PLAIN_QUOTES.sub("_", line)))
 
 
-def command_words(line: str) -> list[str]:
+def command_argv(line: str) -> list[str]:
     """Convert a shell command line to an argument list, wrapping it in `sh -c` if it needs a shell."""
     line = line.strip()
     if not line:

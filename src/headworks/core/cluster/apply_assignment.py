@@ -31,7 +31,7 @@ from headworks.schedules.windows import is_open
 NAMED_MAX = 10  # instances listed in a message
 
 
-def whole(release: Release) -> dict[str, UnitSpec]:
+def full_release(release: Release) -> dict[str, UnitSpec]:
     """All units of a release, regardless of placement."""
     local_units = {name: replace(unit, here=None) for name, unit in release.spec.units.items()}
     return dict(sorted({**local_units, **release.elsewhere}.items()))
@@ -39,7 +39,7 @@ def whole(release: Release) -> dict[str, UnitSpec]:
 
 def restricted(release: Release, units: Mapping[str, Here]) -> Release:
     """The release restricted to the given instances. `units` is keyed by the names within the app."""
-    all_units = whole(release)
+    all_units = full_release(release)
     named = {f"{release.app}/{name}": numbers for name, numbers in units.items()}
     local_units = assignment_of(
         Assignments({"": {name: numbers for name, numbers in named.items() if name in all_units}}), "", all_units

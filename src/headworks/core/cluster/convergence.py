@@ -24,7 +24,7 @@ from msgspec import Struct
 from headworks.core.cluster.handover import all_numbers
 from headworks.core.cluster.own_assignment import to_prepare
 from headworks.core.cluster.placement import matches
-from headworks.core.cluster.view import NOTHING, Cluster
+from headworks.core.cluster.view import EMPTY_REPORT, Cluster
 from headworks.model.assignments import PlacedUnit, Units, instance_names
 from headworks.model.conditions import Condition
 from headworks.model.placement import Here
@@ -107,7 +107,7 @@ def faults(cluster: Cluster) -> Iterator[Condition]:
             if fault is not None:
                 yield fault
     for node in filter(cluster.lives, sorted(cluster.nodes)):
-        if reason := cluster.reports.get(node, NOTHING).refuses:
+        if reason := cluster.reports.get(node, EMPTY_REPORT).refuses:
             text = f"node {node} ignores its assignments in the cluster store because {reason}"
             yield _fault(f"detached:{node}", text, command="hw node ls")
 
@@ -155,7 +155,7 @@ def _why_absent(cluster: Cluster, app: str, node: str) -> str:
     goal = cluster.apps[app].goal
     if not cluster.lives(node):
         return "the node is down"
-    if cluster.reports.get(node, NOTHING).refuses:
+    if cluster.reports.get(node, EMPTY_REPORT).refuses:
         return "the node ignores its assignments"
     if error := _error(cluster, app, node):
         return error

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from headworks.core.cluster.releases import ROLLBACK_SUFFIX
-from headworks.core.cluster.view import NOTHING, Cluster
+from headworks.core.cluster.view import EMPTY_REPORT, Cluster
 from headworks.model.assignments import AppAssignment, AppReport, ClusterApp, NodeAssignment, PlacedUnit, Units
 from headworks.model.placement import Here, is_placed_singly
 from headworks.names import split_app
@@ -150,7 +150,7 @@ class Handover:
                 continue
             desired = _numbers(unit, target.get(name, ()))
             if self.cluster.lives(node):
-                can_stay = turn.release in self.cluster.reports.get(node, NOTHING).has.get(app, ())
+                can_stay = turn.release in self.cluster.reports.get(node, EMPTY_REPORT).has.get(app, ())
                 can_stay = can_stay or (release is not None and release.alone and release.home == node)
                 can_stay = can_stay and not unit.exclusive  # its lease signals its exit to the other node
                 staying = {

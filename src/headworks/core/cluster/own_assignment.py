@@ -265,7 +265,7 @@ def stopping_instances(state: State, known: KnownAssignment) -> tuple[str, ...]:
     return tuple(sorted(ending)[:ENDING_MAX])
 
 
-def own_services(state: State, known: KnownAssignment) -> int:
+def count_local_services(state: State, known: KnownAssignment) -> int:
     """The number of desired service instances outside cluster apps. A drain does not move them."""
     apps = {*known.share.apps, *known.leaving}
     desired = (instance.unit for instance in state.instances.values() if instance.up and not instance.held)

@@ -52,7 +52,7 @@ from headworks.model.specs import UnitSpec
 MASS_LOSS_WINDOW_S = 60.0  # nodes lost within this period count as lost together
 MASS_LOSS_NODES_MIN = 5  # with fewer nodes a third is one or two of them
 WAIT_S = 2 * NODE_LEASE_S  # how long instances stay on nodes that were lost together
-FEW_NODES = 32  # up to this many candidates are sorted directly
+DIRECT_SORT_MAX = 32  # up to this many candidates are sorted directly
 LISTED_MAX = 3  # nodes listed in a reason
 ZERO_COST = (0, 0, 0)
 COUNTS = attrgetter("kind", "node", "needs", "instances", "concurrency", "exclusive")  # affect placement
@@ -409,7 +409,7 @@ class _Placement:
         if (demand := (_choice(unit), cost, unfit)) in self.full:
             return None
         candidates: Iterable[str] = (name for _, name in self.order)
-        if len(allowed) <= FEW_NODES:
+        if len(allowed) <= DIRECT_SORT_MAX:
             candidates = sorted(allowed, key=lambda name: (self.loads[name][0], name not in preferred, name))
         best, best_rank = None, (True, inf)
         for name in candidates:

@@ -25,7 +25,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from headworks.core.cluster.fleet import unconfirmed_canary
-from headworks.core.cluster.view import NOTHING, Cluster
+from headworks.core.cluster.view import EMPTY_REPORT, Cluster
 from headworks.core.releases.release_history import with_result
 from headworks.model.assignments import LATER, ClusterApp, Ended, NodeRollout, Units
 from headworks.model.fleet import is_canary
@@ -177,7 +177,7 @@ def _unprepared_nodes(view: AppView, rollout: NodeRollout) -> tuple[dict[str, st
     """Return the nodes that are still preparing the release, with any transient errors, and the first fatal error."""
     waits = dict[str, str]()
     for node, units in sorted(view.targets.items()):
-        report = view.cluster.reports.get(node, NOTHING)
+        report = view.cluster.reports.get(node, EMPTY_REPORT)
         if not units or not view.cluster.lives(node) or rollout.goal in report.has.get(view.name, ()):
             continue
         request, reason = report.cannot.get(view.name, {}).get(rollout.goal, ("", ""))

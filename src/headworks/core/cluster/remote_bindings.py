@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from headworks.core.apply_config import use_spec
-from headworks.core.cluster.apply_assignment import whole
+from headworks.core.cluster.apply_assignment import full_release
 from headworks.core.draft import Draft
 from headworks.core.releases.deployed_apps import release_of, with_deployed
 from headworks.core.supervision import dependencies
@@ -34,7 +34,9 @@ def required_clients(
         for number in (app.current, *((app.rollout.old, app.rollout.new) if app.rollout else ()), app.goal):
             release, shared = release_of(state, name, number), releases.get(name, {}).get(number)
             if release is not None and shared is not None and release.digest == shared.digest:
-                units = (unit for unit in whole(release).values() if unit.node is not None or shared.home != node)
+                units = (
+                    unit for unit in full_release(release).values() if unit.node is not None or shared.home != node
+                )
                 clients |= {client.grant: client for client in bindings.local_clients(units)}
     services = bindings.provisions_of(state.spec.units) if clients and state.spec is not None else {}
     return tuple(sorted(client for client in clients.values() if client.service in services))

@@ -1,7 +1,7 @@
 """`depends_on` and `after` between units that may run on different nodes. Pure.
 
-Each node publishes the state of its awaited instances (`own_instances`), and merges what the others publish
-(`picture`). `dependencies.unmet` treats the result like local instances.
+Each node publishes the state of its awaited instances (`local_instances`), and merges what the others publish
+(`merge_remote_instances`). `dependencies.unmet` treats the result like local instances.
 
 An `after` trigger observes such a unit only through the cluster store, even while both are on one node. With a single
 path, no run fires a trigger twice when a unit moves. `draft.notify_followers` records a run in the same commit as its
@@ -35,7 +35,7 @@ CLOCK_SKEW_S = 60.0  # tolerated clock skew between nodes
 ALONE = RemoteUnitsSeen(RemoteUnits("none"))  # for a home outside any cluster
 
 
-def own_instances(state: State, units: list[str], node: str) -> tuple[OtherInstance, ...]:
+def local_instances(state: State, units: list[str], node: str) -> tuple[OtherInstance, ...]:
     """The state to publish for the local instances of these units."""
     published = []
     for name in units:
@@ -63,7 +63,7 @@ def own_instances(state: State, units: list[str], node: str) -> tuple[OtherInsta
     return tuple(published)
 
 
-def picture(
+def merge_remote_instances(
     reports: Mapping[str, NodeInstances], live_nodes: Mapping[str, float]
 ) -> dict[str, tuple[OtherInstance, ...]]:
     """Merge the instances of other nodes, by unit. `live_nodes` maps live nodes to their system process's start time.
@@ -112,7 +112,7 @@ def reached_stored(draft: Draft, event: ReachedPublished, now: Now) -> None:
         put_trigger_state(draft, replace(trigger_state, untold=unpublished))
 
 
-def followed(state: State, spec: UnitSpec, trigger: After) -> Iterator[tuple[str, str]]:
+def followed_instances(state: State, spec: UnitSpec, trigger: After) -> Iterator[tuple[str, str]]:
     """Yield the instances that a trigger observes through the cluster store, each with its `reached_name`."""
     for name, condition in trigger.units.items():
         target = state.unit(name)
@@ -149,7 +149,7 @@ def _is_handled(reached: Reached, handled: str) -> bool:
 def handled_runs(state: State, spec: UnitSpec, trigger: After) -> dict[str, str]:
     """The runs to record as handled when a trigger fires."""
     reached = state.elsewhere.reached
-    new = (name for _, name in followed(state, spec, trigger) if name in reached)
+    new = (name for _, name in followed_instances(state, spec, trigger) if name in reached)
     handled = state.trigger_states[spec.full_name].heard
     return {
         name: f"{reached[name].id} {reached[name].serial}"

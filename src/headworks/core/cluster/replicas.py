@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from headworks.core.apply_config import use_spec
-from headworks.core.cluster.apply_assignment import whole
+from headworks.core.cluster.apply_assignment import full_release
 from headworks.core.draft import Draft
 from headworks.core.releases.deployed_apps import from_files, release_of, with_deployed
 from headworks.core.supervision import dependencies
@@ -50,7 +50,7 @@ def needed_accounts(state: State, apps: Mapping[str, ClusterApp]) -> set[Client]
     for name, app in active:
         for number in (app.current, *((app.rollout.old, app.rollout.new) if app.rollout else ())):
             if (release := release_of(state, name, number)) is not None:
-                units += whole(release).values()
+                units += full_release(release).values()
     return set(bindings.replica_clients(units))
 
 

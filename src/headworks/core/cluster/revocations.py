@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from headworks.core.cluster.apply_assignment import whole
+from headworks.core.cluster.apply_assignment import full_release
 from headworks.core.supervision import dependencies
 from headworks.core.supervision.dependencies import UnmetDependency
 from headworks.model import bindings
@@ -29,7 +29,7 @@ def pending_revocations(state: State, remote_clients: Sequence[Client] | None) -
             apps = {
                 release.app
                 for release in state.releases.values()
-                for client in bindings.local_clients(whole(release).values())
+                for client in bindings.local_clients(full_release(release).values())
                 if client.service == service and client not in current
             }
             yield from (PendingRevocation(app, service, delay.reason, delay.hopeless) for app in sorted(apps))

@@ -18,7 +18,7 @@ from headworks.model.assignments import (
 )
 from headworks.model.placement import Node
 
-NOTHING = NodeReport()
+EMPTY_REPORT = NodeReport()
 
 
 class Cluster(Struct, frozen=True):
@@ -49,15 +49,17 @@ class Cluster(Struct, frozen=True):
 
     def report(self, node: str, app: str) -> AppReport:
         """A node's last report for an app."""
-        return self.reports.get(node, NOTHING).apps.get(app, AppReport())
+        return self.reports.get(node, EMPTY_REPORT).apps.get(app, AppReport())
 
     def has_prepared(self, node: str, app: str, number: int) -> bool:
         """Whether a node runs a release, or could start it at once."""
-        return number in self.reports.get(node, NOTHING).has.get(app, ()) or self.report(node, app).release == number
+        return (
+            number in self.reports.get(node, EMPTY_REPORT).has.get(app, ()) or self.report(node, app).release == number
+        )
 
     def preparation_error(self, node: str, app: str, number: int) -> str:
         """Why a node's last attempt to prepare a release failed; empty if it did not."""
-        _, error = self.reports.get(node, NOTHING).cannot.get(app, {}).get(number, ("", ""))
+        _, error = self.reports.get(node, EMPTY_REPORT).cannot.get(app, {}).get(number, ("", ""))
         return "" if self.has_prepared(node, app, number) else error
 
     def upgrade_error(self, node: str, app: str, number: int) -> str:
@@ -67,7 +69,7 @@ class Cluster(Struct, frozen=True):
 
     def has_assignment(self, node: str) -> bool:
         """Whether a node has accepted its newest assignment."""
-        return self.reports.get(node, NOTHING).share >= self.revisions.get(node, 0)
+        return self.reports.get(node, EMPTY_REPORT).share >= self.revisions.get(node, 0)
 
     def holders(self, app: str) -> list[str]:
         """The nodes assigned to an app, starting with the one that runs the units without `node:`."""

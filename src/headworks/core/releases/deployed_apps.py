@@ -35,7 +35,7 @@ def releases_of(state: State, app: str) -> list[Release]:
     )
 
 
-def folders_in_use(state: State, app: str) -> Iterator[str]:
+def directories_in_use(state: State, app: str) -> Iterator[str]:
     """The names of the releases whose directories a unit, run or upgrade needs."""
     if (deployment := state.deployments.get(app)) is not None:
         rollout = deployment.rollout

@@ -189,7 +189,7 @@ def pauses(state: State, rollout: Rollout) -> bool:
     return any(upgrade_of(unit).on_failure == "pause" for unit in _units(state, rollout))
 
 
-def goes_back(state: State, instance: Instance, now: Now) -> bool:
+def will_roll_back(state: State, instance: Instance, now: Now) -> bool:
     """Whether an instance's failure is about to cause a rollback, so that restarting it would only interfere."""
     unit = state.unit(instance.unit)
     deployment = state.deployments.get(unit.app) if unit is not None else None

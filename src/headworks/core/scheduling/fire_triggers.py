@@ -216,7 +216,7 @@ def _decide_after(
 ) -> Iterator[Decision]:
     trigger = spec.triggers[number]
     assert isinstance(trigger, After)
-    others = dict(remote_dependencies.followed(state, spec, trigger))
+    others = dict(remote_dependencies.followed_instances(state, spec, trigger))
     needed = [name for unit in trigger.units if (target := state.unit(unit)) for name in target.instance_names()]
     seen = {
         name: run

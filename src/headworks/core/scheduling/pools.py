@@ -8,7 +8,7 @@ Slots and queue are derived from the stored instances; `State.pools` is only an 
 change to one instance touches at most one other, the next in the queue.
 
 Called by core/supervision/supervise.py (`has_turn`), core/draft.py (`update_pools`) and core/apply_config.py
-(`counted`). `system/views/pools.py` reports the state.
+(`rebuild_pools`). `system/views/pools.py` reports the state.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def _claim(state: State, instance: Instance | None) -> _Claim:
     return _Claim(queue=(pool, (instance.since_at, instance.name))) if pool and is_queued(instance, pool) else _Claim()
 
 
-def counted(state: State) -> dict[str, PoolUse]:
+def rebuild_pools(state: State) -> dict[str, PoolUse]:
     """Rebuild all declared or referenced pools from the instances, after a configuration change or a restart."""
     if state.spec is None:
         return {}

@@ -194,7 +194,7 @@ def is_changing(instance: Instance) -> bool:
     return bool(instance.keeps) or any(start.replace != "no" for start in instance.starts)
 
 
-def outlived(state: State, instance: Instance) -> bool:
+def awaits_dependents(state: State, instance: Instance) -> bool:
     """Whether the run must wait for its dependents to exit, since units stop in reverse dependency order.
 
     Kills and stops of unhealthy runs do not wait.
@@ -208,7 +208,7 @@ def outlived(state: State, instance: Instance) -> bool:
 def stops_at(state: State, instance: Instance) -> float | None:
     """When the run gets its stop signal: immediately, or after the exit of the last dependent that it must outlive."""
     run = instance.run
-    if run is None or run.stop_at is None or run.is_draining or outlived(state, instance):
+    if run is None or run.stop_at is None or run.is_draining or awaits_dependents(state, instance):
         return None
     ended = (
         dependent.last.ended_at

@@ -453,7 +453,7 @@ def _interrupted_note(state: State, spec: UnitSpec | None, instance: Instance) -
     last = instance.last
     if spec is None or last is None or last.ok or last.stop_kind != "asked" or not last.stop_cause.startswith("hold "):
         return ""
-    if restart.runs_again(spec, last):
+    if restart.should_rerun(spec, last):
         return ""
     after = state.index.followers.get(instance.unit, ())
     if not after and last.request is not None:  # that request's result already reported it

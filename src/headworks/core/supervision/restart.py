@@ -50,7 +50,7 @@ def ended_well(spec: UnitSpec, end: Exit) -> bool:
     return end.code == 0 or end.code in spec.success_exit
 
 
-def wanted_again(rule: Restart, end: Exit, ok: bool) -> bool:
+def should_restart(rule: Restart, end: Exit, ok: bool) -> bool:
     """Whether the policy restarts after this exit. Listed statuses take precedence: `prevent`, then `force`."""
     if end.code is not None and end.code in rule.prevent:
         return False
@@ -140,12 +140,12 @@ def after_stop(spec: UnitSpec, run: Run, now: Now) -> Start | None:
 
     This does not consume a retry. Runs triggered by the platform start are excluded, because the next one repeats them.
     """
-    if not runs_again(spec, run):
+    if not should_rerun(spec, run):
         return None
     return repeated_start(run, f"rerun of {run.id} (interrupted: {run.stop_cause})", now)
 
 
-def runs_again(spec: UnitSpec, run: Run) -> bool:
+def should_rerun(spec: UnitSpec, run: Run) -> bool:
     """Whether `after_stop` repeats an interrupted run."""
     if spec.kind != "task" or run.ok or (run.trigger_input is None and run.nominal_at is None and not run.one_off):
         return False
@@ -169,7 +169,7 @@ def restart(spec: UnitSpec, instance: Instance) -> RestartLater | NoRestart:
     """Apply the restart policy to the last run of a service that should be up."""
     last, rule = instance.last, spec.restart
     assert last is not None and last.exit is not None and last.ended_at is not None
-    if not wanted_again(rule, last.exit, bool(last.ok)):
+    if not should_restart(rule, last.exit, bool(last.ok)):
         setting = (
             "this status is listed in restart.prevent"
             if last.exit.code in rule.prevent

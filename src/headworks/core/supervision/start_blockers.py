@@ -20,7 +20,7 @@ from headworks.model.state import PLATFORM_START, Now, Start, State
 from headworks.model.triggers import After, Cron, Data, Every, Hours, InputTrigger, StoreChange, Trigger
 from headworks.schedules.day_rules import blackout_at, blackout_end
 
-SOON_S = 1.0
+RECHECK_S_MIN = 1.0
 
 
 class StartBlocker(NamedTuple):
@@ -47,7 +47,7 @@ def start_blocker(state: State, spec: UnitSpec, start: Start, now: Now) -> Start
             continue
         if instants(trigger, start.nominal_at - 1e-3, start.nominal_at, 1):  # the start came from this trigger
             left_s = blackout_end(blackout, trigger.zone, now.wall) - now.wall
-            return StartBlocker(f"blackout {blackout.name}".rstrip(), now.steady + max(SOON_S, left_s))
+            return StartBlocker(f"blackout {blackout.name}".rstrip(), now.steady + max(RECHECK_S_MIN, left_s))
     return None
 
 

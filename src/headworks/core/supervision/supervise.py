@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from headworks.core.cluster import restart_order
 from headworks.core.releases import smoke_tests
-from headworks.core.releases.upgrade_gate import goes_back, runs_though_held
+from headworks.core.releases.upgrade_gate import runs_though_held, will_roll_back
 from headworks.core.scheduling import overlap, pools
 from headworks.core.supervision import dependencies, renamed_units, restart, rollout, standby
 from headworks.core.supervision.start_blockers import StartBlocker, in_skipped_cycle, is_skipped, start_blocker
@@ -379,7 +379,7 @@ def _restart_service(case: Situation) -> Verdict:
     unmet = dependencies.unmet(case.state, case.spec)
     if unmet is not None:
         return _ensure_status(case, Status.SKIPPED if unmet.hopeless else Status.WAITING, unmet.reason)
-    if goes_back(case.state, instance, case.now):
+    if will_roll_back(case.state, instance, case.now):
         return CheckAgain()
     start = Start(f"{AUTOMATIC_RESTART} ({instance.last.exit})", now)
     return StartRun(instance.name, start) if instance.last.ok else _rate_limited_restart(case, outcome, start)

@@ -20,7 +20,7 @@ from headworks.home import Layout
 from headworks.host.volumes.devices import run_tool
 
 
-def unshared(home: Path, *command: str | Path) -> bytes | None:
+def run_unshared(home: Path, *command: str | Path) -> bytes | None:
     """Run a command with access to the files of this home's containers. Returns stdout, or None if it fails."""
     if os.geteuid() == 0 or not (home / Layout.CONTAINERS).is_dir():
         return None
@@ -38,7 +38,7 @@ def remove_tree(home: Path, path: Path) -> None:
     try:
         run_tool(*command)
     except Refused:
-        if unshared(home, *command) is None:
+        if run_unshared(home, *command) is None:
             raise
     files.sync(path.parent)
 
@@ -53,7 +53,7 @@ def reclaim(home: Path, directory: Path) -> None:
     except FileNotFoundError:
         return
     if owners - {0, os.geteuid()}:  # `lost+found` belongs to root
-        unshared(home, "chown", "--recursive", "--no-dereference", "0:0", directory.resolve())
+        run_unshared(home, "chown", "--recursive", "--no-dereference", "0:0", directory.resolve())
 
 
 class OwnedFiles:

@@ -26,7 +26,7 @@ RESOURCES = ("cpu", "memory", "io")
 _UNLIMITED = 1 << 62  # a huge value means that open files are unlimited
 
 
-def processors() -> Processors:
+def available_cpus() -> Processors:
     """The CPUs available to this process."""
     allowed = os.sched_getaffinity(0)
     busy_s, listed = busy_in(Path("/proc/stat").read_text(), allowed)

@@ -29,7 +29,7 @@ class Quota(Struct, frozen=True):
 
 def quota() -> Quota | None:
     """The lowest CPU quota, if there is any."""
-    limits = [*quotas(folders("")), *old_quotas(folders("cpu"), folders("cpuacct"))]
+    limits = [*quotas(cgroup_directories("")), *old_quotas(cgroup_directories("cpu"), cgroup_directories("cpuacct"))]
     return min(limits, key=lambda limit: limit.processors, default=None)
 
 
@@ -54,7 +54,7 @@ def memory_limits() -> list[Memory]:
     """All memory limits that apply to this process."""
     names = ("memory.max", "memory.current", "inactive_file", "active_file")
     old_names = ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file", "total_active_file")
-    return [*memories(folders(""), names), *memories(folders("memory"), old_names)]
+    return [*memories(cgroup_directories(""), names), *memories(cgroup_directories("memory"), old_names)]
 
 
 def memories(groups: Iterable[Path], names: Sequence[str]) -> Iterator[Memory]:
@@ -73,7 +73,7 @@ def memories(groups: Iterable[Path], names: Sequence[str]) -> Iterator[Memory]:
 def process_limits() -> list[LimitedResource]:
     """All limits for the number of processes and threads."""
     limits = []
-    for group in [*folders(""), *folders("pids")]:
+    for group in [*cgroup_directories(""), *cgroup_directories("pids")]:
         limit, used = read_number(group / "pids.max"), read_number(group / "pids.current")
         if limit is not None and used is not None:
             limits.append(LimitedResource(used, max(1, limit), "the cgroup"))
@@ -81,7 +81,7 @@ def process_limits() -> list[LimitedResource]:
 
 
 @lru_cache(maxsize=8)
-def folders(controller: str) -> tuple[Path, ...]:
+def cgroup_directories(controller: str) -> tuple[Path, ...]:
     """The directories of this process's cgroup and its ancestors. `controller` is for v1, and empty for v2."""
     for line in read_value(Path("/proc/self/cgroup")).splitlines():
         _, controllers, group = line.split(":", 2)

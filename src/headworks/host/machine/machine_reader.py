@@ -26,7 +26,7 @@ class MachineReader:
     def read(self, folders: Iterable[str], pids: Sequence[tuple[str, int]]) -> Machine:
         """Take a sample. `folders` are the configured directories, and `pids` the platform's own processes."""
         readers: dict[str, Callable[[], Any]] = {
-            "processors": compute.processors,
+            "processors": compute.available_cpus,
             "memory": compute.memory,
             "pressure": compute.pressure,
             "files": lambda: compute.files(pids),

@@ -18,7 +18,7 @@ from headworks.foundation.procfs import Mount, mount_of, mounts
 from headworks.model.readings import FileSystem
 
 T = TypeVar("T")
-ANSWER_S = 1.0  # shared by all concurrent queries
+QUERY_TIMEOUT_S = 1.0  # shared by all concurrent queries
 FILE_SYSTEMS_MAX = 100  # those of the home come first
 LOCAL = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "tmpfs", "overlay", "squashfs", "vfat"})
 SECTOR_BYTES = 512  # in `diskstats`, whatever the device uses
@@ -70,7 +70,7 @@ class FileSystems:
 
     def read(self, own: Iterable[str], others: Iterable[str]) -> tuple[FileSystem, ...]:
         """Sample the file systems of the platform's `own` directories, and of the configured `others`."""
-        mount_table, until_s = mounts(), time.monotonic() + ANSWER_S
+        mount_table, until_s = mounts(), time.monotonic() + QUERY_TIMEOUT_S
         needed = {mount.path for directory in own if (mount := mount_of(os.path.realpath(directory), mount_table))}
         paths = self._real_paths(tuple(others), until_s)
         by_path = {mount.path: mount for directory in [*needed, *paths] if (mount := mount_of(directory, mount_table))}

@@ -44,7 +44,7 @@ PUNCH_BYTES = 8 * 1024 * 1024  # read bytes are punched out in pieces of this si
 RETENTION_INTERVAL_S = 3600.0
 UNFINISHED_S = 1.0  # an incomplete line is stored after this time without a new byte
 MOVE_S_MAX = 1.0  # bytes still missing this long after their order was recorded are lost, as on a full disk
-LITTLE_SHARE = 32  # a step is small if it moves at most this fraction of the backlog limit
+SMALL_STEP_DIVISOR = 32  # a step is small if it moves at most this fraction of the backlog limit
 SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX = 1024 * 1024, 16 * 1024 * 1024
 
 
@@ -113,7 +113,9 @@ class Drain:
                 elif file.number in self.ended and file.number < newest:
                     self._remove(file)
         self.backlog_bytes = backlog
-        self.writes_little = (self.bytes + self.dropped_bytes - before + backlog) * LITTLE_SHARE <= self._unread_max
+        self.writes_little = (
+            self.bytes + self.dropped_bytes - before + backlog
+        ) * SMALL_STEP_DIVISOR <= self._unread_max
         return Step(lines, has_more, min(waits, default=None))
 
     def _is_untouched(self) -> bool:

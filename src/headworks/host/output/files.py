@@ -47,7 +47,7 @@ class RawFile(NamedTuple):
 
 
 @lru_cache(maxsize=20_000)
-def folder_of(home: Path, instance: str) -> Path:
+def directory_of(home: Path, instance: str) -> Path:
     """The directory of an instance: `main/web/1` for `main/web.1`, and `main/report/0` for `main/report`."""
     app, unit = split_app(instance)
     name, index = split_instance(unit)
@@ -69,10 +69,10 @@ def instances(home: Path) -> list[str]:
     return [_name(*parts) for parts in sorted(paths) if parts[2].isdigit()]
 
 
-def has_folder(home: Path, instance: str) -> bool:
+def has_directory(home: Path, instance: str) -> bool:
     """Whether `instances` would include this name. Checks only that one directory."""
     try:
-        directory = folder_of(home, instance)
+        directory = directory_of(home, instance)
     except Refused:
         return False
     return instance_in(directory) == instance and os.path.isdir(directory)
@@ -152,7 +152,7 @@ def prepare(home: Path, run: str, *, merge: bool = False, owner: tuple[int, int]
 
     They belong to `owner` (uid, gid), so that a program can open its own /dev/stderr.
     """
-    instance = folder_of(home, instance_of(run))
+    instance = directory_of(home, instance_of(run))
     directory = f"{instance}/stdio"  # a string, since `Path` objects would cost as much as the system calls
     number = run_number(run)
     try:

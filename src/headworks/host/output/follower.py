@@ -21,7 +21,7 @@ from headworks.errors import NotFound
 from headworks.foundation import polling
 from headworks.host.inotify import Inotify
 from headworks.host.output.files import (
-    folder_of,
+    directory_of,
     instances,
 )
 from headworks.host.output.lines import Line
@@ -32,7 +32,7 @@ from headworks.streams.log.recovery.scan import ScannedBatch
 from headworks.streams.log.segment import base_offsets
 
 POLL_INTERVAL_S = 1.0  # polling interval for instances without a log yet
-LISTING_SHARE = 0.05  # the fraction of time spent listing instances
+LISTING_TIME_FRACTION = 0.05  # the fraction of time spent listing instances
 READERS_OPEN = 128  # with more instances, files are closed after each read
 
 
@@ -53,7 +53,7 @@ class Follower:
         self._next_listing_at = 0.0
         self._known = list(names)
         self._list()
-        self._cursors = {name: LogCursor(folder_of(home, name) / "log") for name in self._known}
+        self._cursors = {name: LogCursor(directory_of(home, name) / "log") for name in self._known}
         for cursor in self._cursors.values():
             cursor.seek_to_end()
 
@@ -73,7 +73,7 @@ class Follower:
             watch = self._watched.get(name, self._parent_watches.get(name))
             if watch is not None and watch not in changed and -1 not in changed and name not in self._behind:
                 continue
-            if name in self._pruned and not base_offsets(folder_of(self._home, name) / "log"):
+            if name in self._pruned and not base_offsets(directory_of(self._home, name) / "log"):
                 continue
             if name not in self._watched:
                 self._watch(name)
@@ -116,11 +116,11 @@ class Follower:
         if not self._names and started >= self._next_listing_at:
             self._known = instances(self._home)
             finished = time.monotonic()
-            self._next_listing_at = finished + (finished - started) / LISTING_SHARE
+            self._next_listing_at = finished + (finished - started) / LISTING_TIME_FRACTION
 
     def _watch(self, name: str) -> None:
         """Watch for new lines. If no watches are left, the instance is polled instead."""
-        directory = folder_of(self._home, name)
+        directory = directory_of(self._home, name)
         with suppress(OSError):
             if name not in self._parent_watches and not (directory / "log").exists():
                 self._parent_watches[name] = self._inotify.watch(directory, touched=True)
@@ -136,7 +136,7 @@ class Follower:
                 self._pruned.add(name)
 
     def _read_new_lines(self, name: str) -> list[Line]:
-        directory = folder_of(self._home, name)
+        directory = directory_of(self._home, name)
         cursor = self._cursors.setdefault(name, LogCursor(directory / "log"))
         lines: list[Line] = []
         while True:

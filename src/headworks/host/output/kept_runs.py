@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.foundation import files
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.host.output.lines import Line
 from headworks.names import instance_of, run_number
 
@@ -32,14 +32,14 @@ def kept_runs(directory: Path) -> frozenset[int]:
 
 def keep(home: Path, run: str, lines: list[Line]) -> None:
     """Mark an ended run as kept, and save its output."""
-    path = _path(folder_of(home, instance_of(run)), run)
+    path = _path(directory_of(home, instance_of(run)), run)
     path.parent.mkdir(mode=0o700, exist_ok=True)
     files.replace(path, b"".join(msgspec.json.encode(line) + b"\n" for line in lines), durable=True)
 
 
-def let_go(home: Path, run: str) -> bool:
+def unmark(home: Path, run: str) -> bool:
     """Unmark a run. Returns whether it was kept."""
-    path = _path(folder_of(home, instance_of(run)), run)
+    path = _path(directory_of(home, instance_of(run)), run)
     was_kept = path.exists()
     files.remove_durably(path)
     return was_kept

@@ -42,7 +42,7 @@ from headworks.errors import Conflict, Error
 from headworks.host.inotify import Inotify
 from headworks.host.output import files as output_files
 from headworks.host.output.drain import RETENTION_INTERVAL_S, Drain
-from headworks.host.output.files import Stdio, folder_of
+from headworks.host.output.files import Stdio, directory_of
 from headworks.host.output.lines import Line
 from headworks.model.copy_on_write import TimerQueue
 from headworks.model.specs import Logs
@@ -107,7 +107,7 @@ class Output:
     def configure(self, instance: str, logs: Logs) -> None:
         """Set an instance's retention and backlog limits."""
 
-        folder_of(self.home, instance)  # reject an invalid name here, not in the thread
+        directory_of(self.home, instance)  # reject an invalid name here, not in the thread
 
         def command() -> None:
             drain = self._add(instance)
@@ -131,7 +131,7 @@ class Output:
     def forget(self, instance: str) -> Future[bool]:
         """Remove the directory of an instance that is no longer configured. Resolves to False if a run is active."""
         future: Future[bool] = Future()
-        directory = folder_of(self.home, instance)
+        directory = directory_of(self.home, instance)
 
         def command() -> None:
             drain = self._drains.get(instance)
@@ -170,7 +170,7 @@ class Output:
     def ended(self, run: str) -> Future[None]:
         """Mark a run as ended. The future resolves once all its lines are in the journal."""
         future: Future[None] = Future()
-        folder_of(self.home, instance_of(run))
+        directory_of(self.home, instance_of(run))
         number = run_number(run)
 
         def command() -> None:
@@ -309,7 +309,7 @@ class Output:
     def _add(self, instance: str) -> Drain:
         drain = self._drains.get(instance)
         if drain is None:
-            drain = self._drains[instance] = Drain(folder_of(self.home, instance), instance, Logs())
+            drain = self._drains[instance] = Drain(directory_of(self.home, instance), instance, Logs())
             drain.bytes_max, drain.unread_max = self._limits
             self._watch(instance, drain)
         return drain

@@ -15,7 +15,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from headworks.errors import NotFound, Refused
 from headworks.foundation.redact import Redactor
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.host.output.levels import LEVELS, LevelPattern
 from headworks.host.output.lines import Line, join_parts
 from headworks.host.output.reader import ForwardScan, LogQuery, ReadBudget
@@ -105,7 +105,7 @@ def read_part(home: Path, name: str, log_query: LogQuery, log_range: LogRange) -
 
 def page_before(home: Path, name: str, log_query: LogQuery, before: int | None, count: int) -> LogPage:
     """The last `count` matching lines before an offset, or before the end if it is None."""
-    with JournalReader(folder_of(home, name) / "log") as reader:
+    with JournalReader(directory_of(home, name) / "log") as reader:
         first, last = reader.first_offset(), reader.next_offset()
         end = last if before is None else max(first, min(before, last))
         begin, missing, parts, step = end, count, list[list[Line]](), _step(log_query, count)
@@ -126,7 +126,7 @@ def page_before(home: Path, name: str, log_query: LogQuery, before: int | None, 
 
 def page_after(home: Path, name: str, log_query: LogQuery, after: int, count: int) -> LogPage:
     """The first `count` matching lines from an offset on."""
-    with JournalReader(folder_of(home, name) / "log") as reader:
+    with JournalReader(directory_of(home, name) / "log") as reader:
         first, last = reader.first_offset(), reader.next_offset()
         begin = position = max(first, min(after, last))
         lines, step = list[Line](), _step(log_query, count)
@@ -150,7 +150,7 @@ def _step(query: LogQuery, count: int) -> int:
 
 def _offset_at(home: Path, name: str, at: float) -> int:
     """The offset of the first line that is not older than this time."""
-    with JournalReader(folder_of(home, name) / "log") as reader:
+    with JournalReader(directory_of(home, name) / "log") as reader:
         return reader.find(round(at * 1000))
 
 

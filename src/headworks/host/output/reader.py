@@ -30,8 +30,8 @@ from headworks.foundation.redact import MARK, Redactor
 from headworks.host.output.files import (
     STDERR,
     RawFile,
-    folder_of,
-    has_folder,
+    directory_of,
+    has_directory,
     has_raw_bytes,
     instance_in,
     instances,
@@ -41,7 +41,7 @@ from headworks.host.output.kept_runs import lines_of_kept
 from headworks.host.output.levels import LevelPattern
 from headworks.host.output.lines import Line, decode_read, finds, join_parts, lines_in, text_of_damage
 from headworks.host.output.sparse_files import data_from
-from headworks.host.output.stream_order import in_turn
+from headworks.host.output.stream_order import in_write_order
 from headworks.names import run_number
 from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.record_batch import HEADER_SIZE, BatchHeader, first_key, unpack
@@ -168,7 +168,7 @@ def read_logs(home: Path, names: Sequence[str] = (), wanted: LogQuery | None = N
 
 def _select_instances(home: Path, names: Sequence[str]) -> list[str]:
     for name in names:
-        if not has_folder(home, name):
+        if not has_directory(home, name):
             raise NotFound(f"cannot find logs for {name}", hint="list units with `hw ps`")
     return list(names) or instances(home)
 
@@ -177,7 +177,7 @@ def merged_lines(home: Path, names: Sequence[str], log_query: LogQuery, ends: Ma
     """Merge the lines of several instances by time, each up to its offset in `ends`, if any."""
     chunk_bytes = min(CHUNK_BYTES, MERGED_BYTES_MAX // max(1, len(names)))
     log_query = replace(log_query, chunk_bytes=chunk_bytes, text=required_text(log_query.grep))
-    streams = [_lines(folder_of(home, name), name, log_query, ends.get(name)) for name in names]
+    streams = [_lines(directory_of(home, name), name, log_query, ends.get(name)) for name in names]
     merged = streams[0] if len(streams) == 1 else heapq.merge(*streams, key=attrgetter("at"))
     if log_query.tail is None:
         return merged
@@ -367,12 +367,12 @@ def _unread_lines(directory: Path, name: str) -> tuple[list[Line], int]:
     for _, group in groupby(raw_files(directory), attrgetter("number")):
         files = list(group)
         lines = [line for file in files for line in _unread_of(file, name, read.get(file.path.name, 0))]
-        unread += in_turn(lines, files[-1].path) if len(files) > 1 else [line for _, _, line in lines]
+        unread += in_write_order(lines, files[-1].path) if len(files) > 1 else [line for _, _, line in lines]
     return unread, last.header.last_offset + 1 if last else 0
 
 
 def _unread_of(file: RawFile, name: str, start: int) -> list[tuple[int, int, Line]]:
-    """The lines of a raw file from `start` on, limited to the last `UNREAD_BYTES_MAX`, as input for `in_turn`."""
+    """The lines of a raw file from `start` on, at most the last `UNREAD_BYTES_MAX`, as input for `in_write_order`."""
     try:
         raw = file.path.open("rb")
     except FileNotFoundError:  # removed once it was consumed

@@ -17,7 +17,7 @@ from headworks.host.output.pages import LogLine, page_before, shape
 from headworks.host.output.reader import LogQuery
 from headworks.model.merged_response import MergedResponse
 
-ANSWER_S = 0.5  # no further instance is started after this time
+TIME_BUDGET_S = 0.5  # no further instance is started after this time
 LINES_MAX = 100  # of one instance
 
 
@@ -61,7 +61,7 @@ def search(home: Path, names: Iterable[str], log_query: LogQuery, *, cursor: str
         raise Refused(f"cannot use cursor={cursor[:100]!r}", hint="pass the cursor from the previous response")
     index = bisect_left(ordered, begin)
     before = int(offset) if offset and ordered[index : index + 1] == [begin] else None
-    deadline, hits = time.monotonic() + ANSWER_S, list[LogHits]()
+    deadline, hits = time.monotonic() + TIME_BUDGET_S, list[LogHits]()
     while index < len(ordered):
         page = page_before(home, ordered[index], log_query, before, limit + 1)
         has_more = len(page.lines) > limit

@@ -80,7 +80,7 @@ def frame(lines: list[Line] | None) -> bytes:
     return len(body).to_bytes(4, "big") + body
 
 
-def whole_frames(received: bytearray) -> Iterator[list[Line] | None]:
+def pop_frames(received: bytearray) -> Iterator[list[Line] | None]:
     """Remove and decode the complete frames in a buffer."""
     while len(received) >= 4:
         end = 4 + int.from_bytes(received[:4], "big")

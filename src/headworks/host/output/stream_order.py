@@ -92,7 +92,7 @@ def arrange(windows: tuple[Window, Window], changes: Iterable[Change], lines_max
     return Arranged(lines, taken)
 
 
-def in_turn(lines: list[tuple[int, int, T]], stdout: Path) -> list[T]:
+def in_write_order(lines: list[tuple[int, int, T]], stdout: Path) -> list[T]:
     """Sort a run's lines, given as (stream, end position, line), into the order in which they were written."""
     changes: list[Change] = []
     order, at = Order(stdout), Change(0.0, 0, 0)

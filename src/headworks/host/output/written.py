@@ -14,7 +14,7 @@ from headworks.names import instance_of, run_number
 OUTPUT_TIMEOUT_S = 2.0
 
 
-def all_taken_over(home: Path, instance: str, above: int) -> bool:
+def is_fully_journaled(home: Path, instance: str, above: int) -> bool:
     """Whether every byte that runs with a number above `above` have written so far is in the journal."""
     return _are_taken_over(home, instance, _raw_sizes(home, instance, above))
 
@@ -29,10 +29,10 @@ def wait_for_output(home: Path, run: str) -> None:
 
 def _raw_sizes(home: Path, instance: str, above: int) -> dict[str, int]:
     """The sizes of the raw files of runs numbered above `above`."""
-    from headworks.host.output.files import folder_of, raw_files
+    from headworks.host.output.files import directory_of, raw_files
 
     sizes = {}
-    for file in raw_files(folder_of(home, instance)):
+    for file in raw_files(directory_of(home, instance)):
         if file.number > above:
             with suppress(FileNotFoundError):  # removed once it was consumed
                 sizes[file.path.name] = file.path.stat().st_size
@@ -40,14 +40,14 @@ def _raw_sizes(home: Path, instance: str, above: int) -> dict[str, int]:
 
 
 def _are_taken_over(home: Path, instance: str, sizes: dict[str, int]) -> bool:
-    from headworks.host.output.files import folder_of
+    from headworks.host.output.files import directory_of
     from headworks.host.output.lines import decode_read
     from headworks.streams.log.journal_reader import JournalReader
     from headworks.streams.log.record_batch import unpack
 
     if not any(sizes.values()):
         return True
-    directory = folder_of(home, instance)
+    directory = directory_of(home, instance)
     with JournalReader(directory / "log") as reader:
         last = reader.last_batch()
     positions = decode_read(unpack(last.data)[-1]) if last else {}

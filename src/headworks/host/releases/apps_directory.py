@@ -15,7 +15,7 @@ from pathlib import Path
 
 from headworks.errors import Conflict, Refused
 from headworks.foundation import files
-from headworks.home import Layout, apps_folder
+from headworks.home import Layout, apps_directory
 from headworks.host.releases.folders import keep_results, remove_tree
 
 OWNER = ".headworks-home"
@@ -27,7 +27,7 @@ def use_apps_directory(home: Path, configured: str, *, runs: bool) -> int:
     Raises Refused or Conflict before anything is changed.
     """
     modules = home / Layout.APPS
-    old, new = Path(apps_folder(home)), Path(configured) if configured else modules
+    old, new = Path(apps_directory(home)), Path(configured) if configured else modules
     if not configured and not modules.is_symlink():
         return 0
     _check(home, new)
@@ -89,7 +89,7 @@ def _check(home: Path, new: Path) -> None:
         owner = Path(os.fsdecode((new / OWNER).read_bytes()))
     except (FileNotFoundError, NotADirectoryError):
         return
-    if owner != home and apps_folder(owner) == str(new):
+    if owner != home and apps_directory(owner) == str(new):
         raise Conflict(
             f"cannot store apps in {new}: the directory is in use by {owner}", hint="specify another directory"
         )

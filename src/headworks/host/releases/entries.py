@@ -93,7 +93,7 @@ class CheckedEntries:
         """All subdirectories, parents first."""
         return sorted(self._directories - {""})
 
-    def folder_around(self, names: Collection[str]) -> str:
+    def enclosing_directory(self, names: Collection[str]) -> str:
         """The single top-level directory, such as `shop-1.4/`, if it directly contains one of `names`; else empty."""
         tops = {path.partition("/")[0] for path in (*self.by_path, *self.folders)}
         top = f"{min(tops, default='')}/"

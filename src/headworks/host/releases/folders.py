@@ -34,7 +34,7 @@ from pathlib import Path
 from headworks.errors import Refused
 from headworks.foundation import files
 from headworks.foundation.timeline import timeline_above
-from headworks.home import apps_folder
+from headworks.home import apps_directory
 
 ARCHIVE_ENDINGS = (".tar.gz", ".tgz", ".tar", ".zip")
 CHECKSUM, SIGNATURE, RESULT = ".sha256", ".sig", ".result"  # suffixes of the files next to an archive
@@ -50,7 +50,7 @@ class AppFolder:
 
     def __init__(self, home: Path, app: str) -> None:
         self.name = app
-        self.path = Path(apps_folder(home), app)
+        self.path = Path(apps_directory(home), app)
         self.versions, self.data = self.path / "version", self.path / "data"
         self.logs, self.deploy, self.built = self.path / "logs", self.path / "deploy", self.path / "built"
         self.sources, self.installation = self.path / "source", self.path / "installation.json"
@@ -100,7 +100,7 @@ class ReleaseFolder:
         """Create an empty, locked directory for a source whose app is not known yet."""
         import tempfile  # imported lazily, since the system process never needs it
 
-        modules = Path(apps_folder(home))
+        modules = Path(apps_directory(home))
         modules.mkdir(mode=0o755, exist_ok=True)
         while True:
             path = Path(tempfile.mkdtemp(prefix=_NEW, dir=modules))
@@ -202,9 +202,9 @@ def _discard(path: Path, known: Callable[[], Collection[str]]) -> bool:
 
 def remove_interrupted(home: Path) -> None:
     """Remove sources that interrupted deployments have left before their app was known."""
-    for path in Path(apps_folder(home)).glob(f"{_NEW}*"):
+    for path in Path(apps_directory(home)).glob(f"{_NEW}*"):
         _discard(path, tuple)
-    for path in Path(apps_folder(home)).glob(f"{_REMOVED}*"):
+    for path in Path(apps_directory(home)).glob(f"{_REMOVED}*"):
         remove_tree(path)
 
 

@@ -25,7 +25,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from headworks.errors import Denied, NotFound, Refused
-from headworks.home import apps_folder
+from headworks.home import apps_directory
 from headworks.host.releases.folders import CHECKSUM, SIGNATURE, ReleaseFolder
 
 SIGNERS = "allowed_signers"
@@ -41,7 +41,7 @@ _FORMS = (_SUM, _TAGGED_SUM, _POWERSHELL_SUM)
 @contextmanager
 def checked_archive(home: Path, archive: Path) -> Iterator[tuple[Path, str]]:
     """Yield the archive to unpack, and a summary of the checks for the history. Raises Refused or Denied."""
-    signers, expected = Path(apps_folder(home), SIGNERS), _expected_sum(archive)
+    signers, expected = Path(apps_directory(home), SIGNERS), _expected_sum(archive)
     is_signed = signers.exists()
     if not is_signed and not expected:
         yield archive, ""

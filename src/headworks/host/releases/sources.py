@@ -53,7 +53,7 @@ def copy_source(source: Path, target: Path, without: Collection[Path] = ()) -> M
     with open_archive(str(source), checked) as archive:
         for entry in archive.entries():
             checked.add(entry)
-        top = checked.folder_around(APP_FILES)
+        top = checked.enclosing_directory(APP_FILES)
         checked.check_links(top)
         return _write(checked, archive, target, top)
 

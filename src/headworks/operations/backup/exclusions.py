@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.config.hosted_store import hosting_service
-from headworks.core.releases.deployed_apps import folders_in_use
+from headworks.core.releases.deployed_apps import directories_in_use
 from headworks.errors import Corrupt
 from headworks.home import Layout
 from headworks.host.data_directories import LOST_AND_FOUND, DataDirectory
@@ -79,7 +79,7 @@ def exclude_unused_builds(home: Path, state: State, scratch: Path, exclusions: E
     """
     records = []
     for app_name, release in sorted({(release.app, release.name) for release in state.releases.values()}):
-        if release in folders_in_use(state, app_name):
+        if release in directories_in_use(state, app_name):
             continue
         app, copy = AppFolder(home, app_name), AppFolder(scratch, app_name)
         try:

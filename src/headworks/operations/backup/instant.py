@@ -30,7 +30,7 @@ from headworks.home import Layout
 from headworks.host import processes
 from headworks.operations.backup.selection import entries
 from headworks.store.sqlite.backup import SqliteSnapshot
-from headworks.store.sqlite.folder_lock import lock_folder
+from headworks.store.sqlite.folder_lock import lock_directory
 from headworks.streams.log.recovery.redo_replay import recover
 
 PAUSE_S_MAX = 5.0
@@ -144,7 +144,7 @@ def _store_locked(home: Path) -> Iterator[None]:
     if "system" in _writers(home) or not (home / Layout.STORE_FOLDER).is_dir():
         yield
         return
-    lock = asyncio.run(lock_folder(home / Layout.STORE_FOLDER, LOCK_TIMEOUT_S))
+    lock = asyncio.run(lock_directory(home / Layout.STORE_FOLDER, LOCK_TIMEOUT_S))
     try:
         yield
     finally:

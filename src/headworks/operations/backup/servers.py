@@ -21,7 +21,7 @@ from pathlib import Path
 from headworks.errors import Error
 from headworks.host import processes
 from headworks.host.data_directories import DataDirectory
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.model.state import Instance, State
 from headworks.names import short
 from headworks.operations.backup.archive import Archive, Entry
@@ -83,7 +83,7 @@ class Servers:
             spec = self._state.spec_of(instance)
             if spec is not None and units & {*spec.depends_on, *(item.client.service for item in spec.bindings)}:
                 pids.append(self._pid(instance) if instance.unit not in units else 0)
-        families = (processes.family(pid) for pid in pids if pid)
+        families = (processes.process_tree(pid) for pid in pids if pid)
         return [pid for family in families if os.getpid() not in family for pid in family]
 
     def capture(self, instant: Instant, deadline: float) -> None:
@@ -126,7 +126,7 @@ class Servers:
                 self._report.omit(f"snapshot of {server.data_dir.name}", text, expected=True)
 
     def _pid(self, instance: Instance) -> int:
-        return processes.running_pid(folder_of(self._home, instance.name) / "pid") or 0
+        return processes.running_pid(directory_of(self._home, instance.name) / "pid") or 0
 
     def _flush(self, server: _Server) -> None:
         snapshot = server.data_dir.data.snapshot

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 import headworks
-from headworks.client import AWAY_S, Client
+from headworks.client import OUTAGE_TIMEOUT_S, Client
 from headworks.client.boot import pid_of
 from headworks.client.find_home import shown_name
 from headworks.client.responses import Values
@@ -31,7 +31,7 @@ from headworks.errors import Error
 from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
 from headworks.model.codec import decode_state
-from headworks.model.keys import OUTBOX, OWN
+from headworks.model.keys import OUTBOX, RESERVED_PREFIXES
 from headworks.model.limits import NAME
 from headworks.model.releases import OF_PLATFORM
 from headworks.model.state import State
@@ -132,7 +132,7 @@ def newest_values(home: Path) -> bytes | None:
     """
     if pid_of(home, "system") is None:
         return None
-    client, values = Client(home, away_s=AWAY_S), list[Any]()
+    client, values = Client(home, away_s=OUTAGE_TIMEOUT_S), list[Any]()
     while page := client.fetch(
         Values, "GET", "/v1/values", after=values[-1]["name"] if values else None, limit=VALUES_BATCH_SIZE
     )["values"]:
@@ -157,7 +157,7 @@ def _state_in(store: SqliteSnapshot | None, report: Report) -> State:
     if store is None:
         return State()
     try:
-        stored = Chunks(CHUNK_BYTES).read([entry for prefix in OWN for entry in store.entries(prefix)])
+        stored = Chunks(CHUNK_BYTES).read([entry for prefix in RESERVED_PREFIXES for entry in store.entries(prefix)])
         return with_derived(decode_state(entry for entry in stored if not entry[0].startswith(f"{OUTBOX}/")))
     except (Error, msgspec.DecodeError, LookupError, ValueError) as error:
         report.omit("dumps", f"the applied configuration cannot be read ({error})")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from headworks.client import Answer
-from headworks.foundation.file_timeouts import in_time
+from headworks.foundation.file_timeouts import call_with_timeout
 from headworks.operations.doctor import (
     Check,
     CheckedPlatform,
@@ -44,7 +44,9 @@ def examine(platform: CheckedPlatform, checks: dict[str, Check]) -> Answer:
         remarks = []
         try:
             findings = (
-                list(check(platform)) if platform.thorough else in_time(partial(list, check(platform)), CHECK_S_MAX)
+                list(check(platform))
+                if platform.thorough
+                else call_with_timeout(partial(list, check(platform)), CHECK_S_MAX)
             )
             problems = [finding._asdict() for finding in findings if isinstance(finding, Problem)]
             remarks = [finding.text for finding in findings if isinstance(finding, Remark)]

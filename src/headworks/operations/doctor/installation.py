@@ -27,7 +27,7 @@ def empty_files(platform: CheckedPlatform) -> Iterator[Problem]:
     """No configuration file was emptied by a power cut"""
     fixes = {path: fix for pattern, fix in HOME_FILES.items() for path in sorted(platform.home.glob(pattern))}
     unit = f"{systemd_service.unit_name(platform.home.name)}.service"
-    fixes[systemd.units_folder() / unit] = "hw install-service"
+    fixes[systemd.units_directory() / unit] = "hw install-service"
     for path in (systemd.SYSTEM_UNITS / unit, needrestart.EXCEPTIONS):
         fixes[path] = "sudo hw install-service"
     for path in (systemd.SYSTEM_UNITS / f"{nginx_service.SERVICE}.service", nginx_service.CONFIGURATION):

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 from headworks.client import name_of
 from headworks.errors import Error, NotFound
-from headworks.foundation.file_timeouts import each_in_time
+from headworks.foundation.file_timeouts import map_with_timeout
 from headworks.home import Layout
 from headworks.host.releases.defects import find_defect
 from headworks.host.releases.folders import AppFolder
@@ -189,7 +189,7 @@ def _launches(platform: CheckedPlatform) -> list[tuple[str, Launch | Error]]:
     units = [unit for unit in spec.units.values() if unit.instance_names()]  # the others run on other nodes
     return [
         (short(unit.full_name), launch)
-        for unit, launch in zip(units, each_in_time(launch_of, units, FILES_S_MAX), strict=True)
+        for unit, launch in zip(units, map_with_timeout(launch_of, units, FILES_S_MAX), strict=True)
     ]
 
 

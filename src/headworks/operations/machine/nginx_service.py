@@ -17,7 +17,7 @@ from headworks.client import Client
 from headworks.errors import Conflict, Denied, Error, Refused
 from headworks.exit_codes import Exit
 from headworks.foundation import files
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.host import needrestart, sshd
 from headworks.host.port_owners import holder_of
 from headworks.host.systemd import SYSTEM_UNITS, set_enabled, systemctl
@@ -59,9 +59,9 @@ def install(report: Reporter, client: Client, *, ssh: bool | None) -> None:
     program, module = front.program()
     ssh_disabled = _ssh_was_disabled() if ssh is None else not ssh
     addresses = [] if ssh_disabled else sshd.addresses()
-    responding = next(filter(sshd.answers, addresses), None)
+    responding = next(filter(sshd.is_responding, addresses), None)
     settings = front.MachineSettings(
-        _listen(), joined(*(responding or addresses[0])) if addresses else "", module=module
+        _listen(), join_host_port(*(responding or addresses[0])) if addresses else "", module=module
     )
     if ssh_disabled:
         settings = settings._replace(command=f"{settings.command} {NO_SSH}")
@@ -132,7 +132,7 @@ def _ssh_was_disabled() -> bool:
 def _reaches_sshd() -> bool:
     """Whether sshd responds through port 443. Retries, because nginx takes a moment to reload."""
     deadline = time.monotonic() + PROBE_TIMEOUT_S
-    while not sshd.answers(("127.0.0.1", front.PORT)):
+    while not sshd.is_responding(("127.0.0.1", front.PORT)):
         if time.monotonic() >= deadline:
             return False
         time.sleep(0.1)
@@ -142,9 +142,9 @@ def _reaches_sshd() -> bool:
 def _ssh_warning(addresses: list[sshd.Address], responding: sshd.Address | None) -> str:
     """The warning for a user who may be about to close the SSH port."""
     if responding is not None:
-        reason, remedy = f"nginx cannot reach sshd at {joined(*responding)}", f"see `journalctl -u {SERVICE}`"
+        reason, remedy = f"nginx cannot reach sshd at {join_host_port(*responding)}", f"see `journalctl -u {SERVICE}`"
     elif addresses:
-        reason = f"sshd is not responding at {', '.join(joined(*address) for address in addresses)}"
+        reason = f"sshd is not responding at {', '.join(join_host_port(*address) for address in addresses)}"
         remedy = "start or restart sshd (`sshd -t` checks its configuration)"
     else:
         reason, remedy = "sshd is not installed", "run `apt-get install openssh-server`"
@@ -213,7 +213,9 @@ def _use_port(client: Client, home: Path) -> Identity:
         body = {"address": str(front.PORT), "listen": identity.listen}  # or it would bind to port 443
     host, port = host_and_port(identity.listen)
     if host not in ("127.0.0.1", "::1", "localhost"):
-        body["listen"] = joined("127.0.0.1", port + 1 if port == API_PORT else API_PORT)  # the old port is still bound
+        body["listen"] = join_host_port(
+            "127.0.0.1", port + 1 if port == API_PORT else API_PORT
+        )  # the old port is still bound
     if body:
         client.call("PUT", "/v1/nodes/address", body)
     return load(home) or identity

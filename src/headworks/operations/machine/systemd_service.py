@@ -33,7 +33,7 @@ from headworks.host.accounts import acting_as, closed_code, login_name, user_of
 from headworks.host.cgroups.delegation import holder_name, holder_unit_file, slice_name
 from headworks.host.containers.support import prepare_user
 from headworks.host.platform_versions import launcher_argv
-from headworks.host.systemd import by_hand, missing_variable, systemctl, units_folder
+from headworks.host.systemd import by_hand, missing_variable, systemctl, units_directory
 from headworks.operations.listener import Reporter
 from headworks.operations.platform_start import system_argv
 
@@ -62,7 +62,7 @@ def _service_user(home: Path) -> pwd.struct_passwd | None:
 
 
 def _unit_path(home: Path) -> Path:
-    return units_folder() / f"{unit_name(home.name)}.service"
+    return units_directory() / f"{unit_name(home.name)}.service"
 
 
 def install(report: Reporter, home: Path) -> None:
@@ -125,7 +125,7 @@ def unit_name(platform: str) -> str:
 
 def unit_file(platform: str, argv: list[str], *, root: bool, user: str = "", home: Path | None = None) -> str:
     """The text of the unit file. `user` is the account to run as, if it differs from the manager's. Pure."""
-    program = " ".join(quoted(word) for word in argv)
+    program = " ".join(quote_argument(word) for word in argv)
     after = " ".join(
         ["network-online.target", "time-set.target", "time-sync.target", *(f"{name}.service" for name in DATABASES)]
     )
@@ -158,7 +158,7 @@ WantedBy={"multi-user.target" if root else "default.target"}
 """
 
 
-def quoted(word: str) -> str:
+def quote_argument(word: str) -> str:
     """Quote a command-line argument for systemd."""
     word = word.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%").replace("$", "$$")
     return f'"{word}"' if re.search(r"""[\s'"\\;]""", word) else word

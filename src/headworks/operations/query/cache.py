@@ -19,7 +19,7 @@ from headworks.foundation.disk_space import disk_space
 from headworks.home import Layout
 
 BYTES_MAX, DISK_SHARE_MAX = 512 << 20, 0.05
-KEPT_SHARE = 0.75  # of the bound, after a query has reached it
+KEPT_FRACTION = 0.75  # of the bound, after a query has reached it
 BLOCK_BYTES, CHECKSUM_BYTES = 4096, 4
 
 
@@ -80,7 +80,7 @@ class QueryCache:
         with suppress(OSError):
             kept_bytes = 0
             for _, size_bytes, path in sorted(self._entries(), reverse=True) if self._is_full else ():
-                if (kept_bytes := kept_bytes + size_bytes) > self._bytes_max * KEPT_SHARE:
+                if (kept_bytes := kept_bytes + size_bytes) > self._bytes_max * KEPT_FRACTION:
                     files.remove(path)
         os.close(self._lock)
         self._lock, self._is_full = None, False

@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 
 from headworks.client import Client
 from headworks.errors import Corrupt, NotFound
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.archives import FILE_KINDS, ParquetArchive, archive_stages
 from headworks.operations.listener import Reporter
@@ -88,7 +88,7 @@ class TableCatalog:
         for column, value in topic.placeholders.items():
             self.warn_of(name, column, f"has placeholders such as {value!r}, which are read as null")
         if topic.unparsed and {*topic.columns} - {"headers", "value"}:
-            self.warn(f"{name} has {many(topic.unparsed, 'record')} without a JSON object; see the column `value`")
+            self.warn(f"{name} has {pluralize(topic.unparsed, 'record')} without a JSON object; see the column `value`")
         return topic.paths
 
     def _archive(self, archive: ParquetArchive, directory: Path) -> Files:

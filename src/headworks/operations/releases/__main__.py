@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
-from headworks.client import AWAY_S, Client
+from headworks.client import OUTAGE_TIMEOUT_S, Client
 from headworks.config.reading.diagnostics import render
 from headworks.errors import Error
 from headworks.operations.listener import Listener
@@ -28,7 +28,7 @@ def main(job: str, home: str, *arguments: str) -> int:
     """Run a job and return its exit code."""
     listener = Listener(lambda text, _: print(text, file=sys.stderr, flush=True))
     try:
-        return JOBS[job](listener, Client(home, away_s=AWAY_S), *arguments)
+        return JOBS[job](listener, Client(home, away_s=OUTAGE_TIMEOUT_S), *arguments)
     except Error as error:
         listener.step(render(error, None) if "mistakes" in error.detail else str(error))
         return int(error.detail.get("exit_code", error.exit_code))

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from headworks.config.building.host_checks import closed_to
-from headworks.config.run_environment import own_programs, search_path, user_path
+from headworks.config.run_environment import release_bin_path, search_path, user_path
 from headworks.errors import Denied, Refused
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec
@@ -99,7 +99,7 @@ def build_environment(home: Path, release: Path, account: BuildAccount, extra_en
     own = [f"{home}/{Layout.UNIT_PYTHON}/{folder}" for folder in ("first", "bin")]
     if sys.prefix != sys.base_prefix:  # otherwise it is the system Python
         own.append(os.path.dirname(sys.executable))
-    env["PATH"] = search_path(own_programs(str(release)), user_path(env.get("PATH", ""), *own))
+    env["PATH"] = search_path(release_bin_path(str(release)), user_path(env.get("PATH", ""), *own))
     if account.user:
         env |= {"HOME": pwd.getpwnam(account.user).pw_dir, "USER": account.user, "LOGNAME": account.user}
     return {**env, **extra_env}

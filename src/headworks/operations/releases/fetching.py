@@ -22,7 +22,7 @@ from headworks.errors import Denied, Error, NotFound, Unavailable
 from headworks.exit_codes import Exit
 from headworks.foundation.disk_space import DISK_FULL
 from headworks.foundation.sizes import size
-from headworks.home import Layout, apps_folder
+from headworks.home import Layout, apps_directory
 from headworks.host.releases.folders import SIGNATURE, AppFolder
 from headworks.host.releases.shared_sources import ARCHIVE, NOTE, SourceNote
 from headworks.host.releases.signatures import checked_archive
@@ -46,7 +46,7 @@ def fetch(listener: Listener, client: Client, task: FetchTask) -> None:
     identity = load(client.home)
     if identity is None:
         raise NotFound("cannot fetch a release: this node is no longer in a cluster")
-    apps = Path(apps_folder(client.home))
+    apps = Path(apps_directory(client.home))
     apps.mkdir(mode=0o755, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".fetched.", dir=apps) as scratch:
         archive, note = _download(listener, client.home, identity, task, Path(scratch))

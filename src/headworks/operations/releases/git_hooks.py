@@ -100,7 +100,7 @@ def post_receive(listener: Listener, client: Client, app: str, updates: list[Upd
     update = next((item for item in updates if item.ref == branch), None)
     if update is None or update.deletes:
         return Exit.OK
-    with _one_at_a_time(), ExitStack() as cleanup:
+    with _push_lock(), ExitStack() as cleanup:
         cleanup.callback(files.remove, Path(PREPARED, update.new))
         if _git("rev-parse", branch) != update.new:
             listener.step("a newer push has updated the branch and is deployed instead")
@@ -166,7 +166,7 @@ def _checkout(home: Path, commit: str) -> Iterator[Path]:
 
 
 @contextmanager
-def _one_at_a_time() -> Iterator[None]:
+def _push_lock() -> Iterator[None]:
     """Keep other pushes from deploying between the branch check and the release's registration."""
     with open("headworks.lock", "w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)

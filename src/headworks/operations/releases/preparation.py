@@ -28,7 +28,7 @@ from headworks.config.deployed_app import APP_FILES, LoadedApp, PlatformContext,
 from headworks.config.node_name import node_name
 from headworks.config.reading.diagnostics import ConfigError, Diagnostic
 from headworks.config.reading.suggestions import did_you_mean
-from headworks.config.run_environment import own_programs, search_path
+from headworks.config.run_environment import release_bin_path, search_path
 from headworks.config.secret_files import SecretFiles
 from headworks.config.secrets import referenced_secrets
 from headworks.core.releases.upgrade_waves import needs
@@ -309,7 +309,7 @@ class _Preparation:
     def _checks(self, path: Path) -> Checks:
         """Everything that validation can check on this machine, with the PATH of the release's units."""
         checks = Checks.here(self.around.home)
-        return structs.replace(checks, interpreter_dir=search_path(own_programs(str(path)), checks.interpreter_dir))
+        return structs.replace(checks, interpreter_dir=search_path(release_bin_path(str(path)), checks.interpreter_dir))
 
     def load(self, path: Path, checks: Checks) -> LoadedApp:
         """Load `app.yaml`."""

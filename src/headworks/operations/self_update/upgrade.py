@@ -23,7 +23,7 @@ from headworks.foundation.durations import span
 from headworks.home import Layout
 from headworks.host import launcher
 from headworks.host.accounts import login_name
-from headworks.host.boot_client_blocking import ask
+from headworks.host.boot_client_blocking import send_request
 from headworks.host.boot_process import hello, saved_env, system_argv
 from headworks.host.platform_versions import (
     Version,
@@ -217,7 +217,7 @@ def _begin(home: Path, versions: Versions, running: Version, new: Version) -> No
 def _restart(home: Path) -> None:
     """Restart the system process through the launcher, if the platform is running."""
     with suppress(Unavailable):
-        ask(home, "system", action="restart")
+        send_request(home, "system", action="restart")
 
 
 def _follow(report: Reporter, home: Path, plan: Answer, new: Version, options: UpdateOptions) -> Answer:

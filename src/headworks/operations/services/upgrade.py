@@ -17,7 +17,7 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
-from headworks.client import AWAY_S, Answer, Client, name_of
+from headworks.client import OUTAGE_TIMEOUT_S, Answer, Client, name_of
 from headworks.client.responses import Request, Units, UnitShape
 from headworks.config import Checks, Loaded, load, plan
 from headworks.config.reading.applied_from import applied_from
@@ -56,7 +56,7 @@ class _Upgrade:
         self._data_dir = DataDirectory(self._home, unit) if unit.data else None
         self._report = procedure.report
         is_clustered = (self._home / Layout.NODE_IDENTITY).exists()
-        self._all_nodes = Client(self._home, away_s=AWAY_S, node=EVERY if is_clustered else None)
+        self._all_nodes = Client(self._home, away_s=OUTAGE_TIMEOUT_S, node=EVERY if is_clustered else None)
 
     def run(self, version: str) -> Answer:
         if (record := self._procedure.record) is None:

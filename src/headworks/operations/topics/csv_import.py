@@ -23,8 +23,8 @@ from headworks.connectors.csv_files.decoding import FALLBACK, detect_encoding
 from headworks.connectors.csv_files.layout import CsvOptions, detect_layout
 from headworks.connectors.fields import TIMESTAMPTZ
 from headworks.errors import Refused
-from headworks.foundation.control_characters import spelled
-from headworks.foundation.sizes import many
+from headworks.foundation.control_characters import escape_controls
+from headworks.foundation.sizes import pluralize
 from headworks.model.device_values import parse_zone
 from headworks.model.field_types import TEXT
 from headworks.model.specs import DEFAULT_RETENTION_S, TopicSpec
@@ -125,7 +125,7 @@ def import_csv(
     """Write one record per row of `choice["csv_file"]`, or none if any row is invalid."""
     spec, source = writable_topic(cluster, name, topics_info), choice["csv_file"]
     key = None if choice["key"] is None else choice["key"].encode("utf-8", "surrogateescape")
-    headers = dead_letters.signed(Record(key, b"", parse_headers(choice["headers"])), "hw", spec).headers
+    headers = dead_letters.with_provenance(Record(key, b"", parse_headers(choice["headers"])), "hw", spec).headers
     zone = parse_zone(applied_spec(client).zone) if options.fields else UTC
 
     def completed(row: Record) -> Record:
@@ -145,13 +145,15 @@ def import_csv(
                 total += 1
         except Refused as error:
             hint = "; ".join(filter(None, ["nothing was written", error.hint]))
-            raise Refused(spelled(f"cannot import {source.name}: {error.message}"), hint=spelled(hint)) from None
+            raise Refused(
+                escape_controls(f"cannot import {source.name}: {error.message}"), hint=escape_controls(hint)
+            ) from None
         if table.encoding == FALLBACK and not options.encoding:
             report(f"the file is not UTF-8; reading it as {FALLBACK} (override with --encoding)", "yellow")
         for warning in table.warnings:
-            report(spelled(warning), "yellow")
+            report(escape_controls(warning), "yellow")
         if table.layout.title_rows:
-            report(f"skipped {many(table.layout.title_rows, 'title row')} above the header")
+            report(f"skipped {pluralize(table.layout.title_rows, 'title row')} above the header")
         producer, written = cluster.producer(), 0
         try:
             for batch in _batches(completed(row) for _, row in table):
@@ -160,7 +162,7 @@ def import_csv(
         finally:
             if written < total:
                 report(f"the import is incomplete: {written:,} of {total:,} records were acknowledged", "yellow")
-    report(f"{many(total, 'record')} written to {name}")
+    report(f"{pluralize(total, 'record')} written to {name}")
 
 
 def _batches(records: Iterator[Record]) -> Iterator[list[Record]]:

@@ -33,7 +33,7 @@ import msgspec
 
 from headworks.errors import Conflict, Corrupt, Refused, Unavailable
 from headworks.foundation.files import replace, sync_tree
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.operations.listener import Reporter
 from headworks.operations.topics.records import partitions_of
 from headworks.streams.client import topics
@@ -78,7 +78,7 @@ def write_files(report: Reporter, cluster: KafkaClient, name: str, directory: Pa
     except BaseException:
         _remove_created(created)
         raise
-    report(f"exported {many(count, 'record')} from {name} to {directory}")
+    report(f"exported {pluralize(count, 'record')} from {name} to {directory}")
 
 
 def _remove_created(created: list[Path]) -> None:
@@ -155,9 +155,9 @@ def read_files(
             report(f"{directory} was only partly imported into {name}; {_RESUME_HINT}")
             raise
     before = sum(ends.values()) - sum(starts.values())
-    report(f"{many(count, 'record')} written to {name}" + (f"; {before} already present" if before else ""))
+    report(f"{pluralize(count, 'record')} written to {name}" + (f"; {before} already present" if before else ""))
     if foreign:
-        report(f"other producers wrote {many(foreign, 'record')} to {name}, interleaved with the import", "yellow")
+        report(f"other producers wrote {pluralize(foreign, 'record')} to {name}, interleaved with the import", "yellow")
 
 
 @contextmanager
@@ -194,11 +194,11 @@ def _ensure_topic(
         supported = {key: value for key, value in settings.items() if embedded or key not in topics.EMBEDDED_ONLY}
         with suppress(Conflict):  # the platform has just created it from its declaration
             topics.create(cluster, name, partitions, supported)
-        cluster.persist(lambda: topics.look_for(cluster, [name]))
+        cluster.persist(lambda: topics.require_topics(cluster, [name]))
     existing = partitions_of(cluster, name)
     if len(existing) < partitions:
         raise Conflict(
-            f"cannot import {directory}: {name} has {many(len(existing), 'partition')}, "
+            f"cannot import {directory}: {name} has {pluralize(len(existing), 'partition')}, "
             f"but the export needs {partitions}"
         )
     return name, existing

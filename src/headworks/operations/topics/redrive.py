@@ -16,7 +16,7 @@ from itertools import chain, islice
 from typing import NamedTuple
 
 from headworks.errors import Refused, Unavailable
-from headworks.foundation.sizes import many
+from headworks.foundation.sizes import pluralize
 from headworks.model.stages import stage_of_group
 from headworks.operations.topics.records import follow_records, partitions_of
 from headworks.stage.kafka import notes
@@ -119,7 +119,7 @@ def redrive_records(cluster: KafkaClient, name: str, options: RedriveOptions) ->
             count += _send(writer, topic, batch, routes)
         except Refused as error:
             if len(batch) == 1:
-                message = f"{error.message}; {many(count, 'earlier record')} sent back"
+                message = f"{error.message}; {pluralize(count, 'earlier record')} sent back"
                 raise Refused(message, hint=error.hint) from error
             waiting = chain(batch, waiting)  # the topic now rejects one of them; retry singly to find it
             batch_size = 1
@@ -127,7 +127,7 @@ def redrive_records(cluster: KafkaClient, name: str, options: RedriveOptions) ->
         f"{number:,} for {route.group or 'all readers'}" if route else f"{number:,} skipped"
         for route, number in planned.items()
     )
-    return f"{many(count, 'record')} sent back to {name}{parts and ': '}{parts}"
+    return f"{pluralize(count, 'record')} sent back to {name}{parts and ': '}{parts}"
 
 
 def _send(writer: Transactions, topic: str, batch: Sequence[tuple[int, Record]], routes: Routes) -> int:

@@ -33,7 +33,7 @@ from headworks.model.field_types import (
 )
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.streams.sql_rows import headers_column, plain_value, text_or_bytes
-from headworks.streams.sql_statements import ALONE, OWN
+from headworks.streams.sql_statements import ALONE, METADATA_COLUMNS
 from headworks.streams.typed_records import declared_types, decode_fields, encode_exact, field_text
 
 TIME = pa.timestamp("ms", "UTC")
@@ -150,12 +150,12 @@ class Columns:
     def _names(self, fields: tuple[str, ...]) -> list[str]:
         """Names match regardless of case, as in SQL. A second spelling within one record gets a numbered column."""
         exact = {name for name in fields if name in self._columns or self._spellings.get(name.casefold()) == name}
-        exact -= {*OWN}
+        exact -= {*METADATA_COLUMNS}
         taken, names = {name.casefold() for name in exact}, []
         for field in fields:
-            name, number = f"value_{field}" if field.casefold() in OWN else field, 2
+            name, number = f"value_{field}" if field.casefold() in METADATA_COLUMNS else field, 2
             if field not in exact:
-                is_respelled = field.casefold() in self._spellings and field.casefold() not in OWN
+                is_respelled = field.casefold() in self._spellings and field.casefold() not in METADATA_COLUMNS
                 if is_respelled and self._spellings.get(f"{field}_2".casefold()) == f"{field}_2":
                     name = f"{field}_2"
                 while name.casefold() in taken:

@@ -51,11 +51,11 @@ class Inexact(Refused):
     """The column's type cannot represent a value. `approximation`: the value to write if rounding is acceptable."""
 
     def __init__(self, value: Any, approximation: Any = None) -> None:
-        super().__init__(f"it cannot hold {shown(value)} exactly")
+        super().__init__(f"it cannot hold {format_value(value)} exactly")
         self.approximation = approximation
 
 
-def shown(value: Any) -> str:
+def format_value(value: Any) -> str:
     """A value in an error message."""
     return (repr(value) if isinstance(value, str) else field_text(value))[:SHOWN_CHARS_MAX]
 
@@ -86,8 +86,8 @@ def from_epoch(number: int | Decimal, unit: str) -> tuple[datetime, bool]:
                 is_exact = microseconds * 1000 == nanoseconds or is_fraction(number)  # a double's last digits are noise
                 return EPOCH + timedelta(microseconds=microseconds), is_exact
     if unit:
-        raise Refused(f"the Unix time {shown(number)} {unit} is out of range")
-    raise Refused(f"the time unit of {shown(number)} is unknown; declare it with the target option `epoch`")
+        raise Refused(f"the Unix time {format_value(number)} {unit} is out of range")
+    raise Refused(f"the time unit of {format_value(number)} is unknown; declare it with the target option `epoch`")
 
 
 def is_timestamp(value: Any, unit: str) -> bool:

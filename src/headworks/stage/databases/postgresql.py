@@ -11,7 +11,7 @@ import psycopg
 from psycopg import errors
 
 from headworks.errors import Conflict, Denied, Error, Refused, Unavailable
-from headworks.foundation.addresses import without_login
+from headworks.foundation.addresses import strip_credentials
 from headworks.stage.databases.database import COMPUTED, NO_UNIQUE_INDEX, quoted
 
 CONNECT_S = 5
@@ -61,7 +61,7 @@ class PostgresqlDatabase:
 
     def __init__(self, url: str) -> None:
         self._url = url
-        self._name = without_login(url).removeprefix("postgresql://")
+        self._name = strip_credentials(url).removeprefix("postgresql://")
         self._connection: psycopg.Connection[tuple[Any, ...]] | None = None
 
     def name(self, name: str) -> str:

@@ -27,9 +27,9 @@ from headworks.stage.databases.column_values import (
     as_bytes,
     as_text,
     exact_double,
+    format_value,
     from_epoch,
     is_fraction,
-    shown,
 )
 from headworks.streams.typed_records import binary_field, encode_exact, field_text
 
@@ -119,7 +119,7 @@ def _number(binding: Binding, value: Any) -> Any:
         return value
     number = parse_number(value) if type(value) is str else int(value) if type(value) is bool else value
     if not isinstance(number, int | Decimal):
-        raise Refused(f"{shown(value)} is not a plain number")
+        raise Refused(f"{format_value(value)} is not a plain number")
     if limit := INTEGER_LIMITS.get(column.type):
         if is_fraction(number) or not -limit <= number < limit:
             raise Inexact(value)
@@ -143,7 +143,7 @@ def _boolean(binding: Binding, value: Any) -> Any:
         return bool(value)
     if value in ("true", "false") or (type(value) is str and not binding.is_managed):
         return value
-    raise Refused(f"{shown(value)} is not a boolean")
+    raise Refused(f"{format_value(value)} is not a boolean")
 
 
 def _json(binding: Binding, value: Any) -> str:
@@ -164,7 +164,7 @@ def _is_json(text: str) -> bool:
 
 def _time(binding: Binding, value: Any) -> str:
     if type(value) is not str:
-        raise Refused(f"{shown(value)} is not a time")
+        raise Refused(f"{format_value(value)} is not a time")
     if _is_too_precise(binding.column, value):
         raise Inexact(value, value)
     return value

@@ -24,8 +24,8 @@ from headworks.stage.databases.column_values import (
     as_bytes,
     as_text,
     exact_double,
+    format_value,
     is_fraction,
-    shown,
 )
 from headworks.streams.typed_records import DOUBLE_DIGITS, encode_exact
 
@@ -99,5 +99,5 @@ def _string(affinity: str, declared: FieldType | None, text: str) -> float | str
     if affinity == "none" or not NUMERIC.fullmatch(text):
         return text
     if (number := parse_number(text)) is None:
-        raise Refused(f"SQLite would convert the string {shown(text)} to a number")
+        raise Refused(f"SQLite would convert the string {format_value(text)} to a number")
     return _number(affinity, declared, number)

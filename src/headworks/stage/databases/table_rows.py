@@ -40,7 +40,7 @@ from headworks.stage.databases.table_writer import Run, TableWriter
 from headworks.stage.notices import Notices
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_rows import SHAPES_MAX, SIGNATURES_MAX, headers_column, text_or_bytes
-from headworks.streams.sql_statements import ALONE, OWN
+from headworks.streams.sql_statements import ALONE, METADATA_COLUMNS
 from headworks.streams.typed_records import decode_fields, field_text, parse_types, raw_types
 
 TIME_FIELD_COLUMN = "value_time"  # takes the field `time` if the table has it; queries use the same name
@@ -231,7 +231,7 @@ class RowMapper:
         writable = {column.name for column in self._table.columns.values() if column.type != COMPUTED}
         mapped = [name for name in fields if names[name] in writable]
         taken = {*names.values(), *self._column_names(declared)}
-        metadata = [name for name in OWN if name in writable and name not in taken]
+        metadata = [name for name in METADATA_COLUMNS if name in writable and name not in taken]
         bindings = [
             self._binding(names[name])._replace(declared=declared.get(name), is_serialized=not is_object)
             for name in mapped
@@ -257,7 +257,10 @@ class RowMapper:
 
     def _create(self, fields: Mapping[str, Any], declared: FieldTypes) -> None:
         """Declared fields named `key` and `time` determine the types of these columns; undeclared ones do not."""
-        fields = {**fields, **{name: None for name in declared if name.casefold() in OWN and name not in fields}}
+        fields = {
+            **fields,
+            **{name: None for name in declared if name.casefold() in METADATA_COLUMNS and name not in fields},
+        }
         metadata = {"key": "text", "time": self._types.time_type}
         types = metadata | self._column_types(fields, declared, with_nulls=True)
         key = self._naming.columns(self._key_fields, types)
@@ -307,7 +310,7 @@ class RowMapper:
             kind in (int, Decimal)
             and column.type == "text"
             and binding.is_managed
-            and column.name not in (*OWN, TIME_FIELD_COLUMN)
+            and column.name not in (*METADATA_COLUMNS, TIME_FIELD_COLUMN)
         ):
             return partial(self._number_as_text, column.name)
         return convert

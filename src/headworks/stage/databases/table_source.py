@@ -27,7 +27,7 @@ from headworks.streams.log.record_batch import Record
 COUNTED_MAX = 100_000  # rows of a backlog
 POLL_S_MIN = 0.1  # between polls, so that a busy table is not queried once per row
 AUDIT_S = 30.0
-AUDIT_TIME_SHARE = 0.01  # slow audits run less often
+AUDIT_TIME_FRACTION = 0.01  # slow audits run less often
 START = Position(0)
 TIMESTAMPS = ("timestamp", "timestamptz")
 
@@ -140,7 +140,7 @@ class TableSource:
         if (started := time.monotonic()) >= self._audit_at:
             position = scan.audit(position)
             self._update_warnings(scan)
-            self._audit_at = started + max(AUDIT_S, (time.monotonic() - started) / AUDIT_TIME_SHARE)
+            self._audit_at = started + max(AUDIT_S, (time.monotonic() - started) / AUDIT_TIME_FRACTION)
         self._page = scan.poll(position)
         self.warning = "; ".join(filter(None, [scan.stalled, *self._warnings]))
         batch = self._next_batch()

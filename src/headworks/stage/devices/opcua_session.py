@@ -25,7 +25,7 @@ from cryptography.exceptions import InvalidSignature
 from headworks.connectors.modbus_fields import float32_text
 from headworks.connectors.opcua import NODE_ID, POLICIES
 from headworks.errors import Unavailable
-from headworks.foundation.control_characters import one_line, without_controls
+from headworks.foundation.control_characters import one_line, strip_controls
 from headworks.model.stages import Address
 
 TIMEOUT_S = 10
@@ -167,4 +167,4 @@ async def browse(client: Client, address: Address) -> tuple[list[list[str]], boo
 
 
 def _cell(value: Any, chars_max: int = CELL_CHARS_MAX) -> str:
-    return without_controls(one_line("" if value is None else str(value)))[:chars_max]
+    return strip_controls(one_line("" if value is None else str(value)))[:chars_max]

@@ -17,10 +17,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from headworks.model.stages import HANDS_OVER, READS_HERE, READS_NO_MORE
+from headworks.model.stages import HANDOVER_STATES, READS_HERE, READS_NO_MORE
 from headworks.streams.client.interface import OffsetAndMetadata
 
-HERE, (LEAVING, PAUSED, JOINING) = READS_HERE, HANDS_OVER
+HERE, (LEAVING, PAUSED, JOINING) = READS_HERE, HANDOVER_STATES
 LEFT, CLOSED, RETIRED = READS_NO_MORE
 READING, ENDED = (HERE, LEAVING, JOINING), (CLOSED, RETIRED)
 CONNECTED = (*READING, PAUSED)

@@ -261,7 +261,7 @@ class TopicTarget:
         if self._spec is None or self._spec.schema is None:
             return record
         rest = tuple(header for header in record.headers if header[0] not in SCHEMA_HEADERS)
-        return dead_letters.signed(record._replace(headers=rest), self._group, self._spec)
+        return dead_letters.with_provenance(record._replace(headers=rest), self._group, self._spec)
 
     def close(self) -> None:
         self._writers = {}

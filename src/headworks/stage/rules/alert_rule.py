@@ -17,7 +17,7 @@ from fnmatch import fnmatchcase
 import msgspec
 
 from headworks.errors import Refused
-from headworks.foundation.control_characters import spelled
+from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.durations import span
 from headworks.model.alert_rules import ALARMS_MAX, FIRING, Alarm, Alarms, RuleSpec
 from headworks.model.device_values import UNSET_BEFORE_MS
@@ -231,4 +231,4 @@ def _precedes_violation(record: Record, subject: Subject) -> bool:
 
 
 def _text(data: bytes, bytes_max: int) -> str:
-    return spelled(data[:bytes_max].decode(errors="backslashreplace")) + "…" * (len(data) > bytes_max)
+    return escape_controls(data[:bytes_max].decode(errors="backslashreplace")) + "…" * (len(data) > bytes_max)

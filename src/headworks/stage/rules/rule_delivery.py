@@ -21,7 +21,7 @@ from headworks.streams.log.record_batch import Record
 
 HISTORY_S = 300.0
 CHECK_S = 1.0
-TIME_SHARE = 0.05  # a rule with many keys is checked less often
+TIME_FRACTION = 0.05  # a rule with many keys is checked less often
 STEP_S_MAX = 5.0  # a longer step was a pause of the process, and probably of the senders too
 
 
@@ -65,13 +65,15 @@ class RuleDelivery(StatefulDelivery):
         if now < self._check_at:
             return
         if self._awaited is None:
-            offsets = self._topic_target.client.offsets([(self._source.name, number) for number in self._places], END)
+            offsets = self._topic_target.client.offsets(
+                [(self._source.name, number) for number in self._positions], END
+            )
             self._awaited = {number: end for (_, number), end in offsets.items()}, timers.now, timers.heard_s
         ends, *clocks = self._awaited
-        if has_caught_up := all(self._places[number].offset >= end for number, end in ends.items()):
+        if has_caught_up := all(self._positions[number].offset >= end for number, end in ends.items()):
             self._awaited = None
         began_at = time.thread_time()
         transitions = self._rule.check_timers(*clocks if has_caught_up else (-inf, -inf))
-        self._check_at = now + max(CHECK_S, (time.thread_time() - began_at) / TIME_SHARE)
+        self._check_at = now + max(CHECK_S, (time.thread_time() - began_at) / TIME_FRACTION)
         if self._store.has_changes:
-            self._write_output(transitions, self._places)
+            self._write_output(transitions, self._positions)

@@ -22,7 +22,7 @@ from headworks.stage.transforms.lookup_sources import Clients, LookupSource
 from headworks.streams.sql_lookups import LookupTables
 from headworks.streams.sql_statements import joined_query_problem
 
-TIME_SHARE = 0.2  # slow lookups are refreshed less often
+TIME_FRACTION = 0.2  # slow lookups are refreshed less often
 
 
 @dataclass
@@ -70,7 +70,7 @@ class Lookups:
                 raise Unavailable("it has no rows", hint="if that is intended, add `empty=allow` to its address")
             lookup.version = contents.version
         took_s = time.monotonic() - began_at
-        lookup.due_at = began_at + max(duration(options.get("every", DEFAULT_EVERY)), took_s / TIME_SHARE)
+        lookup.due_at = began_at + max(duration(options.get("every", DEFAULT_EVERY)), took_s / TIME_FRACTION)
 
 
 def _create(name: str, text: str, clients: Clients) -> _Lookup:

@@ -47,17 +47,17 @@ class StatefulDelivery(Delivery):
         if checkpoint is not None and (checkpoint.kind != self._store.kind or self._check_rewound(checkpoint)):
             checkpoint = None
             self._store.clear()
-        if not self._store.matches(checkpoint, self._places):
-            self._commit_state([], self._places)
+        if not self._store.matches(checkpoint, self._positions):
+            self._commit_state([], self._positions)
         remember_changelog(self._topic)
 
     def _check_rewound(self, checkpoint: Checkpoint) -> bool:
         """Whether the state includes records that will be read again."""
-        pairs = [(at, checkpoint.positions.get(number, at)) for number, at in self._places.items()]
+        pairs = [(at, checkpoint.positions.get(number, at)) for number, at in self._positions.items()]
         if not any(at.note == stored.note and at.offset < stored.offset for at, stored in pairs):
             return False
-        starts = self._topic_target.client.offsets([(self._source.name, number) for number in self._places], START)
-        if any(self._places[number].offset > start for (_, number), start in starts.items()):
+        starts = self._topic_target.client.offsets([(self._source.name, number) for number in self._positions], START)
+        if any(self._positions[number].offset > start for (_, number), start in starts.items()):
             self._route.report("the position was moved back, so the stage continues without the state of its keys")
         return True
 

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 import msgspec
 
 from headworks.errors import Refused, Unavailable
-from headworks.host.processes import family
+from headworks.host.processes import process_tree
 from headworks.model.escaping import encode_json
 from headworks.model.field_types import FieldTypes
 from headworks.streams.log.record_batch import Record
@@ -175,7 +175,7 @@ class Program:
             try:
                 out, err = process.communicate(lines, PROGRAM_S_MAX)
             finally:
-                for pid in family(process.pid) if process.returncode is None else ():
+                for pid in process_tree(process.pid) if process.returncode is None else ():
                     with suppress(OSError):
                         os.kill(pid, signal.SIGKILL)
         return subprocess.CompletedProcess(self._command, process.returncode, out, err)

@@ -80,25 +80,27 @@ class WindowDelivery(Delivery):
         super()._resume({partition: position for partition, (position, _) in stored.items()})
         marks = {partition: mark for partition, (_, mark) in stored.items() if mark is not None}
         for partition, (before, _) in stored.items():
-            position = self._places.get(partition, before)
+            position = self._positions.get(partition, before)
             if position.offset < before.offset or position.note != before.note:
                 marks = {}
         if marks and self._route.spec.instances == 1:  # an added partition must not reopen windows
             added = Mark(min(mark.closed_ms for mark in marks.values()))
-            marks |= dict.fromkeys(self._places.keys() - known.keys(), added)
+            marks |= dict.fromkeys(self._positions.keys() - known.keys(), added)
         self._reset(marks)
-        if marks and self._windows.checkpoint(self._places) != self._target.written:
+        if marks and self._windows.checkpoint(self._positions) != self._target.written:
             self._commit([])
 
     def _reached(self) -> dict[int, int]:
         """Closed windows may have records that follow the first one of an open window."""
-        return {number: max(position.offset, self._windows.seen(number)) for number, position in self._places.items()}
+        return {
+            number: max(position.offset, self._windows.seen(number)) for number, position in self._positions.items()
+        }
 
     def _flush(self) -> None:
         """Close all windows for a change of the chain. Their remaining records will form second results."""
         while self._windows.has_due(inf):
             self._write_windows(inf)
-        self._target.write([], self._places)
+        self._target.write([], self._positions)
         self._reset({})
         super()._flush()
 
@@ -113,7 +115,7 @@ class WindowDelivery(Delivery):
         self._batches, clock = batches, self._timeline.now()
         self._windows.follow_clock(clock)
         for batch in batches:
-            position = self._places[batch.partition]
+            position = self._positions[batch.partition]
             accepted, late, future = self._windows.assign(batch, position, int(clock.wall * 1000), clock)
             for end_ms, records in accepted.items():
                 self._buffer.add(end_ms, batch.partition, records)
@@ -138,7 +140,7 @@ class WindowDelivery(Delivery):
 
     def _write_due(self) -> None:
         """Close complete windows."""
-        self._barrier.advance(self._places, self._batches)
+        self._barrier.advance(self._positions, self._batches)
         self._batches = ()
         if not self._follow_clock():
             super()._write_due()
@@ -156,7 +158,7 @@ class WindowDelivery(Delivery):
     def _follow_clock(self) -> bool:
         """Recover from a clock that was ahead. Returns false while the records of open windows are being read again."""
         self._windows.follow_clock(self._timeline.now())
-        if (stranded := self._windows.close_stranded(self._places)) is not None:
+        if (stranded := self._windows.close_stranded(self._positions)) is not None:
             self._rounds = self._close_in_rounds()  # its proposal is from the wrong clock
             with self._writing():
                 self._write_results(stranded, [])
@@ -208,13 +210,13 @@ class WindowDelivery(Delivery):
             return False
         self._handover_checked_at = now
         is_awaited = upstream.is_paused_for(self._route.source_group)
-        return is_awaited and not any(self._source.behind(self._places).values())
+        return is_awaited and not any(self._source.behind(self._positions).values())
 
     def _enforce_limit(self) -> None:
         """Close the oldest windows of a very large backlog without a barrier."""
         if self._buffer.count <= RECORDS_MAX:
             return
-        watermark_ms = self._windows.partition_watermark(self._source.behind(self._places))
+        watermark_ms = self._windows.partition_watermark(self._source.behind(self._positions))
         while self._buffer.count > RECORDS_MAX:
             if not self._windows.has_due(watermark_ms):
                 hint = "choose a shorter `window:`, or aggregate in two steps: by minute, then by day"
@@ -270,7 +272,7 @@ class WindowDelivery(Delivery):
         """Write results and the checkpoint in one transaction, without the results that the target refuses."""
         while True:
             try:
-                self._target.write(results, self._windows.checkpoint(self._places))
+                self._target.write(results, self._windows.checkpoint(self._positions))
                 break
             except RefusedWrite as error:
                 if not isinstance(error, RolledBack):

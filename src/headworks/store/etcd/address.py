@@ -22,7 +22,7 @@ from urllib.parse import parse_qsl, unquote
 from msgspec import Struct
 
 from headworks.errors import Refused
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.foundation.client_tls import FILE_OPTIONS, ClientTls
 
 SCHEME = "etcd://"
@@ -38,7 +38,7 @@ class EtcdMember(Struct, frozen=True):
     port: int
 
     def __str__(self) -> str:
-        return joined(self.host, self.port)
+        return join_host_port(self.host, self.port)
 
 
 class EtcdAddress(Struct, frozen=True):

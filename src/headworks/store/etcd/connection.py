@@ -12,7 +12,7 @@ import ssl
 from collections.abc import AsyncGenerator
 
 from headworks.errors import Unavailable
-from headworks.foundation.http_client import ANSWER_BYTES_MAX, is_chunked, receive_chunks, receive_head, request_head
+from headworks.foundation.http_client import RESPONSE_BYTES_MAX, is_chunked, receive_chunks, receive_head, request_head
 from headworks.store.errors import TooLarge
 from headworks.store.etcd.address import EtcdMember
 
@@ -63,7 +63,7 @@ class EtcdConnection:
     async def body(self) -> bytes:
         if self._length is None:
             return b"".join([part async for part in receive_chunks(self._reader)])
-        if self._length > ANSWER_BYTES_MAX:
+        if self._length > RESPONSE_BYTES_MAX:
             raise ValueError("the response is too large")
         return await self._reader.readexactly(self._length)
 

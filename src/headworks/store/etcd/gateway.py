@@ -20,7 +20,7 @@ from typing import TypeVar
 import msgspec
 
 from headworks.errors import Denied, Error, Unavailable
-from headworks.foundation.client_tls import reason_of
+from headworks.foundation.client_tls import rejection_reason
 from headworks.store.errors import NotSent, Unknown
 from headworks.store.etcd.address import EtcdAddress, EtcdMember
 from headworks.store.etcd.connection import EtcdConnection
@@ -198,5 +198,5 @@ class Gateway:
     def _certificate_error(self, member: EtcdMember, error: ssl.SSLError) -> Denied:
         """Reload the certificates after either side has rejected one, and return the error."""
         self._tls = self._address().tls_context()
-        message = f"cannot connect to etcd at {member}: {reason_of(error)}"
+        message = f"cannot connect to etcd at {member}: {rejection_reason(error)}"
         return Denied(message, hint="check the certificates in the etcd address")

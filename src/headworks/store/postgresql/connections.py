@@ -27,7 +27,7 @@ from headworks.store.errors import DiskFull, NotSent, Unknown
 from headworks.store.postgresql.primary import Primary, ServerConnection, first_line
 from headworks.store.postgresql.requests import Row
 
-ANSWER_S = 10.0
+RESPONSE_TIMEOUT_S = 10.0
 IDLE_S = 30.0
 LOCKERS = "SELECT pid, query FROM pg_stat_activity WHERE state LIKE 'idle in%' OR wait_event = 'SyncRep'"
 FAILOVER_FUNCTIONS = re.compile("pg_control_system|pg_current_wal_lsn|pg_walfile_name")  # see lineage_1 in tables.sql
@@ -49,7 +49,7 @@ class Connections:
         self._idle: list[ServerConnection] = []
         self._closed = False
         self._primary = Primary()
-        self.name = name_of(parsed(address()))
+        self.name = name_of(parse_address(address()))
 
     async def ask(self, statement: str, values: Sequence[Any] = (), *, writes: bool = False) -> list[Row]:
         """Run one statement and return its rows. If the connection is lost, a write raises `Unknown` and a read is
@@ -63,7 +63,7 @@ class Connections:
     async def _execute(self, statement: str, values: Sequence[Any], *, writes: bool) -> list[Row]:
         connection = await self._acquire()
         try:
-            rows = await connection.ask(statement, values, ANSWER_S)
+            rows = await connection.ask(statement, values, RESPONSE_TIMEOUT_S)
         except psycopg.Error as error:
             if connection.is_aborted or isinstance(error, STANDBY):  # idle connections go to the same server
                 await connection.close()
@@ -71,7 +71,7 @@ class Connections:
             else:
                 await self._release(connection)
             if connection.is_aborted:
-                raise self._lost(f"no response within {ANSWER_S:g} s", writes=writes) from None
+                raise self._lost(f"no response within {RESPONSE_TIMEOUT_S:g} s", writes=writes) from None
             problem = self._translated(error, writes=writes)
             raise ConnectionLost(problem.message) if connection.closed and not writes else problem from error
         except Exception:  # values that cannot be sent
@@ -115,7 +115,7 @@ class Connections:
                 return connection
             await connection.close()
         try:
-            return await self._primary.connect(parsed(self._address()))
+            return await self._primary.connect(parse_address(self._address()))
         except psycopg.Error as error:
             raise self._translated(error, writes=False) from error
 
@@ -171,7 +171,7 @@ class Connections:
         return Unavailable(f"cannot use {self.name}: {text}")
 
 
-def parsed(address: str) -> dict[str, Any]:
+def parse_address(address: str) -> dict[str, Any]:
     """Parse an address into connection options."""
     try:
         options = conninfo_to_dict(address)
@@ -193,7 +193,7 @@ def name_of(options: dict[str, Any]) -> str:
     return f"postgresql://{','.join(servers)}/{options.get('dbname') or options.get('user') or ''}"
 
 
-async def closed(task: asyncio.Task[None]) -> None:
+async def cancel_and_wait(task: asyncio.Task[None]) -> None:
     """Cancel a task and wait for it to finish."""
     task.cancel()
     with suppress(asyncio.CancelledError):

@@ -23,7 +23,7 @@ import msgspec
 from headworks.errors import Refused
 from headworks.store.errors import LeaseNotFound, NotSent
 from headworks.store.kept_lease import boottime
-from headworks.store.postgresql.connections import Connections, closed
+from headworks.store.postgresql.connections import Connections, cancel_and_wait
 from headworks.store.postgresql.follower import COMPACT, Follower
 from headworks.store.postgresql.reader import LOCK, TableReader
 from headworks.store.postgresql.requests import end_request, txn_request, txn_result
@@ -156,7 +156,7 @@ class Postgresql:
             return
         self._closed = True
         self._follower.close()
-        await closed(self._following)
+        await cancel_and_wait(self._following)
         await self._writer.close()
         await self._connections.close()
 

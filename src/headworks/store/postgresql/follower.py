@@ -24,7 +24,7 @@ from headworks.errors import Error, Unavailable
 from headworks.foundation.durations import backoff_s
 from headworks.store.errors import HistoryLost
 from headworks.store.postgresql.connections import Connections
-from headworks.store.postgresql.reader import PLACE, TableReader
+from headworks.store.postgresql.reader import POSITION_CTE, TableReader
 from headworks.store.postgresql.requests import end_request
 from headworks.store.postgresql.writer import GroupCommit
 from headworks.store.sqlite.retention import Retention
@@ -38,7 +38,7 @@ RECONNECT_S = 15.0  # after a failover, a request and then a connection to the f
 DRIFT = 0.01  # allowed clock rate error relative to the holder
 TIMEOUT_S = 10.0
 LEASES = "SELECT json_agg(json_build_array(id, ttl_s, beat)) FROM headworks.lease"
-STATE = f"{PLACE} SELECT p.*, ({LEASES}) FROM place p"
+STATE = f"{POSITION_CTE} SELECT p.*, ({LEASES}) FROM place p"
 COMPACT = "SELECT headworks.compact_1(%s::bigint, %s, %s::bigint, %s::bigint)"
 
 

@@ -17,7 +17,7 @@ from typing import Any
 from headworks.errors import Unavailable
 from headworks.store.errors import Compacted, HistoryLost
 from headworks.store.postgresql.connections import Connections
-from headworks.store.postgresql.requests import Row, batches_of, bounds, entries_of, listed
+from headworks.store.postgresql.requests import Row, batches_of, bounds, entries_of, list_result
 from headworks.store.types import Batch, GetResult, List, ListResult, Status, Token
 from headworks.store.validation import below
 
@@ -26,15 +26,15 @@ ATTEMPTS = 3
 PAGE_REVS = 5_000
 PAGE_BYTES = 4 << 20
 ENTRY = "e.key, e.value, e.create_rev, e.mod_rev, e.version, e.lease"
-PLACE = """
+POSITION_CTE = """
 WITH place AS MATERIALIZED (
   SELECT store_id, epoch, rev, lineage = headworks.lineage_1() AS is_same, compact_rev FROM headworks.meta
 ) """
-GET = f"{PLACE} SELECT p.*, {ENTRY} FROM place p LEFT JOIN headworks.entry e ON e.key = %s"
-LIST = f"""{PLACE} SELECT p.*, {ENTRY} FROM place p LEFT JOIN (
+GET = f"{POSITION_CTE} SELECT p.*, {ENTRY} FROM place p LEFT JOIN headworks.entry e ON e.key = %s"
+LIST = f"""{POSITION_CTE} SELECT p.*, {ENTRY} FROM place p LEFT JOIN (
   SELECT * FROM headworks.entry WHERE key >= %s AND key < %s AND key > %s ORDER BY key LIMIT %s::bigint
 ) e ON true ORDER BY e.key"""
-HISTORY = f"""{PLACE} SELECT p.*, h.last_rev, h.rev, h.at, h.key, h.value, h.create_rev, h.version, h.lease,
+HISTORY = f"""{POSITION_CTE} SELECT p.*, h.last_rev, h.rev, h.at, h.key, h.value, h.create_rev, h.version, h.lease,
     h.old_value, h.old_create_rev, h.old_mod_rev, h.old_version, h.old_lease
   FROM place p LEFT JOIN (
     SELECT *, max(rev) OVER () AS last_rev,
@@ -42,7 +42,7 @@ HISTORY = f"""{PLACE} SELECT p.*, h.last_rev, h.rev, h.at, h.key, h.value, h.cre
         OVER (ORDER BY rev RANGE BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
     FROM headworks.history WHERE rev > %s::bigint AND rev <= %s::bigint AND key >= %s AND key < %s
   ) h ON coalesce(h.bytes_before, 0) < {PAGE_BYTES} ORDER BY h.rev, h.at"""
-STATUS = f"""{PLACE} SELECT p.*, (
+STATUS = f"""{POSITION_CTE} SELECT p.*, (
   SELECT sum(pg_total_relation_size(c.oid))::bigint FROM pg_class c
   WHERE c.relnamespace = 'headworks'::regnamespace AND c.relkind = 'r'
 ) FROM place p"""
@@ -63,7 +63,7 @@ class TableReader:
             self.place = Token(store_id, epoch, rev)
 
     async def rows(self, statement: str, values: Sequence[Any] = ()) -> list[Row]:
-        """Run a statement that begins with `PLACE`. If the history has diverged, start a new epoch and retry."""
+        """Run a statement that begins with `POSITION_CTE`. If the history has diverged, start a new epoch and retry."""
         for _ in range(ATTEMPTS):
             known = self.place
             rows = await self._connections.ask(statement, values)
@@ -83,7 +83,7 @@ class TableReader:
     async def list(self, want: List) -> ListResult:
         async with self._reading:
             rows = await self.rows(LIST, bounds(want))
-        return listed(want, entries_of(rows), rows[0][2])
+        return list_result(want, entries_of(rows), rows[0][2])
 
     async def status(self) -> Status:
         async with self._reading:

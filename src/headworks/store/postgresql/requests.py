@@ -66,7 +66,7 @@ def entries_of(rows: Iterable[Row]) -> tuple[Entry, ...]:
     return tuple(Entry(*row[-6:]) for row in rows if row[-6] is not None)
 
 
-def listed(want: List, entries: tuple[Entry, ...], rev: int) -> ListResult:
+def list_result(want: List, entries: tuple[Entry, ...], rev: int) -> ListResult:
     """Build a list result from the entries selected with `bounds`."""
     return ListResult(entries[: want.limit], rev, want.limit is not None and len(entries) > want.limit)
 
@@ -88,7 +88,7 @@ def txn_result(txn: Txn, rows: Sequence[Row], lease_keys_max: int) -> TxnResult:
     results = list[Result]()
     for index, op in enumerate(txn.then if outcome == "then" else txn.orelse):
         if isinstance(op, List):
-            results.append(listed(op, entries_of(rows_by_op[index]), before_rev))
+            results.append(list_result(op, entries_of(rows_by_op[index]), before_rev))
         elif isinstance(op, Get):
             results.append(GetResult(next(iter(entries_of(rows_by_op[index])), None), before_rev))
         else:

@@ -14,7 +14,7 @@ from contextlib import closing
 from pathlib import Path
 
 from headworks.errors import Unavailable
-from headworks.store.sqlite.tables import connect, translated
+from headworks.store.sqlite.tables import connect, translate_error
 
 PAGES = 1000  # copied at a time
 LOCK_TIMEOUT_S = 1.0  # the owner may be suspended while holding a lock
@@ -28,7 +28,7 @@ class SqliteSnapshot:
         try:
             self._db = connect(path, read_only=True)
         except sqlite3.Error as error:
-            raise translated(error, f"open the store {path}") from error
+            raise translate_error(error, f"open the store {path}") from error
 
     def take(self) -> None:
         """Start the read transaction. Raises `Unavailable` if the owner holds a lock for too long."""
@@ -37,7 +37,7 @@ class SqliteSnapshot:
             self._db.execute("BEGIN")
             self._db.execute("SELECT rev FROM meta").fetchone()  # the transaction begins with the first read
         except sqlite3.Error as error:
-            raise translated(error, f"read the store {self._path}") from error
+            raise translate_error(error, f"read the store {self._path}") from error
 
     def entries(self, prefix: str) -> list[tuple[str, bytes]]:
         """The keys and values below a prefix."""
@@ -45,7 +45,7 @@ class SqliteSnapshot:
             query = "SELECT key, value FROM entry WHERE key >= ? AND key < ? ORDER BY key"
             return self._db.execute(query, (f"{prefix}/", f"{prefix}0")).fetchall()
         except sqlite3.Error as error:
-            raise translated(error, f"read the store {self._path}") from error
+            raise translate_error(error, f"read the store {self._path}") from error
 
     def copy_to(self, path: Path) -> None:
         """Write the snapshot to a new file. It gets a new epoch, because its later revisions will diverge from those
@@ -58,7 +58,7 @@ class SqliteSnapshot:
                     target.execute("UPDATE meta SET epoch = epoch + 1")
                 target.execute("PRAGMA journal_mode = DELETE")  # make the file self-contained
         except sqlite3.Error as error:
-            raise translated(error, f"copy the store to {path}") from error
+            raise translate_error(error, f"copy the store to {path}") from error
 
     def close(self) -> None:
         """Release the snapshot."""

@@ -42,7 +42,7 @@ OTHERS = ", ".join(["ifnull(CAST(value AS BLOB), x'')", *(f"CAST({name} AS INTEG
 OnDamage = Callable[[Entry, bool], None]  # a damaged entry, and whether it was restored
 
 
-def is_whole(db: sqlite3.Connection) -> bool:
+def is_intact(db: sqlite3.Connection) -> bool:
     """Whether all checksums are correct. True for a store without checksums."""
     if not has_checksums(db):
         return True
@@ -54,7 +54,7 @@ def is_whole(db: sqlite3.Connection) -> bool:
 
 def damaged_entries(db: sqlite3.Connection) -> list[Entry]:
     """The remains of the entries with a bad checksum."""
-    damaged = [] if is_whole(db) else [(entry, crc) for entry, crc in _entries(db) if row_of(entry)[-1] != crc]
+    damaged = [] if is_intact(db) else [(entry, crc) for entry, crc in _entries(db) if row_of(entry)[-1] != crc]
     return [original or entry for (entry, _), original in zip(damaged, _guesses(damaged), strict=True)]
 
 
@@ -105,7 +105,7 @@ def _events(body: bytes) -> tuple[Event, ...]:
 def repair(path: Path, tables: Tables, on_damage: OnDamage) -> None:
     """Restore or remove each damaged entry, all in one transaction."""
     db = tables.db
-    if is_whole(db):
+    if is_intact(db):
         return
     tables.begin()
     damaged = _rebuild(path, db)

@@ -26,11 +26,11 @@ from headworks.store.errors import NotSent, Unknown
 from headworks.store.kept_lease import boottime
 from headworks.store.sqlite.damaged_rows import OnDamage, repair
 from headworks.store.sqlite.file_space import FileSpace, open_with_reserve
-from headworks.store.sqlite.folder_lock import lock_folder
+from headworks.store.sqlite.folder_lock import lock_directory
 from headworks.store.sqlite.reader import Reader
 from headworks.store.sqlite.retention import HISTORY_BYTES_MAX, Retention
 from headworks.store.sqlite.revision_times import RevisionTimes
-from headworks.store.sqlite.tables import Tables, log_bytes, translated
+from headworks.store.sqlite.tables import Tables, log_bytes, translate_error
 from headworks.store.sqlite.writer import Answer, Job, Writer, end_lease
 from headworks.store.types import (
     Batch,
@@ -106,7 +106,7 @@ class Sqlite:
         options = options or Options()
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            lock = await lock_folder(folder, options.owner_timeout_s)
+            lock = await lock_directory(folder, options.owner_timeout_s)
         except OSError as error:
             hint = "check the free disk space and write permissions"
             raise Unavailable(f"cannot open the store in {folder}: {error.strerror}", hint=hint) from error
@@ -115,7 +115,7 @@ class Sqlite:
         except BaseException as error:
             os.close(lock)
             if isinstance(error, (sqlite3.Error, OSError)):
-                raise translated(error, f"open the store in {folder}") from error
+                raise translate_error(error, f"open the store in {folder}") from error
             raise
         engine._loop = asyncio.get_running_loop()
         engine._writer.start()

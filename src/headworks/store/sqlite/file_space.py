@@ -19,7 +19,7 @@ from pathlib import Path
 
 from headworks.foundation import disk_reserve
 from headworks.foundation.disk_space import disk_space, is_full
-from headworks.store.sqlite.tables import Tables, opened
+from headworks.store.sqlite.tables import Tables, open_database
 
 CHECKPOINT_BYTES = 8 << 20
 INDEX_BYTES = 32 << 10  # the smallest `-shm` file
@@ -30,7 +30,7 @@ VACUUM_USED_BYTES_MAX = 128 << 20  # writes wait while this much is copied
 
 
 def open_with_reserve(path: Path, *, keep_format: bool) -> sqlite3.Connection:
-    """Like `opened`, also on a full disk. SQLite reallocates the index, so another writer can defeat an attempt."""
+    """Like `open_database`, also on a full disk. SQLite reallocates the index, so another writer can make it fail."""
     log, index = Path(f"{path}-wal"), Path(f"{path}-shm")
     for _ in range(OPEN_ATTEMPTS):
         if not is_full(path.parent):
@@ -40,8 +40,8 @@ def open_with_reserve(path: Path, *, keep_format: bool) -> sqlite3.Connection:
         if _size_bytes(index) < INDEX_BYTES:  # so no connection uses it
             disk_reserve.take(index, INDEX_BYTES)
         with suppress(sqlite3.OperationalError):
-            return opened(path, keep_format=keep_format)
-    return opened(path, keep_format=keep_format)
+            return open_database(path, keep_format=keep_format)
+    return open_database(path, keep_format=keep_format)
 
 
 def _size_bytes(path: Path) -> int:

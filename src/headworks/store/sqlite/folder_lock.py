@@ -24,7 +24,7 @@ RETRY_INTERVAL_S = 0.02
 NETWORK_KINDS = ("nfs", "cifs", "smb", "fuse.sshfs", "fuse.glusterfs", "9p", "afs", "ceph", "lustre")
 
 
-async def lock_folder(directory: Path, timeout_s: float) -> int:
+async def lock_directory(directory: Path, timeout_s: float) -> int:
     """Lock the directory and return the lock's file descriptor. Closing it releases the lock.
 
     Raises `Unavailable` after `timeout_s`.

@@ -26,7 +26,7 @@ from headworks.store.sqlite.tables import (
     decode_events,
     has_checksums,
     newest,
-    translated,
+    translate_error,
     used_bytes,
 )
 from headworks.store.types import Batch, Entry, GetResult, List, ListResult, Status, Token
@@ -50,7 +50,7 @@ class Reader:
         try:
             return await asyncio.get_running_loop().run_in_executor(self._thread, read)
         except sqlite3.Error as error:
-            raise translated(error, "read the store") from error
+            raise translate_error(error, "read the store") from error
 
     def close(self) -> None:
         self._thread.shutdown()

@@ -110,7 +110,7 @@ def connect(path: Path, *, read_only: bool = False) -> sqlite3.Connection:
     return db
 
 
-def translated(error: sqlite3.Error | OSError, action: str) -> Error:
+def translate_error(error: sqlite3.Error | OSError, action: str) -> Error:
     """Convert a SQLite or OS error from opening or reading into a Headworks error."""
     name = getattr(error, "sqlite_errorname", "")
     if name.startswith(("SQLITE_CORRUPT", "SQLITE_NOTADB")):
@@ -150,7 +150,7 @@ def run(db: sqlite3.Connection, script: str) -> None:
         db.execute(statement)
 
 
-def opened(path: Path, *, keep_format: bool = False) -> sqlite3.Connection:
+def open_database(path: Path, *, keep_format: bool = False) -> sqlite3.Connection:
     """Open or create a store for writing. Only the owner may read the files."""
     path.touch(mode=0o600)
     db = connect(path)

@@ -36,7 +36,7 @@ from headworks.store.watches import parents
 from headworks.store.zookeeper.session import Create, Rejected, Remove, ZookeeperSession, refusal
 
 FORMAT = 1
-FOLDER = ".store"
+DIRECTORY = ".store"
 PART_BYTES = 900_000  # ZooKeeper accepts 1,048,575 bytes per request (jute.maxbuffer)
 CHECKPOINT = "checkpoint"
 COMMITS_PER_READ = 64
@@ -93,7 +93,7 @@ class ZookeeperLog:
 
     def __init__(self, session: ZookeeperSession, root: str, directory: str = "") -> None:
         self.root = root
-        self.folder = f"{root}{directory}/{FOLDER}"
+        self.folder = f"{root}{directory}/{DIRECTORY}"
         self.head_path = f"{self.folder}/head"
         self._session = session
 

@@ -48,7 +48,7 @@ from msgspec import Struct
 
 from headworks.errors import Denied, Error, Refused, Unavailable
 from headworks.foundation import polling
-from headworks.foundation.client_tls import reason_of
+from headworks.foundation.client_tls import rejection_reason
 from headworks.store.zookeeper.address import ZookeeperAddress
 
 SESSION_S = 6.0  # the server minimum is two ticks, usually of two seconds each
@@ -164,7 +164,7 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
         try:
             return self._tls.wrap_socket(sock, server_hostname=hostname or address[0])
         except ssl.SSLCertVerificationError as error:
-            self.distrust = f"the certificate of {hostname or address[0]} was rejected ({reason_of(error)})"
+            self.distrust = f"the certificate of {hostname or address[0]} was rejected ({rejection_reason(error)})"
             raise
 
     def select(

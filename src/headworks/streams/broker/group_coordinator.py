@@ -17,7 +17,7 @@ from headworks.errors import Error
 from headworks.foundation.timeline import timeline_of
 from headworks.model.stages import is_position, target_of_group
 from headworks.streams.broker.coordinator import stored_records
-from headworks.streams.broker.coordinator.described_group import described
+from headworks.streams.broker.coordinator.described_group import describe_group
 from headworks.streams.broker.coordinator.group import ConsumerGroup, JoiningClient
 from headworks.streams.broker.coordinator.group_state import GroupState
 from headworks.streams.broker.pending_request import Connection, PendingRequest, handles
@@ -452,7 +452,7 @@ class GroupCoordinator:
         known = set(self._names())
         response = DescribeGroups.Response(
             groups=[
-                described(self._groups.get(name) or ConsumerGroup(name))
+                describe_group(self._groups.get(name) or ConsumerGroup(name))
                 if name in known
                 else DescribeGroups.Response.Group(group=name, state=GroupState.DEAD.value)
                 for name in request.groups

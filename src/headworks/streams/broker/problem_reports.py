@@ -11,7 +11,7 @@ from pathlib import Path
 
 from headworks.foundation.files import lines_of, replace
 from headworks.home import Layout
-from headworks.streams.address import folder_lock
+from headworks.streams.address import directory_lock
 from headworks.streams.log.open_files import SpareDescriptors
 
 
@@ -56,7 +56,7 @@ class ProblemReports:
         before = self._written.get(file)
         if lines == before:
             return
-        with self._spare, folder_lock(self._home):
+        with self._spare, directory_lock(self._home):
             replace(self._home / file, "".join(f"{line}\n" for line in lines).encode(), durable=False)
         self._written[file] = lines
         for line in lines:

@@ -27,7 +27,7 @@ from headworks.streams.declared_readers import REDRIVE_GROUP
 from headworks.streams.log.log import Log
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.retention import Readers, count_records, segment_age_ms, segments_from
-from headworks.streams.retention_report import RISK_SHARE, Loss, RetentionReport, Risk, read_report
+from headworks.streams.retention_report import RISK_FRACTION, Loss, RetentionReport, Risk, read_report
 
 LOSSES_MAX = 1000  # (group, topic) pairs; the least recently reported are evicted first
 RISK_BATCHES_MAX = 10  # enough to tell unread records from trailing transaction markers
@@ -98,10 +98,10 @@ class ReaderRetention(Readers):
                 continue
             with suppress(Error, OSError):  # damage is reported elsewhere
                 oldest, *newer = segments_from(partition, first)
-                if 0 <= settings.retention_ms * RISK_SHARE < segment_age_ms(partition, oldest, now):
+                if 0 <= settings.retention_ms * RISK_FRACTION < segment_age_ms(partition, oldest, now):
                     if count_records(partition, first, newer[0] if newer else end, RISK_BATCHES_MAX):
                         yield Risk(group, topic.name, "time")
-                elif 0 <= settings.retention_bytes * RISK_SHARE < sum(map(partition.segments.size_of, newer)):
+                elif 0 <= settings.retention_bytes * RISK_FRACTION < sum(map(partition.segments.size_of, newer)):
                     yield Risk(group, topic.name, "size")
 
     def store(self) -> None:

@@ -1,7 +1,7 @@
 """Limits the total memory of the Fetch responses that are being sent on all connections.
 
 A client may request 50 MB and read it slowly, and there may be thousands of clients. Each response therefore gets a
-fraction of the unused ANSWERS_BYTES_MAX, but at least one batch: a lone reader gets large responses, and many readers
+fraction of the unused RESPONSES_BYTES_MAX, but at least one batch: a lone reader gets large responses, and many readers
 all make progress. When the budget is exhausted, responses wait in FIFO order. A client that takes longer than SLOW_MS
 to receive its response while others wait is disconnected; it may reconnect and continue.
 
@@ -17,7 +17,7 @@ from headworks.errors import Unavailable
 from headworks.streams.broker.pending_request import PendingRequest
 from headworks.streams.broker.server.event_loop import EventLoop
 
-ANSWERS_BYTES_MAX = 32 * 1024 * 1024
+RESPONSES_BYTES_MAX = 32 * 1024 * 1024
 RESPONSE_BYTES_MIN = 64 * 1024
 PART = 4  # one response gets a quarter of the free bytes
 SLOW_MS = 10_000
@@ -36,7 +36,7 @@ class ResponseMemory:
     @property
     def share(self) -> int:
         """The size limit of the next response; 0 when it has to wait."""
-        left = ANSWERS_BYTES_MAX - self._bytes
+        left = RESPONSES_BYTES_MAX - self._bytes
         return max(RESPONSE_BYTES_MIN, left // PART) if left > 0 else 0
 
     def hold(self, pending: PendingRequest, size: int) -> None:

@@ -14,14 +14,14 @@ from pathlib import Path
 
 from headworks.errors import Denied, Refused, Unavailable
 from headworks.streams.client.embedded import EmbeddedClient
-from headworks.streams.client.interface import PATIENCE_S, KafkaClient
+from headworks.streams.client.interface import RETRY_TIMEOUT_S, KafkaClient
 from headworks.streams.kafka.connection import SCHEME, ClusterConnection
 
 DRIVER = "confluent_kafka"
 ClusterAddress = str | ClusterConnection
 
 
-def connect(address: ClusterAddress, patience_s: float = PATIENCE_S, home: Path | None = None) -> KafkaClient:
+def connect(address: ClusterAddress, patience_s: float = RETRY_TIMEOUT_S, home: Path | None = None) -> KafkaClient:
     """Create a client for the embedded broker or an external cluster.
 
     `address` is a `ClusterConnection`, a `kafka://` URL for a cluster without TLS and SASL, or the address of an

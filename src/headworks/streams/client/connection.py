@@ -18,8 +18,8 @@ from headworks.streams.protocol.api import Api, ApiVersions
 from headworks.streams.protocol.fields import decode, encode, malformed, read_uvarint
 from headworks.streams.protocol.transactions import OnePhaseCommit
 
-CONNECT_S, ANSWER_S = 5.0, 60.0
-ANSWER_BYTES_MAX = 256 * 1024 * 1024
+CONNECT_S, RESPONSE_TIMEOUT_S = 5.0, 60.0
+RESPONSE_BYTES_MAX = 256 * 1024 * 1024
 NUMBERS = 2**31  # correlation ids wrap around here
 RECEIVE_BYTES = 16 * 1024
 CLIENT = b"headworks"
@@ -44,13 +44,13 @@ class BrokerConnection:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except OSError as error:
             raise self._unavailable(error) from error
-        self._ranges = self._look_around()
+        self._ranges = self._negotiate_versions()
 
     def _unavailable(self, problem: object) -> Unavailable:
         (host, port), reason = self.address, str(getattr(problem, "strerror", None) or problem)
         return Unavailable(f"cannot reach the broker at {host}:{port}: {reason.lower()}", code="broker_away")
 
-    def _look_around(self) -> dict[int, tuple[int, int]]:
+    def _negotiate_versions(self) -> dict[int, tuple[int, int]]:
         """Return the range of versions that the broker supports for each API key."""
         (response,) = self._exchange([_HEAD.pack(ApiVersions.key, 0, 0, len(CLIENT)) + CLIENT], 0.0)
         error, count = struct.unpack_from(">hi", response, 4)
@@ -88,7 +88,7 @@ class BrokerConnection:
 
     def _exchange(self, frames: Sequence[bytes], wait_s: float) -> list[bytes]:
         try:
-            self._socket.settimeout(ANSWER_S + wait_s)
+            self._socket.settimeout(RESPONSE_TIMEOUT_S + wait_s)
             self._socket.sendall(b"".join([part for frame in frames for part in (_SIZE.pack(len(frame)), frame)]))
             if wait_s > LONG_POLL_S:
                 self._await_response(wait_s)
@@ -104,7 +104,7 @@ class BrokerConnection:
 
     def _read_response(self) -> bytes:
         size = _SIZE.unpack(self._receive(4))[0]
-        if not 4 <= size <= ANSWER_BYTES_MAX:
+        if not 4 <= size <= RESPONSE_BYTES_MAX:
             raise OSError(f"invalid response size of {size} bytes")
         return self._receive(size)
 

@@ -48,7 +48,7 @@ def topic_for(source: str) -> str:
     return _NOT_IN_TOPICS.sub("_", source) + DEAD
 
 
-def signed(record: Record, producer: str, spec: TopicSpec | None) -> Record:
+def with_provenance(record: Record, producer: str, spec: TopicSpec | None) -> Record:
     """Add the `hw-` provenance headers that the record does not have yet."""
     provenance = {"hw-producer": producer}
     if spec is not None and spec.schema is not None:

@@ -17,7 +17,7 @@ from headworks.errors import Refused, Unavailable
 from headworks.foundation.polling import HasFileno
 from headworks.streams.client.connection import BrokerConnection
 from headworks.streams.client.errors import check
-from headworks.streams.client.interface import PATIENCE_S
+from headworks.streams.client.interface import RETRY_TIMEOUT_S
 from headworks.streams.client.retry import persist
 from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.api import Api
@@ -46,7 +46,7 @@ class Cluster:
     is_single_broker = True
     cancel: HasFileno | None = None  # see `BrokerConnection`
 
-    def __init__(self, address: str, patience_s: float = PATIENCE_S, home: Path | None = None) -> None:
+    def __init__(self, address: str, patience_s: float = RETRY_TIMEOUT_S, home: Path | None = None) -> None:
         self._address, self.patience_s, self.home = address, patience_s, home
         self._bootstrap = address_of(address)
         self._connection: BrokerConnection | None = None

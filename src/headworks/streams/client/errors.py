@@ -14,7 +14,7 @@ _RETRIABLE = {  # retriable: a transient failure, or the request belongs to anot
 }  # fmt: skip
 _DENIED = {29, 30, 31, 53, 58}
 _CONFLICT = {22, 25, 36, 45, 46, 47, 59, 68, 82, 90}
-WORDS = {
+MESSAGES = {
     5: "no replica is available",
     error_codes.OFFSET_OUT_OF_RANGE: "the offset is out of range",
     error_codes.UNKNOWN_TOPIC: "unknown topic or partition",
@@ -43,7 +43,7 @@ def check(error: int, action: str, message: str | None = None) -> None:
     ):
         if error in codes:
             kind = error_class
-    reason = message or WORDS.get(error, f"Kafka error code {error}")
+    reason = message or MESSAGES.get(error, f"Kafka error code {error}")
     if reason.startswith(f"cannot {action.partition(' ')[0]} "):  # avoid repeating the prefix
         reason = reason.partition(": ")[2] or reason
     if error == error_codes.INVALID_TOPIC:

@@ -94,7 +94,7 @@ def committed_and_lost(
         committed = {partition: part for partition, part in results.items() if part.offset >= 0}
         metadata = {
             partition: (part.metadata or "").rstrip("\0") for partition, part in committed.items()
-        }  # see `terminated`
+        }  # see `nul_terminated`
         return {
             partition: OffsetAndMetadata(part.offset, metadata[partition]) for partition, part in committed.items()
         }, damaged
@@ -146,7 +146,7 @@ def commit_request(
     kind = OffsetCommit.Request.Topic.Partition
     topics: dict[str, list[OffsetCommit.Request.Topic.Partition]] = {}
     for (topic, number), offset in places.items():
-        topics.setdefault(topic, []).append(kind(number=number, offset=offset, metadata=terminated(metadata)))
+        topics.setdefault(topic, []).append(kind(number=number, offset=offset, metadata=nul_terminated(metadata)))
     request_topics = [
         OffsetCommit.Request.Topic(name=name, partitions=partitions) for name, partitions in topics.items()
     ]
@@ -154,6 +154,6 @@ def commit_request(
     return OffsetCommit.Request(group=group, generation=generation, member=id, instance=instance, topics=request_topics)
 
 
-def terminated(metadata: str) -> str:
+def nul_terminated(metadata: str) -> str:
     """Append a NUL byte as confluent-kafka does, because that client reads metadata up to the first NUL."""
     return metadata and f"{metadata}\0"

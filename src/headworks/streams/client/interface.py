@@ -27,7 +27,7 @@ from headworks.streams.protocol.topics import Metadata
 T = TypeVar("T")
 START, END, COUNT = ListOffsets.START, ListOffsets.END, ListOffsets.COUNT
 HIGH_WATERMARK = -2000  # like END, but past the records of open transactions; never sent to a broker
-PATIENCE_S = 30.0
+RETRY_TIMEOUT_S = 30.0
 WRITER_REPLACED = {"kafka_47", "kafka_90"}  # `Conflict` codes: fenced by a producer with the same transactional id
 TopicPartition = tuple[str, int]  # topic and partition
 

@@ -46,7 +46,7 @@ FETCH_BYTES_MAX = 8 * 1024 * 1024
 PARTITION_BYTES_MAX = 1024 * 1024
 BATCH_BYTES_MAX = 512 * 1024
 BATCHES_MAX = 16  # in one request
-LOOK_S = 10.0  # how often a producer refreshes a topic's partition count
+REFRESH_S = 10.0  # how often a producer refreshes a topic's partition count
 SEQUENCES = 2**31  # sequence numbers wrap around here
 Batch = tuple[BatchHeader, bytes, bool]  # header, bytes, and whether its records are visible
 
@@ -246,7 +246,7 @@ class Producer:
     def _count(self, topic: str) -> int:
         """The partition count of a topic, refreshed periodically because it can grow."""
         count, fetched_at = self._partitions.get(topic, (0, 0.0))
-        if not count or time.monotonic() - fetched_at > LOOK_S:
+        if not count or time.monotonic() - fetched_at > REFRESH_S:
             count = self._cluster.persist(lambda: len(self._cluster.topics([topic], may_create=True)[topic].partitions))
             self._partitions[topic] = (count, time.monotonic())
         return count

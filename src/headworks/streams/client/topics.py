@@ -80,7 +80,7 @@ def declare(
                 try:
                     _within_limits(make, configs, spec.settings)
                 except Conflict:  # created concurrently (the next pass alters it), or not visible to us
-                    cluster.persist(partial(look_for, cluster, [spec.name]))
+                    cluster.persist(partial(require_topics, cluster, [spec.name]))
                 continue
             defaults = dict.fromkeys((*old, "retention.ms"))
             _within_limits(partial(_change, cluster, spec.name), {**defaults, **configs}, spec.settings)
@@ -118,10 +118,10 @@ def create(
 ) -> None:
     """Create a topic and wait until it is visible. Raise `Conflict` if it exists."""
     cluster.create_topic(name, partitions, configs, copies_for(cluster.node_ids, replicas))
-    cluster.persist(lambda: look_for(cluster, [name]))
+    cluster.persist(lambda: require_topics(cluster, [name]))
 
 
-def look_for(cluster: KafkaClient, names: Iterable[str]) -> None:
+def require_topics(cluster: KafkaClient, names: Iterable[str]) -> None:
     """Raise `Unavailable` unless all these topics are in the responding broker's metadata."""
     try:
         cluster.topics(names)
@@ -170,7 +170,7 @@ def renew(cluster: KafkaClient, name: str) -> None:
 
 def _check_recreated(cluster: KafkaClient, name: str, id: UUID) -> None:
     """Raise `Unavailable` while the metadata still shows the deleted topic."""
-    look_for(cluster, [name])
+    require_topics(cluster, [name])
     if cluster.topics([name])[name].id == id != NO_ID:  # Kafka before 2.8 has no topic ids
         raise Unavailable(f"cannot use the new topic {name}: it is not in the cluster metadata yet")
 

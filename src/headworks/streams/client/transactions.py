@@ -17,7 +17,7 @@ from typing import Any
 from headworks.errors import Conflict, Unavailable
 from headworks.streams.client.embedded_cluster import Cluster
 from headworks.streams.client.errors import check
-from headworks.streams.client.groups import NO_MEMBER, MemberIdentity, terminated
+from headworks.streams.client.groups import NO_MEMBER, MemberIdentity, nul_terminated
 from headworks.streams.client.interface import Move, TopicPartition
 from headworks.streams.client.records import BATCHES_MAX, Producer
 from headworks.streams.log.producer_state import TRANSACTIONAL
@@ -88,7 +88,7 @@ class TransactionalProducer(Producer):
                     topic=partition[0],
                     number=partition[1],
                     offset=offset,
-                    metadata=terminated(move.metadata.get(partition, "")),
+                    metadata=nul_terminated(move.metadata.get(partition, "")),
                 )
                 for partition, offset in move.places.items()
             ],
@@ -153,7 +153,7 @@ class TransactionalProducer(Producer):
         kind, topics = TxnOffsetCommit.Request.Topic, dict[str, list[Any]]()
         for partition, offset in move.places.items():
             part = kind.Partition(
-                number=partition[1], offset=offset, metadata=terminated(move.metadata.get(partition, ""))
+                number=partition[1], offset=offset, metadata=nul_terminated(move.metadata.get(partition, ""))
             )
             topics.setdefault(partition[0], []).append(part)
         request_topics = [kind(name=name, partitions=partitions) for name, partitions in topics.items()]

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from itertools import groupby
 
-from headworks.streams.address import OWN_HOST
+from headworks.streams.address import LOOPBACK_HOST
 from headworks.streams.client.connection import BrokerConnection
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.errors import check
@@ -28,7 +28,7 @@ class BrokerAdmin(EmbeddedClient):
     is_single_broker = False
 
     def __init__(self, port: int, password: str, patience_s: float) -> None:
-        super().__init__(f"{OWN_HOST}:{port}", patience_s)
+        super().__init__(f"{LOOPBACK_HOST}:{port}", patience_s)
         self._password = password
 
     def _connect(self) -> BrokerConnection:

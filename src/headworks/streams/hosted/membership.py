@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from ctypes import c_int16
 
 from headworks.errors import Unavailable
-from headworks.streams.address import OWN_HOST
+from headworks.streams.address import LOOPBACK_HOST
 from headworks.streams.client.errors import check
 from headworks.streams.hosted.admin import REPLICAS, BrokerAdmin
 from headworks.streams.hosted.quorum import (
@@ -42,7 +42,7 @@ def check_complete(admin: BrokerAdmin, member: int) -> None:
 
 def listener_at(controller_port: int) -> Listener:
     """The endpoint of a member's controller."""
-    return Listener(name="CONTROLLER", host=OWN_HOST, port=c_int16(controller_port).value)
+    return Listener(name="CONTROLLER", host=LOOPBACK_HOST, port=c_int16(controller_port).value)
 
 
 def take_over(admin: BrokerAdmin, member: int) -> None:

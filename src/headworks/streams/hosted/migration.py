@@ -28,11 +28,11 @@ from headworks.streams import address
 from headworks.streams.broker.broker import Broker
 from headworks.streams.broker.journal_topics import is_reserved
 from headworks.streams.broker.server.event_loop import EventLoop
-from headworks.streams.broker.server.server import Server, allow_many_descriptors
+from headworks.streams.broker.server.server import Server, raise_descriptor_limit
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.errors import check
 from headworks.streams.client.interface import END, HIGH_WATERMARK, START, KafkaClient, TopicPartition
-from headworks.streams.client.topics import CHOSEN, SEGMENT_BYTES_MIN, cluster_configs, look_for
+from headworks.streams.client.topics import CHOSEN, SEGMENT_BYTES_MIN, cluster_configs, require_topics
 from headworks.streams.hosted.admin import REPLICAS, BrokerAdmin
 from headworks.streams.hosted.membership import target_replicas
 from headworks.streams.hosted.segments import PartitionCopy, read_batches, write_segments
@@ -48,17 +48,17 @@ KEEP_ALL = {"retention.ms": "-1"}  # until the copy is verified
 @contextmanager
 def private_broker(home: Path) -> Iterator[EmbeddedClient]:
     """Serve the topics of a stopped broker at an address that no producer knows. Aborts open transactions."""
-    allow_many_descriptors()
+    raise_descriptor_limit()
     cluster = (address.read(home) or address.choose(home)).cluster
     with closing(EventLoop()) as loop, Log.open(home, wake=loop.wake, soon=loop.last) as log:
         loop.on_wake.append(log.advance)
-        listener, broker = address.bind(address.OWN_HOST, 0), Broker(log, loop, cluster)
+        listener, broker = address.bind(address.LOOPBACK_HOST, 0), Broker(log, loop, cluster)
         server = Server(listener, loop, broker.handle)
         server.on_connect.append(broker.connected)
         thread = threading.Thread(target=loop.run, daemon=True)
         thread.start()
         try:
-            with EmbeddedClient(f"{address.OWN_HOST}:{listener.getsockname()[1]}", home=home) as client:
+            with EmbeddedClient(f"{address.LOOPBACK_HOST}:{listener.getsockname()[1]}", home=home) as client:
                 request = ListTransactions.Request(states=["Ongoing"], producer_ids=[])
                 for ongoing in client.ask(ListTransactions, request).transactions:
                     client.transactions(ongoing.transaction)
@@ -155,7 +155,7 @@ class TopicCopy:
             shutil.rmtree(directory)  # retention has deleted a segment meanwhile
 
     def _local_offsets(self, edge: int) -> dict[TopicPartition, int]:
-        look_for(self._admin, self.topics)
+        require_topics(self._admin, self.topics)
         try:
             return self._admin.offsets(self._partitions, edge)
         except NotFound as error:

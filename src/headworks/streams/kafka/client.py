@@ -38,11 +38,11 @@ from confluent_kafka.admin import (
 )
 
 from headworks.errors import Conflict, Denied, Error, NotFound, Unavailable
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.streams.client.interface import (
     END,
     HIGH_WATERMARK,
-    PATIENCE_S,
+    RETRY_TIMEOUT_S,
     START,
     OffsetAndMetadata,
     StoredBatch,
@@ -60,8 +60,8 @@ from headworks.streams.protocol import error_codes
 from headworks.streams.protocol.topics import Metadata
 
 T = TypeVar("T")
-ANSWER_S = 15.0  # the request timeout for a reachable cluster
-DOWN_S, AGAIN_S = 0.3, 2.0  # grace period once all brokers are down: during a request, or before it
+REQUEST_TIMEOUT_S = 15.0  # the request timeout for a reachable cluster
+DOWN_S, ALREADY_DOWN_S = 0.3, 2.0  # grace period once all brokers are down: during a request, or before it
 # librdkafka 2.16 has a use-after-free when it finds the group coordinator for a request that has timed out. These
 # requests therefore get its maximum timeout, and `_result` enforces the deadline instead.
 TIMEOUT_S_MAX = 3600.0
@@ -86,7 +86,7 @@ class ClusterClient:
     compression = "none"
 
     def __init__(
-        self, connection: ClusterConnection, patience_s: float = PATIENCE_S, *, is_address: bool = False
+        self, connection: ClusterConnection, patience_s: float = RETRY_TIMEOUT_S, *, is_address: bool = False
     ) -> None:
         self.connection, self.patience_s, self._is_address = connection, patience_s, is_address
         self.id, self.node_ids = "", tuple[int, ...]()
@@ -136,8 +136,8 @@ class ClusterClient:
     def _result(self, future: Future[Any], action: str) -> Any:
         """Wait for a response, failing fast if no broker is reachable. `action` completes "cannot …"."""
         self._admin.poll(0)
-        down_s = AGAIN_S if self._reports.is_down else DOWN_S  # brokers close idle connections
-        until, down_until = time.monotonic() + ANSWER_S, 0.0
+        down_s = ALREADY_DOWN_S if self._reports.is_down else DOWN_S  # brokers close idle connections
+        until, down_until = time.monotonic() + REQUEST_TIMEOUT_S, 0.0
         while not future.done():
             self._admin.poll(0)
             self._reports.check()
@@ -165,10 +165,10 @@ class ClusterClient:
 
     def reach(self) -> None:
         """Refresh the cluster's id and brokers. Raise `Unavailable` if unreachable, or `Denied` if login fails."""
-        description = self._result(self._admin.describe_cluster(request_timeout=ANSWER_S), "reach the cluster")
+        description = self._result(self._admin.describe_cluster(request_timeout=REQUEST_TIMEOUT_S), "reach the cluster")
         self.id = self._former_ids.get(description.cluster_id, description.cluster_id or "")
         self.node_ids = tuple(node.id for node in description.nodes)
-        self._nodes = tuple(joined(node.host, node.port) for node in description.nodes)
+        self._nodes = tuple(join_host_port(node.host, node.port) for node in description.nodes)
 
     # --- topics
 
@@ -187,7 +187,7 @@ class ClusterClient:
         if not names:
             return {}
         topics = {}
-        futures = self._admin.describe_topics(TopicCollection(names), request_timeout=ANSWER_S)
+        futures = self._admin.describe_topics(TopicCollection(names), request_timeout=REQUEST_TIMEOUT_S)
         for name in names:
             try:
                 topics[name] = _topic(self._result(futures[name], f"describe topic {name}"), self._former_ids)
@@ -210,7 +210,7 @@ class ClusterClient:
 
     def _all_topics(self) -> list[str]:
         try:
-            return sorted(self._admin.list_topics(timeout=ANSWER_S).topics)
+            return sorted(self._admin.list_topics(timeout=REQUEST_TIMEOUT_S).topics)
         except KafkaException as error:
             raise translate_error(error.args[0], "list topics", self._reports.away) from error
 
@@ -218,14 +218,14 @@ class ClusterClient:
         if self.connection.former_ids and replicas == len(self.node_ids) == 2:
             replicas = -1  # a hosted cluster also assigns a replica to the member that is down
         new_topic = NewTopic(name, partitions, replicas, config=dict(configs))
-        future = self._admin.create_topics([new_topic], request_timeout=ANSWER_S)[name]
+        future = self._admin.create_topics([new_topic], request_timeout=REQUEST_TIMEOUT_S)[name]
         self._result(future, f"create topic {name}")
 
     def delete_topic(self, name: str) -> None:
-        self._result(self._admin.delete_topics([name], request_timeout=ANSWER_S)[name], f"delete topic {name}")
+        self._result(self._admin.delete_topics([name], request_timeout=REQUEST_TIMEOUT_S)[name], f"delete topic {name}")
 
     def add_partitions(self, name: str, count: int) -> None:
-        future = self._admin.create_partitions([NewPartitions(name, count)], request_timeout=ANSWER_S)[name]
+        future = self._admin.create_partitions([NewPartitions(name, count)], request_timeout=REQUEST_TIMEOUT_S)[name]
         self._result(future, f"resize {name} to {count} partitions")
 
     def topic_configs(self, name: str) -> dict[str, str]:
@@ -240,7 +240,7 @@ class ClusterClient:
     def _configs(self, name: str) -> list[ConfigEntry]:
         """All settings of a topic, with the defaults."""
         resource = ConfigResource(ConfigResource.Type.TOPIC, name)
-        future = self._admin.describe_configs([resource], request_timeout=ANSWER_S)[resource]
+        future = self._admin.describe_configs([resource], request_timeout=REQUEST_TIMEOUT_S)[resource]
         return list(self._result(future, f"describe topic {name}").values())
 
     def missing_copies(self, name: str) -> str:
@@ -268,13 +268,13 @@ class ClusterClient:
             for key, value in configs.items()
         ]
         resource = ConfigResource(ConfigResource.Type.TOPIC, name, incremental_configs=changes)
-        future = self._admin.incremental_alter_configs([resource], request_timeout=ANSWER_S)[resource]
+        future = self._admin.incremental_alter_configs([resource], request_timeout=REQUEST_TIMEOUT_S)[resource]
         self._result(future, f"change topic {name}")
 
     def delete_records(self, places: Sequence[TopicPartition]) -> None:
         ends = self.offsets(places, END)
         targets = [KafkaPartition(*partition, offset) for partition, offset in ends.items()]
-        for target, future in self._admin.delete_records(targets, request_timeout=ANSWER_S).items():
+        for target, future in self._admin.delete_records(targets, request_timeout=REQUEST_TIMEOUT_S).items():
             try:
                 self._result(future, f"delete records from {target.topic}")
             except Error as error:
@@ -311,7 +311,7 @@ class ClusterClient:
         futures = self._admin.list_offsets(
             {KafkaPartition(*partition): spec for partition in places},
             isolation_level=isolation,
-            request_timeout=ANSWER_S,
+            request_timeout=REQUEST_TIMEOUT_S,
         )
         resolved = {
             (key.topic, key.partition): self._result(future, f"look up an offset in {key.topic}-{key.partition}").offset
@@ -356,7 +356,7 @@ class ClusterClient:
         return ClusterConsumer(self, group, topics, first, instance)
 
     def list_groups(self) -> list[str]:
-        listing = self._result(self._admin.list_consumer_groups(request_timeout=ANSWER_S), "list groups")
+        listing = self._result(self._admin.list_consumer_groups(request_timeout=REQUEST_TIMEOUT_S), "list groups")
         for problem in listing.errors:
             raise translate_error(problem, "list groups", self._reports.away)
         return sorted({group.group_id for group in listing.valid})

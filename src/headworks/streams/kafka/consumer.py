@@ -26,8 +26,8 @@ from headworks.streams.kafka.handles import ClusterAccess, OurConsumer, close, m
 from headworks.streams.protocol import error_codes
 
 SESSION_MS, REBALANCE_MS = 30_000, 60_000
-AWAY_S = 45.0  # time without a `read` before the thread starts polling; less than REBALANCE_MS
-LOOK_S = 5.0
+IDLE_S = 45.0  # time without a `read` before the thread starts polling; less than REBALANCE_MS
+IDLE_CHECK_S = 5.0
 _LOST = {  # the group has rebalanced, or this member was evicted
     error_codes.ILLEGAL_GENERATION, error_codes.UNKNOWN_MEMBER, error_codes.REBALANCE_IN_PROGRESS,
     error_codes.FENCED_INSTANCE, KafkaError._ASSIGNMENT_LOST, KafkaError._STATE, KafkaError._FENCED,
@@ -250,11 +250,11 @@ class ClusterConsumer:
 
     def _keep_alive(self) -> None:
         """Keep the membership alive while processing is slow. Runs in its own thread."""
-        while not self._closed.wait(LOOK_S):
-            if time.monotonic() - self._read_at < AWAY_S:
+        while not self._closed.wait(IDLE_CHECK_S):
+            if time.monotonic() - self._read_at < IDLE_S:
                 continue
             with self._lock:
-                if self._consumer is None or time.monotonic() - self._read_at < AWAY_S:
+                if self._consumer is None or time.monotonic() - self._read_at < IDLE_S:
                     continue
                 try:
                     self._consumer.pause(self._consumer.assignment())

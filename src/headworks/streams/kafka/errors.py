@@ -81,8 +81,8 @@ def translate_error(error: KafkaError, action: str, away: str = "") -> Error:
 
 
 def _broker_message(error: KafkaError) -> str | None:
-    """The broker's own message, such as a managed cluster's limits, or None if `WORDS` has a better one."""
-    if error.code() in errors.WORDS:
+    """The broker's own message, such as a managed cluster's limits, or None if `MESSAGES` has a better one."""
+    if error.code() in errors.MESSAGES:
         return None
     return _PERMISSIONS.get(error.code()) or sentence(error.str().rpartition("Broker: ")[2])
 

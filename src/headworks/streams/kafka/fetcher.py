@@ -26,7 +26,7 @@ from headworks.streams.protocol import error_codes
 
 TOGETHER = 1000  # records per `consume` call
 TICK_S = 0.1
-ANSWER_S = 30.0
+RESPONSE_TIMEOUT_S = 30.0
 READING = {
     "enable.auto.commit": False,
     "enable.auto.offset.store": False,
@@ -85,7 +85,7 @@ class Fetcher:
         """Return the available batches. The result is empty only if no partition had records for `wait_ms`."""
         consumer = self._consumer_at(places)
         now = time.monotonic()
-        until, deadline = now + wait_ms / 1000, now + ANSWER_S
+        until, deadline = now + wait_ms / 1000, now + RESPONSE_TIMEOUT_S
         extended_until = now + SLOW_RESPONSE_TIMEOUT_S if self._slow_link else 0.0
         batches: dict[TopicPartition, ClusterBatch] = {}
         while not batches:
@@ -99,7 +99,7 @@ class Fetcher:
             elif not self._awaiting_eof and now >= until:
                 break
             elif deadline < now < extended_until and self._is_reachable():
-                deadline = now + ANSWER_S
+                deadline = now + RESPONSE_TIMEOUT_S
             elif self._reports.is_down or now > deadline:
                 self.close()
                 raise Unavailable(

@@ -37,7 +37,7 @@ CAUSE_S = 1.0  # the wait for the cause of a fatal error, which is reported afte
 _FENCED = {KafkaError._FENCED, error_codes.PRODUCER_FENCED, error_codes.INVALID_PRODUCER_EPOCH}
 TIMEOUT_S_MIN = 5.0  # allows for the first connection
 PORTION_BYTES_MIN = 8 * 1024
-PORTION_SHARE = 0.25  # the target transfer time of a portion, as a fraction of the message timeout
+PORTION_FRACTION = 0.25  # the target transfer time of a portion, as a fraction of the message timeout
 PORTION_GROWTH_MAX = 8
 RECORD_BYTES = 10  # overhead beyond key, value and headers
 _SECONDARY_ERRORS = {  # the secondary errors of valid records after another has failed
@@ -168,7 +168,7 @@ class ClusterTransactions(ClusterProducer):
         """
         self._begin()
         firsts, start = dict[int, int](), 0
-        target_s = PORTION_SHARE * self._settings["message.timeout.ms"] / 1000
+        target_s = PORTION_FRACTION * self._settings["message.timeout.ms"] / 1000
         while start < len(records):
             allowed, self._portion_bytes = self._portion_bytes, PORTION_BYTES_MIN  # reset, in case this portion fails
             end, began_at = _portion_end(records, start, allowed), time.monotonic()

@@ -50,7 +50,7 @@ from headworks.streams.log.segment import (
     rebuild_indexes,
     remove_segment,
     size_of,
-    sync_folder,
+    sync_directory,
 )
 
 
@@ -186,8 +186,8 @@ class Journal:
                 os.fdatasync(fd)
                 if self._new_names:
                     self._new_names = False
-                    sync_folder(self.folder)
-                    sync_folder(self.folder.parent)
+                    sync_directory(self.folder)
+                    sync_directory(self.folder.parent)
             except Unavailable:  # the directory temporarily cannot be opened
                 self._new_names = True
                 raise

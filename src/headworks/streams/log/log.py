@@ -48,7 +48,7 @@ from headworks.streams.log.recovery.redo_replay import LOCK_NAME
 from headworks.streams.log.recovery.repair import REQUEST_NAME, RepairJob
 from headworks.streams.log.redo_log import RedoLog
 from headworks.streams.log.retention import NO_READERS, apply_retention, apply_size_limit
-from headworks.streams.log.segment import base_offsets, sync_folder
+from headworks.streams.log.segment import base_offsets, sync_directory
 from headworks.streams.log.sync_threads import SyncThreads
 from headworks.streams.log.topic_metadata import Topic
 from headworks.streams.log.topic_settings import SEGMENT_BYTES_MIN, TopicSettings, settings_of
@@ -261,7 +261,7 @@ class Log:
             for number in new:
                 self._directory(topic.name, number).mkdir(exist_ok=True)
             if new:
-                sync_folder(self._data)
+                sync_directory(self._data)
             topic_metadata.save(self._metadata, topic)
         except OSError as error:
             raise Unavailable(
@@ -385,7 +385,7 @@ class Log:
         except OSError as error:
             self._sync_threads.report(error)
             self._mark_broken(error)
-        removal_error = None if directory.exists() else topic_metadata.folder_removed(directory)
+        removal_error = None if directory.exists() else topic_metadata.missing_directory_error(directory)
         try:
             if removal_error and not topic.internal:
                 raise removal_error  # an empty replacement would reuse offsets
@@ -488,7 +488,7 @@ class Log:
 
     def _remove_directories(self, name: str, marker: Path) -> None:
         """Complete the deletion of a topic."""
-        for directory in topic_metadata.folders_of(self._data, name):
+        for directory in topic_metadata.partition_directories(self._data, name):
             shutil.rmtree(directory, ignore_errors=True)
         marker.unlink(missing_ok=True)
 
@@ -502,7 +502,7 @@ class Log:
                 and name not in self.undescribed
                 and base_offsets(directory)
             ):
-                self._save(topic_metadata.recreated(name, topic_metadata.folders_of(self._data, name)))
+                self._save(topic_metadata.recreated(name, topic_metadata.partition_directories(self._data, name)))
 
     def new_producer_id(self) -> int:
         """Return an id that was never assigned before, even across kill -9. A file stores the upper bound."""

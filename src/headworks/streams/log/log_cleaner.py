@@ -27,7 +27,7 @@ from headworks.streams.log.producer_state import CONTROL
 from headworks.streams.log.record_batch import BatchHeader, read_header
 from headworks.streams.log.recovery.inventory import MERGED, PLAN_NAME, STATE_NAME
 from headworks.streams.log.recovery.scan import DamagedBatch, damage_error, scan
-from headworks.streams.log.segment import INDEX, LOG, TIMES, path_of, reading, remove_segment, sync_folder
+from headworks.streams.log.segment import INDEX, LOG, TIMES, path_of, reading, remove_segment, sync_directory
 
 KEYS_MAX = 2_000_000  # size of the offset map; the remaining segments wait for the next compaction
 SMALL_BYTES = 2 << 20  # more than busy stages write to the transaction log between two compactions
@@ -75,7 +75,7 @@ class LogCleaner(Struct):
         for group in self._groups():
             self._rewrite(group, cleaner)
         self.markers_gone = cleaner.markers_gone
-        sync_folder(self.folder)
+        sync_directory(self.folder)
         self.done = True
 
     def _batches(self, part: CleanableSegment) -> Iterator[tuple[BatchHeader, bytes]]:
@@ -203,7 +203,7 @@ def finish_replacement(directory: Path) -> None:
             for suffix in (INDEX, TIMES, LOG):
                 if _merged_path(directory, base, suffix).exists():
                     _merged_path(directory, base, suffix).replace(path_of(directory, base, suffix))
-        sync_folder(directory)
+        sync_directory(directory)
         for _, *obsolete in groups:
             for base in obsolete:
                 remove_segment(directory, base)

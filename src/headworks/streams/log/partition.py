@@ -86,18 +86,18 @@ class Partition:
         self.damage = damaged_segments(self.segments, inventory)  # known corruption, by segment
         self._seen_ns = 0  # the directory's mtime at the last check
         self.began_ms = self.segments.active.first_timestamp_ms  # approximate time of the active segment's first record
-        self._written = LogEnd(self.segments.active.next_offset, self.segments.end_place, self.segments.active)
+        self._written = LogEnd(self.segments.active.next_offset, self.segments.end_position, self.segments.active)
         self._flushed = self._written
         self.state = PartitionState.load(directory, self.segments, inventory)
         self.log_start = max(self.state.log_start, self.segments.bases[0])
         self._hw = self._stable = (0, LogPosition(-1, 0))
-        end_position = self.segments.end_place
+        end_position = self.segments.end_position
         is_synced = point and (point.base_offset, point.synced) == end_position
         if (is_synced or end_position == (0, 0)) and not self.truncation:  # an empty partition has nothing to sync yet
             self.disk.synced = self.disk.durable = self._written
         else:
             self.sync()
-        self._show(self._written)
+        self._advance_watermarks(self._written)
         if self.state.replayed:  # so that the replayed batches may be deleted before the next snapshot
             self.snapshot()
             self.state.save(self.end)
@@ -201,7 +201,7 @@ class Partition:
             outcomes, data, headers = assign_offsets(group, self.state.producers, self.end, time_ms, self.log_start)
             if headers:
                 self._make_room(len(data), now_ms)
-                position = self.segments.end_place
+                position = self.segments.end_position
                 self._write(data, headers, after)
                 for header in headers:
                     self.state.add(header, position, now_ms)
@@ -248,7 +248,7 @@ class Partition:
         A marker at the high watermark would get the same offset again, so it is exposed without a sync.
         """
         if self._write_marker((producer_id, epoch), True, COORDINATOR_EPOCH, now_ms) == self.high_watermark:
-            self._show(self._written)
+            self._advance_watermarks(self._written)
         else:
             self.request_sync()
 
@@ -295,7 +295,7 @@ class Partition:
         except OSError as error:
             raise self._disk_error(error) from error
         self.rolled = True
-        self._written = LogEnd(self._written.end, self.segments.end_place, self.segments.active)
+        self._written = LogEnd(self._written.end, self.segments.end_position, self.segments.active)
         self.snapshot()
         self.request_sync()
         self.request_late_sync()
@@ -311,7 +311,7 @@ class Partition:
         if after:
             prerequisites = {other.disk: other.end for other in after}
             self.disk.conditional.append(ConditionalBatch(self.segments.active, self._written.place, prerequisites))
-        self._written = LogEnd(headers[-1].last_offset + 1, self.segments.end_place, self.segments.active)
+        self._written = LogEnd(headers[-1].last_offset + 1, self.segments.end_position, self.segments.active)
 
     def _disk_error(self, error: OSError, action: str = "write to") -> Unavailable:
         if is_exhausted(error):
@@ -335,7 +335,7 @@ class Partition:
         elif durability == "each":
             self.flush()
         else:
-            self._show(self._written)
+            self._advance_watermarks(self._written)
 
     def flush(self) -> None:
         """Sync now, and advance the high watermark."""
@@ -385,13 +385,13 @@ class Partition:
     def advance(self, written: LogEnd) -> None:
         """Apply the result of a finished sync."""
         if (written.end, written.place) > self._hw:
-            self._show(written)
+            self._advance_watermarks(written)
         self.state.save(self.segments_end)
         if not self.broken:
             self.state.checkpoint(self.segments, self.damage, self.segments_end)
         self._waiting_for_disk.reached(written.end)
 
-    def _show(self, written: LogEnd) -> None:
+    def _advance_watermarks(self, written: LogEnd) -> None:
         """Raise the high watermark and the last stable offset, and run the callbacks that wait for it."""
         before = self._hw[0], self._stable[0]
         self._hw = (written.end, written.place)

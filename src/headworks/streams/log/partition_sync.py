@@ -27,7 +27,7 @@ from headworks.streams.log.producer_state import LogPosition
 from headworks.streams.log.recovery.inventory import POINT_NAME
 from headworks.streams.log.recovery.recovery_point import RecoveryPoint
 from headworks.streams.log.redo_format import Extent
-from headworks.streams.log.segment import ActiveSegment, base_offsets, boot_id, sync_folder
+from headworks.streams.log.segment import ActiveSegment, base_offsets, boot_id, sync_directory
 
 TAIL_BYTES_MAX = 32 * 1024  # writing more than this twice costs more than a commit of the file system's journal
 MAGIC_POSITION, MAGIC = 16, b"\2"  # in a record batch
@@ -105,8 +105,8 @@ class PartitionSync:
         if self.new_names:
             self.new_names = False
             try:
-                sync_folder(self.folder)
-                sync_folder(self.folder.parent)
+                sync_directory(self.folder)
+                sync_directory(self.folder.parent)
             except Unavailable:
                 self.new_names = True
                 raise

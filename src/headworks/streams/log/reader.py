@@ -104,7 +104,7 @@ class Reader:
     def _find(self, timestamp_ms: int) -> int:
         bases = base_offsets(self.folder)
         for base in bases:
-            times = self._side(base, TIMES)
+            times = self._read_sidecar(base, TIMES)
             if base != bases[-1] and times and index.last_timestamp(times) < timestamp_ms:
                 continue
             offset = base + index.offset_before(times, timestamp_ms)
@@ -319,10 +319,10 @@ class Reader:
 
     def _index(self, fd: int, base: int) -> bytes:
         """The offset index of this open file, or empty bytes if a compaction may have made them inconsistent."""
-        data = self._side(base, INDEX)
+        data = self._read_sidecar(base, INDEX)
         return b"" if (self.folder / PLAN_NAME).exists() or not self._is_current(fd, base) else data
 
-    def _side(self, base: int, suffix: str) -> bytes:
+    def _read_sidecar(self, base: int, suffix: str) -> bytes:
         """Read an index file. A missing one only slows the search."""
         try:
             data = path_of(self.folder, base, suffix).read_bytes()

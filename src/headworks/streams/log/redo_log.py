@@ -28,7 +28,7 @@ from headworks.streams.log.recovery.redo_replay import new_header, replay
 from headworks.streams.log.redo_format import FRAMES_START, GENERATION_BYTES, encode_frame
 
 SIZE_BYTES_MIN, SIZE_BYTES_MAX = 64 * 1024, 4 << 20
-DISK_SHARE = 256  # the file takes at most 1/256 of its file system
+DISK_DIVISOR = 256  # the file takes at most 1/256 of its file system
 BLOCK_BYTES = 4096
 
 
@@ -60,7 +60,7 @@ class RedoLog:
             space = disk_space(self._home / Layout.TOPICS)
         except OSError:  # the partitions report a missing directory
             return
-        size_bytes = min(SIZE_BYTES_MAX, space.total_bytes // DISK_SHARE // BLOCK_BYTES * BLOCK_BYTES)
+        size_bytes = min(SIZE_BYTES_MAX, space.total_bytes // DISK_DIVISOR // BLOCK_BYTES * BLOCK_BYTES)
         is_wanted = size_bytes >= SIZE_BYTES_MIN and not space.is_low and not os.path.exists(self._off_path)
         is_usable = self._size_bytes >= size_bytes and self._path.exists()
         if (is_wanted and self.is_on and is_usable) or not (is_wanted or self.is_on or self._logged):

@@ -88,7 +88,7 @@ def write_all(fd: int, data: Buffer, position: int) -> None:
         raise
 
 
-def sync_folder(directory: Path) -> None:
+def sync_directory(directory: Path) -> None:
     """Sync a directory, making its new entries durable. Raise `Unavailable` if descriptors are exhausted."""
     fd = open_file(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:

@@ -142,7 +142,7 @@ class LogSegments:
     # --- writing ----------------------------------------------------------------------------------------------------
 
     @property
-    def end_place(self) -> LogPosition:
+    def end_position(self) -> LogPosition:
         return LogPosition(self.active.base_offset, self.active.size)
 
     def roll(self) -> ActiveSegment:
@@ -212,7 +212,7 @@ class LogSegments:
             if header.last_offset >= offset:
                 return position
         following = self._after(base)
-        return self.end_place if following is None else LogPosition(following, 0)
+        return self.end_position if following is None else LogPosition(following, 0)
 
     def first_not_older(
         self, timestamp_ms: int, offsets: range, limit: LogPosition, *, markers: bool = False

@@ -20,7 +20,7 @@ from msgspec import Struct, field
 
 from headworks.errors import Corrupt, Refused
 from headworks.foundation import disk_reserve
-from headworks.streams.log.segment import path_of, sync_folder
+from headworks.streams.log.segment import path_of, sync_directory
 from headworks.streams.log.topic_settings import TopicSettings, settings_of
 
 SCHEMA = "hw.topic/1"
@@ -111,7 +111,7 @@ def mark_deleted(directory: Path, name: str) -> Path:
     """Commit a deletion by renaming the metadata file. Return this marker, which stays until the data is removed."""
     marker = directory / f"{name}{DELETED}"
     path_of_topic(directory, name).replace(marker)
-    sync_folder(directory)
+    sync_directory(directory)
     return marker
 
 
@@ -121,13 +121,13 @@ def unfinished_deletions(directory: Path) -> dict[str, Path]:
     return {name: path for name, path in markers.items() if _NAME.fullmatch(name)}  # not the redo log
 
 
-def folders_of(data: Path, name: str) -> list[Path]:
+def partition_directories(data: Path, name: str) -> list[Path]:
     """The existing partition directories of a topic, regardless of its metadata."""
     directories = (directory for directory in data.glob(f"{name}-*") if directory.name[len(name) + 1 :].isdigit())
     return sorted(directories, key=lambda directory: int(directory.name.rpartition("-")[2]))
 
 
-def folder_removed(directory: Path) -> Corrupt:
+def missing_directory_error(directory: Path) -> Corrupt:
     """Build the error for a partition whose directory is missing."""
     return Corrupt(
         f"cannot use {directory.name}: the directory {directory}, which held all its records, is missing",

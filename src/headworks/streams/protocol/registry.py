@@ -32,7 +32,7 @@ def _declared(*modules: ModuleType) -> list[type[Api]]:
     ]
 
 
-OWN: set[type[Api]] = {transactions.OnePhaseCommit}  # non-Kafka API keys are not advertised
+PRIVATE_APIS: set[type[Api]] = {transactions.OnePhaseCommit}  # non-Kafka API keys are not advertised
 
 # In advertised order: by key, followed by the inspection and administration APIs.
 APIS: dict[int, type[Api]] = {
@@ -44,6 +44,6 @@ APIS: dict[int, type[Api]] = {
         ),
         *_declared(inspection, administration),
     )
-    if kind not in OWN
+    if kind not in PRIVATE_APIS
 }
-ACCEPTED = APIS | {kind.key: kind for kind in OWN}
+ACCEPTED = APIS | {kind.key: kind for kind in PRIVATE_APIS}

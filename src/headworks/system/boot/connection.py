@@ -141,7 +141,7 @@ class BootConnection:
                 message = with_group_kill(group_of(self._home, message["run"]), message)
             self.journal.record_event(message)
             self.plans.on_boot_message(message)
-            if str(message.get("run", "")).startswith(messages.OWN):
+            if str(message.get("run", "")).startswith(messages.PLATFORM_PREFIX):
                 for listener in self.on_own:
                     listener(message)
                 if message["event"] == "ended":  # nothing is stored about it, so boot can forget it now

@@ -29,7 +29,7 @@ from headworks.model.events import (
 from headworks.model.state import Exit, State, Status
 from headworks.names import instance_of
 
-OWN = "@"  # run ID prefix of the platform's own processes; no unit name has it, and the loop ignores them
+PLATFORM_PREFIX = "@"  # run ID prefix of the platform's own processes; no unit name has it, and the loop ignores them
 API_SOCKET = "@system/"  # prefix of boot's names for the API sockets; no unit name has it
 NODE_SOCKET = "@node/"  # likewise, for the socket that other nodes connect to
 LASTING = frozenset({
@@ -40,7 +40,7 @@ LASTING = frozenset({
 
 def boot_seen(hello: Mapping[str, Any], listed: Mapping[str, Any], restored_start: int | None = None) -> BootSeen:
     """Build `BootSeen` from the responses to `hello` and `list`."""
-    runs = [run for run in listed.get("runs", []) if not run["run"].startswith(OWN)]
+    runs = [run for run in listed.get("runs", []) if not run["run"].startswith(PLATFORM_PREFIX)]
     alive = {run["run"]: int(run["pid"]) for run in runs if not run.get("ended")}
     ended = tuple(run["run"] for run in runs if run.get("ended"))
     return BootSeen(int(hello["platform_start"]), alive, ended, restored_start)

@@ -81,7 +81,7 @@ class StopSettings:
         await self.send_changes()
         self._unasked = frozenset()
 
-    def boot_asked(self, run: str, unit: UnitSpec, rank: int) -> None:
+    def record_spawn(self, run: str, unit: UnitSpec, rank: int) -> None:
         """Record the settings that the boot process receives with a spawn request."""
         self._sent[run] = stop_settings(unit, rank)
 

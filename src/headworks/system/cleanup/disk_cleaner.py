@@ -107,7 +107,7 @@ class DiskCleaner:
         if excess and not remaining:
             return cleanup.CHECK_INTERVAL_S_MIN  # check whether that was enough
         previous = before or now
-        return cleanup.next_look_s(now.used, previous.used, now.at - previous.at, limit, now.took_s)
+        return cleanup.next_check_s(now.used, previous.used, now.at - previous.at, limit, now.took_s)
 
     async def _clean(self, usage: DiskUse, excess: int) -> int:
         """Try to free `excess` bytes, and return the shortfall."""

@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from headworks.core.releases import release_history
-from headworks.core.releases.deployed_apps import folders_in_use, releases_of
+from headworks.core.releases.deployed_apps import directories_in_use, releases_of
 from headworks.core.releases.release_history import History
 from headworks.foundation.timeline import timeline_above
 from headworks.host.releases.build_records import forget
@@ -79,7 +79,7 @@ def _pinned(state: State, app: str) -> set[str]:
     """Return the releases that are in use or marked on this node, or prepared here and possibly not yet published."""
     local = release_history.local_history(state, app)
     marked = (release.name for release in releases_of(state, app) if release.kept or release.number in local.pending)
-    return {*folders_in_use(state, app), *marked}
+    return {*directories_in_use(state, app), *marked}
 
 
 def _is_receiving_push(app_dir: AppFolder) -> bool:

@@ -13,7 +13,7 @@ from pathlib import Path
 from headworks.core.cleanup import Removable
 from headworks.core.releases.deployed_apps import releases_of
 from headworks.home import Layout
-from headworks.host.output.files import folder_of, instance_in, instances
+from headworks.host.output.files import directory_of, instance_in, instances
 from headworks.host.output.kept_runs import kept_runs
 from headworks.host.output.output import Output
 from headworks.host.releases.folders import CHECKSUM, RESULT, SIGNATURE, AppFolder, remove_release
@@ -32,7 +32,7 @@ def removable(home: Path, state: State, sizes: Mapping[str, int], retention: Rel
         at = archive.changed_ns / 1e9
         yield Removable("archive", f"the archive {archive.path.name}", str(archive.path), archive.size_bytes, at)
     for name in instances(home):
-        directory = folder_of(home, name)
+        directory = directory_of(home, name)
         if name not in state.instances and not kept_runs(directory):
             part = str(directory.relative_to(home))
             yield Removable(

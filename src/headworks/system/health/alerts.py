@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from headworks.core.alerts import Findings, Memory, judge, next_look_s
+from headworks.core.alerts import Findings, Memory, judge, next_check_s
 from headworks.model.alerts import Alert, AlertsSeen, Problem
 from headworks.model.conditions import Condition
 from headworks.model.keys import ALERTS_KEY, PLATFORM_KEY
@@ -81,7 +81,7 @@ class AlertWatch:
             self._report(replace(seen, at=now.wall), alerts)
             alerts = self._open_alerts()
         self._notifier.update(alerts, lambda alert: resolution(alert.problem.about, alert.problem.text))
-        delays = next_look_s(alerts, self._memory, spec.alerts, now), self._survey.next_update_s()
+        delays = next_check_s(alerts, self._memory, spec.alerts, now), self._survey.next_update_s()
         return min((delay_s for delay_s in delays if delay_s is not None), default=None)
 
     def _report(self, seen: AlertsSeen, alerts: dict[str, Alert]) -> None:

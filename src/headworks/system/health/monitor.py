@@ -141,7 +141,7 @@ class HealthMonitor:
             self._conditions.set("health", _threshold_conditions(self._measured))
         parts, self._revision = with_conditions(self._measured, self._conditions.all()), self._conditions.revision
         (overall,) = with_since(
-            [group("", OVERALL, map(shortened, parts), "all components are healthy")], self._previous, now.wall
+            [group("", OVERALL, map(truncate_group, parts), "all components are healthy")], self._previous, now.wall
         )
         name, at = spec.name if spec is not None else None, round(now.wall, 3)
         return HealthReport(
@@ -216,7 +216,7 @@ def _threshold_conditions(groups: list[HealthPart]) -> Iterator[Condition]:
                 )
 
 
-def shortened(health_part: HealthPart, limit: int = PARTS_MAX) -> HealthPart:
+def truncate_group(health_part: HealthPart, limit: int = PARTS_MAX) -> HealthPart:
     """Truncate a group to `limit` parts."""
     return structs.replace(
         health_part,

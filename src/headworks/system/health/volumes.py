@@ -13,7 +13,7 @@ from headworks.core.health.levels import level
 from headworks.core.health.readings_over_time import ReadingHistory
 from headworks.core.health.storage import DISK_MAX
 from headworks.foundation.sizes import percent, size
-from headworks.host.machine.storage import ANSWER_S, Question
+from headworks.host.machine.storage import QUERY_TIMEOUT_S, Question
 from headworks.host.volumes.local import LocalVolume, declared_volumes
 from headworks.model.health import HealthPart, HealthState, group, part
 from headworks.model.state import State
@@ -35,7 +35,7 @@ class VolumeHealth:
             name: self._pending.get(name) or Question(partial(_check, LocalVolume(self._home, spec), history))
             for name, spec in declared_volumes(self._home, state).items()
         }
-        deadline = time.monotonic() + ANSWER_S
+        deadline = time.monotonic() + QUERY_TIMEOUT_S
         self._pending = {name: check for name, check in checks.items() if not check.is_over(deadline)}
         parts = [check.answer or _unreadable(name, check.error) for name, check in checks.items()]
         return [group("", VOLUMES, parts, "all volumes are available")] if parts else []

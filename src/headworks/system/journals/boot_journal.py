@@ -34,7 +34,7 @@ class BootJournal:
 
     def __init__(self, directory: Path) -> None:
         self._journals = [Journal.open(directory / name, KEEP) for name in ("data", "requests")]
-        self._heard, self._asked = (
+        self._received, self._sent = (
             JournalWriter(partial(_append, journal), late_s=LATE_S, waiting_max=WAITING_MAX, log=log)
             for journal in self._journals
         )
@@ -47,23 +47,23 @@ class BootJournal:
         seq = int(message.get("seq", 0))
         if seq > self._last_seq:
             self._last_seq = seq
-            self._heard.put(_record(str(seq), message))
+            self._received.put(_record(str(seq), message))
 
     def record_request(self, op: str, run: str, **fields: Any) -> None:
         """Queue a request that was sent to boot."""
-        self._asked.put(_record(run, {"op": op, "run": run, **fields}))
+        self._sent.put(_record(run, {"op": op, "run": run, **fields}))
 
     async def flush(self) -> None:
         """Wait until all queued events are written, after which boot may discard them."""
-        await self._heard.written()
+        await self._received.written()
 
     async def run(self) -> None:
         """Write new entries until cancelled."""
-        await asyncio.gather(self._heard.run(), self._asked.run())
+        await asyncio.gather(self._received.run(), self._sent.run())
 
     def close(self) -> None:
         """Write the remaining entries and close the journals."""
-        for writer, journal in zip((self._heard, self._asked), self._journals, strict=True):
+        for writer, journal in zip((self._received, self._sent), self._journals, strict=True):
             writer.close()
             journal.close(durable=False)
 

@@ -74,7 +74,7 @@ class History:
     def __init__(self, directory: Path) -> None:
         self._notes = Journal.open(directory / "data", KEEP)
         self._requests = Journal.open(directory / "requests", KEEP)
-        self._appends = JournalWriter(self._append, waiting_max=TURNS_WAITING_MAX, then=self._show, log=log)
+        self._appends = JournalWriter(self._append, waiting_max=TURNS_WAITING_MAX, then=self._publish_entries, log=log)
         self._dropped_turns = 0  # consecutive turns dropped because the queue was full
         self._fresh: list[HistoryEntry] = []  # appended, but not yet visible to readers
         self.synced: set[str] = set()  # outbox entries that the next commit may delete
@@ -149,7 +149,7 @@ class History:
                 if offset is not None:
                     self._fresh += [HistoryEntry(offset + index, note) for index, note in enumerate(turn.notes, 1)]
 
-    def _show(self, turns: list[Batch]) -> None:
+    def _publish_entries(self, turns: list[Batch]) -> None:
         self._syncs.put(*(key for turn in turns for key in turn.keys))
         entries, self._fresh = self._fresh, []
         self.recent.extend(entries)

@@ -28,7 +28,7 @@ from headworks.foundation.sizes import batches
 from headworks.streams.log.journal import Journal, Keep
 from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.record_batch import Record
-from headworks.streams.log.segment import INDEX, LOG, TIMES, base_offsets, path_of, sync_folder
+from headworks.streams.log.segment import INDEX, LOG, TIMES, base_offsets, path_of, sync_directory
 
 KEEP = Keep(segment_bytes_max=2 << 20, bytes_max=16 << 20)
 BATCH_BYTES_MAX = 512 << 10
@@ -131,7 +131,7 @@ def move_segments(directory: Path, to: Path) -> None:
             if (path := path_of(directory, base, suffix)).exists():
                 os.replace(path, to / path.name)
     files.sync_tree(to)
-    sync_folder(directory)
+    sync_directory(directory)
 
 
 def restore_segments(source: Path, directory: Path) -> None:
@@ -142,7 +142,7 @@ def restore_segments(source: Path, directory: Path) -> None:
         for suffix in (INDEX, TIMES, LOG):
             if (path := path_of(source, base, suffix)).exists():
                 os.replace(path, directory / path.name)
-    sync_folder(directory)
+    sync_directory(directory)
     source.rmdir()
 
 

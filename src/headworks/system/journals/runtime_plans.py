@@ -82,7 +82,7 @@ class RuntimePlans:
 
     # --- boot
 
-    def boot_asked(self, spec: Mapping[str, Any]) -> None:
+    def record_spawn(self, spec: Mapping[str, Any]) -> None:
         """Record the stop and watchdog plans of a run that boot was asked to start."""
         self.put("boot", "triggers", spec["run"], {"when": "the platform shuts down", "do": "stop", **spec["stop"]})
         if spec.get("watchdog_s"):

@@ -55,7 +55,7 @@ def is_chunked(value: bytes) -> bool:
     return value.startswith(_HEADER_PREFIX)
 
 
-def joined(key: str, value: bytes, chunks: Mapping[str, bytes]) -> bytes:
+def reassemble(key: str, value: bytes, chunks: Mapping[str, bytes]) -> bytes:
     """Reassemble an entry's value from `chunks`, indexed by key. Raises `Corrupt` if any are missing."""
     if not is_chunked(value):
         return value
@@ -86,7 +86,7 @@ class Chunks:
                 digests.append(_digest(value))
             else:
                 plain.append((key, value))
-        return [(key, joined(key, value, chunks)) for key, value in plain]
+        return [(key, reassemble(key, value, chunks)) for key, value in plain]
 
     def write(self, key: str, value: bytes | None) -> list[Op]:
         """The operations that set or delete an entry; they belong in one transaction."""

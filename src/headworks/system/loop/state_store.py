@@ -29,7 +29,7 @@ from headworks.host.process_log import log
 from headworks.model import codec
 from headworks.model.events import HistoryEvent
 from headworks.model.home_format import FORMAT, required_format, stored_units
-from headworks.model.keys import OUTBOX, OWN, names_in, outbox_key, request_in, turn_in
+from headworks.model.keys import OUTBOX, RESERVED_PREFIXES, names_in, outbox_key, request_in, turn_in
 from headworks.model.state import Request, State
 from headworks.store import Op, Put, Store
 from headworks.store.errors import NotSent
@@ -70,7 +70,7 @@ class StateStore:
     async def load(self) -> State:
         """The stored state. Events that are still in the outbox are published now."""
         entries: list[tuple[str, bytes]] = []
-        for prefix in OWN:
+        for prefix in RESERVED_PREFIXES:
             listing = await self._store.list(prefix)
             entries += [(entry.key, entry.value) for entry in listing.entries]
         entries = self._chunks.read(entries)

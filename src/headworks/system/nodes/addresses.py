@@ -20,7 +20,7 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 
 from headworks.errors import Error, NotFound, Refused
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.foundation.durations import backoff_s
 from headworks.foundation.sockets import is_loopback
 from headworks.host.process_log import log
@@ -73,7 +73,7 @@ class Addresses:
     def _take(self, host: str) -> None:
         """Save a new host for this node, keeping the port."""
         if (identity := self._nodes.identity) is not None:
-            address = joined(host, host_and_port(identity.address)[1])
+            address = join_host_port(host, host_and_port(identity.address)[1])
             self._nodes.save(address=address, **({"first_address": address} if identity.first else {}))
 
     async def reached_at(self, address: str) -> None:
@@ -111,7 +111,7 @@ class Addresses:
             text = "cannot change the address of the first node: a cluster with an external store has no first node"
             raise Refused(text, hint="use `hw store move ADDRESS` to change the address of the store")
         (host, port), (known_host, known_port) = host_and_port(address), host_and_port(identity.first_address)
-        first = identity.first_peer._replace(address=joined(host or known_host, port or known_port))
+        first = identity.first_peer._replace(address=join_host_port(host or known_host, port or known_port))
         await asyncio.to_thread(lambda: call(identity, first, "GET", "/v1/nodes"))
         return self._nodes.save(first_address=first.address)
 

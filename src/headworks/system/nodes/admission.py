@@ -22,7 +22,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.errors import Conflict, Corrupt, Denied, Refused
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.foundation.redact import digest_of
 from headworks.home import Layout
 from headworks.model.edge_access import EDGE_LABELS
@@ -120,7 +120,7 @@ async def invite(identity: Identity, shared: Store, by: str, *, edge: bool = Fal
     address = identity.address
     if identity.follows and len((await shared.list(NODES)).entries) <= 1:  # no other node has confirmed the address
         port = host_and_port(address)[1]
-        address = " ".join(joined(host, port) for host in own_address.possible()[:ADDRESSES_MAX])
+        address = " ".join(join_host_port(host, port) for host in own_address.possible()[:ADDRESSES_MAX])
     return Invitation(identity.platform, identity.name, address, authority, token)
 
 

@@ -22,11 +22,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from headworks.errors import Error, Unavailable
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.foundation.sockets import BACKLOG
 from headworks.home import Layout
-from headworks.host.boot_client_blocking import ask, return_listener, take_listener
-from headworks.nodes.calls import EDGE_TIMEOUT_S, with_own_keys
+from headworks.host.boot_client_blocking import return_listener, send_request, take_listener
+from headworks.nodes.calls import EDGE_TIMEOUT_S, load_node_keys
 from headworks.nodes.identity import PORT, Identity, certified_node, host_and_port
 from headworks.nodes.topic_calls import GREETING_BYTES_MAX, offers_topic_protocol
 from headworks.streams import handover
@@ -54,15 +54,15 @@ def open_socket(home: str, listen: str) -> tuple[socket.socket, str]:
     """
     with suppress(Error):
         name = f"{NODE_SOCKET}{listen}"
-        if name in ask(home, "list", timeout_s=BOOT_S)["listeners"]:
+        if name in send_request(home, "list", timeout_s=BOOT_S)["listeners"]:
             return take_listener(home, name), listen
     host, port = host_and_port(listen)
     for number in [port] if port else range(PORT, PORT + PORTS):
         try:
-            return _bind(host, number), joined(host, number)
+            return _bind(host, number), join_host_port(host, number)
         except OSError as error:
             reason = str(error.strerror or error).partition(" (")[0].lower()  # Python appends the address
-    target = f"port {port or PORT}" if not host else joined(host, port or PORT)
+    target = f"port {port or PORT}" if not host else join_host_port(host, port or PORT)
     hint = "choose another address with --address or --listen; nothing was changed"
     raise Unavailable(f"cannot listen on {target}: {reason}", hint=hint)
 
@@ -78,20 +78,20 @@ def _bind(host: str, port: int) -> socket.socket:
 def keep_in_boot(home: str, listen: str, sock: socket.socket) -> None:
     """Hand boot a duplicate of the socket for the next system process."""
     with suppress(Error, OSError):  # otherwise connections are refused while this process is replaced
-        if ask(home, "hello", timeout_s=BOOT_S).get("cloexec"):  # otherwise units would inherit it
+        if send_request(home, "hello", timeout_s=BOOT_S).get("cloexec"):  # otherwise units would inherit it
             return_listener(home, f"{NODE_SOCKET}{listen}", sock)
 
 
-def give_up(home: str, listen: str) -> None:
+def release_socket(home: str, listen: str) -> None:
     """Have boot close its duplicate of the socket."""
     with suppress(Error):
-        ask(home, "unlisten", timeout_s=BOOT_S, name=f"{NODE_SOCKET}{listen}")
+        send_request(home, "unlisten", timeout_s=BOOT_S, name=f"{NODE_SOCKET}{listen}")
 
 
 def is_closing(home: str) -> bool:
     """Whether the platform is shutting down, so that no system process will follow this one."""
     try:
-        return bool(ask(home, "hello", timeout_s=BOOT_S)["closing"])
+        return bool(send_request(home, "hello", timeout_s=BOOT_S)["closing"])
     except Error:
         return False
 
@@ -234,7 +234,7 @@ class _Waiting(asyncio.Protocol):
 
 
 def _context(identity: Identity) -> ssl.SSLContext:
-    context = with_own_keys(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), identity)
+    context = load_node_keys(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), identity)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = ssl.CERT_OPTIONAL  # a joining machine has no certificate yet
     return context

@@ -34,7 +34,7 @@ from headworks.config.store_address import EMBEDDED
 from headworks.core.cluster.remote_dependencies import ALONE
 from headworks.core.cluster.restart_order import awaited_nodes
 from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.foundation.procfs import boot_id
 from headworks.foundation.sockets import is_loopback
 from headworks.host.process_log import log
@@ -94,7 +94,7 @@ class Settings(msgspec.Struct, frozen=True):
         (host, port), (former_host, former_port) = host_and_port(self.address), host_and_port(former.address)
         address, listen = self.address, self.listen
         if former_port and not port and not listen:
-            address = joined(host or former_host, former_port)
+            address = join_host_port(host or former_host, former_port)
             is_proxied = former_port != host_and_port(former.listen)[1]
             listen = former.listen if is_proxied or not host else ""
         labels = {name: value for name, value in {**former.labels, **self.labels}.items() if value}
@@ -147,7 +147,7 @@ class JoinedNode:
         return former_membership.FormerMembership(
             platform=identity.platform,
             node="" if is_copy else identity.name,
-            address=joined("" if is_copy or identity.follows else host, port) if keeps_ports else "",
+            address=join_host_port("" if is_copy or identity.follows else host, port) if keeps_ports else "",
             listen=identity.listen if keeps_ports else "",
             labels=seen.member.labels if seen is not None else {},
             orphans=self.apps.share.running_assignments(),
@@ -460,7 +460,7 @@ class Nodes:
             name = checked_name(settings.node or usual_name())
             authority = await asyncio.to_thread(joining.authority_of, invitation)
             may_join = await asyncio.to_thread(
-                lambda: joining.ask_to_join(invitation, authority, name=name, check=True)
+                lambda: joining.request_join(invitation, authority, name=name, check=True)
             )
             store = await store_of_invitation(invitation, may_join)
             if self.joined is not None:  # it was removed from its cluster
@@ -474,7 +474,7 @@ class Nodes:
             try:
                 csr = await asyncio.to_thread(lambda: made("request", name=name))
                 fields = {"name": name, "request": csr["request"], "address": address, "labels": settings.labels}
-                admitted = await asyncio.to_thread(lambda: joining.ask_to_join(invitation, authority, **fields))
+                admitted = await asyncio.to_thread(lambda: joining.request_join(invitation, authority, **fields))
                 keys = KeyFiles(admitted["certificate"], csr["key"], authority, store.authority_key)
                 follows = not host_and_port(settings.address)[0]
                 cluster_fields = store.place.node, store.node_address, admitted["serial"], follows
@@ -501,11 +501,11 @@ class Nodes:
         host = host or await asyncio.to_thread(usual_host)
         given_host, given_port = host_and_port(settings.listen)
         given_port = given_port or port or host_and_port(before)[1]
-        listen = joined(given_host if settings.listen else host if is_loopback(host) else "", given_port)
+        listen = join_host_port(given_host if settings.listen else host if is_loopback(host) else "", given_port)
         sock = None
         if listen != before:
             sock, listen = await asyncio.to_thread(open_socket, self._home, listen)
-        return joined(host, port or host_and_port(listen)[1]), listen, sock
+        return join_host_port(host, port or host_and_port(listen)[1]), listen, sock
 
     async def change(self, settings: Settings, first_address: str = "") -> None:
         """Change this node's address, or the address at which it reaches the first node."""
@@ -599,11 +599,11 @@ class Nodes:
         await self._release_listener(node.identity.listen)
 
     async def _release_listener(self, listen: str) -> None:
-        from headworks.system.nodes.listener import give_up
+        from headworks.system.nodes.listener import release_socket
 
         self._report_standalone()
         self.on_changed()
-        await asyncio.to_thread(give_up, self._home, listen)
+        await asyncio.to_thread(release_socket, self._home, listen)
 
     async def label(self, name: str, labels: dict[str, str]) -> None:
         """Add labels to a node. An empty value removes the label."""

@@ -1,8 +1,8 @@
 """Concurrent requests to other nodes.
 
-Interactive requests return what is available after a few seconds, and skip nodes that are down. A node has `ANSWER_S`
-to accept the connection and, if it is known to be up, `BUSY_S` to respond, because a slow disk may stall it. After a
-timeout, it gets only `SILENT_S` until it responds again. Stalls of this process do not count.
+Interactive requests return what is available after a few seconds, and skip nodes that are down. A node has
+`RESPONSE_TIMEOUT_S` to accept the connection and, if it is known to be up, `BUSY_S` to respond, because a slow disk may
+stall it. After a timeout, it gets only `SILENT_S` until it responds again. Stalls of this process do not count.
 
 Idle connections are pooled, so a later request takes one round trip instead of three, and no handshake.
 
@@ -22,7 +22,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from headworks.errors import NODE_AWAY, Corrupt, Error, NotFound, Unavailable, from_dict
+from headworks.errors import NODE_UNAVAILABLE, Corrupt, Error, NotFound, Unavailable, from_dict
 from headworks.foundation.http_client import receive_head, request_head
 from headworks.nodes import host_addresses
 from headworks.nodes.calls import CONNECT_S, EDGE_TIMEOUT_S, ON_BEHALF_HEADER, context_of, unreachable
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from headworks.system.nodes.edge.tunnels import TunnelServer
     from headworks.system.nodes.members import Members
 
-ANSWER_S = 1.5  # for an interactive response to begin, and between its chunks
+RESPONSE_TIMEOUT_S = 1.5  # for an interactive response to begin, and between its chunks
 BUSY_S = 4.0  # the same for a live node, which can stall this long and keep its lease
 CONCURRENCY_MAX = 100  # concurrent nodes; this many handshakes take under a second
 SILENT_S = 0.25  # the timeout for a node that has just timed out
@@ -165,7 +165,7 @@ class Peers:
     async def _request_while_up(self, name: str, request: Question, timeout_s: float) -> PeerResponse:
         """Like `ask`, but gives up as soon as the node is known to be down."""
         self._check_up(name)
-        pending = asyncio.ensure_future(self.ask(name, request, timeout_s, ANSWER_S))
+        pending = asyncio.ensure_future(self.ask(name, request, timeout_s, RESPONSE_TIMEOUT_S))
         try:
             while not (await asyncio.wait([pending], timeout=SILENT_S))[0]:
                 self._check_up(name)
@@ -182,7 +182,7 @@ class Peers:
     def _response_timeout_s(self) -> float:
         """The response timeout. It is shorter during a store outage, when a silent node is probably down."""
         members = self._nodes.members
-        return BUSY_S if members is not None and not members.cut_off_at else ANSWER_S
+        return BUSY_S if members is not None and not members.cut_off_at else RESPONSE_TIMEOUT_S
 
     def _check_up(self, name: str) -> None:
         """Raise Unavailable if the cluster store shows that a node is down."""
@@ -190,7 +190,7 @@ class Peers:
         if members is not None and name in members.seen and not members.cut_off_at and not members.is_up(name):
             reason = "the edge node is offline" if self.is_edge(name) else "the node is down"
             hint = "check its status with `hw node ls`"
-            raise Unavailable(f"cannot contact {name}: {reason}", hint=hint, code=NODE_AWAY)
+            raise Unavailable(f"cannot contact {name}: {reason}", hint=hint, code=NODE_UNAVAILABLE)
 
     async def ask(
         self, name: str, question: Question, timeout_s: float, connect_s: float | None = None
@@ -221,20 +221,20 @@ class Peers:
             if self.is_edge(name):
                 text = f"cannot contact edge node {name}: no response through its tunnel"
                 failure = Unavailable(text, hint=f"try again; commands with `--node {name}` wait longest")
-            failure.code = NODE_AWAY
+            failure.code = NODE_UNAVAILABLE
             raise failure from error
         finally:
             if connection is not None:
                 connection.writer.transport.abort()
 
-    async def ask_long_running(self, name: str, request: Question, timeout_s: float) -> PeerResponse:
+    async def request_long_running(self, name: str, request: Question, timeout_s: float) -> PeerResponse:
         """Send a long-running request. Raises Unavailable as soon as the node stops responding to probes."""
         self._check_up(name)
         if self.is_edge(name) or not self.managed:  # probes would compete with the response for a slow link
             return await self.ask(name, request, max(timeout_s, EDGE_TIMEOUT_S), CONNECT_S)
         pending = asyncio.ensure_future(self.ask(name, request, timeout_s))
         try:
-            while not (await asyncio.wait([pending], timeout=ANSWER_S))[0]:
+            while not (await asyncio.wait([pending], timeout=RESPONSE_TIMEOUT_S))[0]:
                 await self._request_while_up(name, ALIVE, self._response_timeout_s())
             return pending.result()
         finally:
@@ -278,7 +278,7 @@ class Peers:
             loop = asyncio.get_running_loop()
             addresses = await loop.run_in_executor(self._lookups, host_addresses.looked_up, host, port)
             self._addresses[host] = time.monotonic(), addresses
-        return host_addresses.in_order(host, port, addresses)
+        return host_addresses.sort_addresses(host, port, addresses)
 
     def _return_to_pool(self, peer: Peer, connection: _Connection) -> None:
         """Return a connection to the pool."""
@@ -339,7 +339,7 @@ async def _sent(connection: _Connection, request: Question) -> tuple[int, int]:
 
 
 async def _connect_first(host: str, port: int, addresses: list[str]) -> _Streams:
-    """Connect to the first address that accepts. The async equivalent of `host_addresses.connected`."""
+    """Connect to the first address that accepts. The async equivalent of `host_addresses.create_connection`."""
     waiting, attempts = list(addresses), dict[asyncio.Task[_Streams], str]()
     problem: BaseException = OSError("the host has no address")
     try:
@@ -361,7 +361,7 @@ async def _connect_first(host: str, port: int, addresses: list[str]) -> _Streams
                 attempt.result()[1].transport.abort()
 
 
-def decoded(node: str, response: PeerResponse | Error, shape: Any) -> Any:
+def decode_response(node: str, response: PeerResponse | Error, shape: Any) -> Any:
     """Decode a node's response as `shape`, or raise its error."""
     if isinstance(response, Error):
         raise response

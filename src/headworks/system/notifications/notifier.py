@@ -30,7 +30,7 @@ from headworks.names import split_node
 from headworks.notifications.delivery import Undelivered
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import repeat, start_task
-from headworks.system.nodes.peers import Question, decoded
+from headworks.system.nodes.peers import Question, decode_response
 from headworks.system.notifications.attempts import attempt
 
 FIRST_RETRY_S, LAST_RETRY_S = 1.0, 60.0
@@ -174,7 +174,7 @@ class Notifier:
         responses = await peers.ask_all(dict.fromkeys(peers.names, Question("GET", f"/v1/notifications/{id}")))
         for name, response in responses.items():
             with suppress(Error):
-                outboxes += [] if isinstance(response, Error) else [decoded(name, response, PeerOutbox)]
+                outboxes += [] if isinstance(response, Error) else [decode_response(name, response, PeerOutbox)]
         return outboxes
 
     async def _send(self, destination: _Destination, batch: list[Notice]) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from headworks.errors import Error
-from headworks.home import apps_folder
+from headworks.home import apps_directory
 from headworks.host.releases.archives import open_archive
 from headworks.host.releases.entries import CheckedEntries
 from headworks.host.releases.folders import ARCHIVE_ENDINGS
@@ -34,7 +34,7 @@ class CandidateApp(NamedTuple):
 
 def candidates(home: str) -> Iterator[CandidateApp]:
     """Yield the candidates, sorted by file name."""
-    for path in sorted(Path(apps_folder(home)).glob("[!.]*")):
+    for path in sorted(Path(apps_directory(home)).glob("[!.]*")):
         if path.name.endswith(ARCHIVE_ENDINGS) and path.is_file():
             stat = path.stat()
             yield _candidate(str(path), stat.st_size, stat.st_ctime_ns)

@@ -27,7 +27,7 @@ from headworks.host.process_log import log
 from headworks.model.conditions import Condition, Kind, of_kind
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.record_schema import CONVERTED
-from headworks.model.schema_versions import converters_for, ordered
+from headworks.model.schema_versions import converters_for, parse_version
 from headworks.model.specs import TopicSpec
 from headworks.model.state import State
 from headworks.streams.broker.problem_reports import damages, listener_problems, shortages
@@ -92,7 +92,7 @@ def with_converted_schemas(home: Path, topic: TopicSpec) -> TopicSpec:
     files = (home / Layout.TOPIC_SCHEMAS / topic.name).glob("*.json")
     stored = {file.stem: _stored_schema(file) for file in files if converters_for(file.stem, schema.convert)}
     converted = {**dict.fromkeys(schema.convert, ""), **stored}
-    for version in ("", *sorted(stored, key=lambda name: ordered(name) or (0, 0))):
+    for version in ("", *sorted(stored, key=lambda name: parse_version(name) or (0, 0))):
         if version:
             converted[version] = ""
         document = {**json.loads(schema.text), CONVERTED: converted}

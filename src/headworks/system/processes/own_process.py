@@ -29,7 +29,7 @@ from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
 from headworks.names import app_of, run_number, split_run
 from headworks.system.boot.connection import BootConnection
-from headworks.system.boot.messages import OWN
+from headworks.system.boot.messages import PLATFORM_PREFIX
 from headworks.system.loop.tasks import repeat
 
 STEADY_S = 60.0  # a run that lasts this long resets the backoff
@@ -70,7 +70,7 @@ async def start(boot_connection: BootConnection, run: str, spec: ProcessSpec) ->
     }  # fmt: skip
     await asyncio.to_thread(installed_code.record, spec.folder, spec.code, _owner(run, spec))
     boot_connection.journal.record_request("spawn", run, argv=request["argv"], cwd=request["cwd"])
-    boot_connection.plans.boot_asked(request)
+    boot_connection.plans.record_spawn(request)
     await boot_connection.boot.call("spawn", **request)
 
 
@@ -260,7 +260,7 @@ class OwnProcess:
 
 def _kind(run: str) -> str:
     """`session` for `@session/ab12#1`."""
-    return app_of(split_run(run.removeprefix(OWN))[0])
+    return app_of(split_run(run.removeprefix(PLATFORM_PREFIX))[0])
 
 
 def _owner(run: str, spec: ProcessSpec) -> str:

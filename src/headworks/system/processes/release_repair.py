@@ -14,7 +14,7 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from headworks.core.releases.deployed_apps import folders_in_use, releases_of
+from headworks.core.releases.deployed_apps import directories_in_use, releases_of
 from headworks.home import Layout
 from headworks.host.releases.folders import AppFolder
 from headworks.model.conditions import Condition
@@ -127,4 +127,4 @@ class ReleaseRepair:
         )
 
     def _is_in_use(self, key: Key) -> bool:
-        return key[1] in folders_in_use(self._controller.state, key[0])
+        return key[1] in directories_in_use(self._controller.state, key[0])

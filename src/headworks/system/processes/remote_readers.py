@@ -15,7 +15,7 @@ from headworks.model.stages import stage_of_group
 from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
 from headworks.streams.declared_readers import NODE_GROUP, DeclaredReaders, is_read_position
-from headworks.streams.retention_report import RISK_SHARE, Gap, RetentionReport, Risk
+from headworks.streams.retention_report import RISK_FRACTION, Gap, RetentionReport, Risk
 
 METADATA_BYTES_MAX = 4096  # of an offset
 Offsets = dict[str, dict[TopicPartition, int]]  # by group
@@ -78,7 +78,7 @@ class ExternalReaders:
                 elif offset < ends[partition]:
                     keep_s = topics[topic].retention_s if topic in topics else None
                     offset, oldest_ms = _first_unread(client, partition, offset)
-                    if keep_s and oldest_ms is not None and time.time() - oldest_ms / 1000 > keep_s * RISK_SHARE:
+                    if keep_s and oldest_ms is not None and time.time() - oldest_ms / 1000 > keep_s * RISK_FRACTION:
                         risks.add(Risk(group, topic, "time"))
                 read_until[key] = offset
         if not only_group:

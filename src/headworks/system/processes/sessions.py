@@ -44,7 +44,7 @@ class About(msgspec.Struct, frozen=True):
     number: int = 1
 
 
-def folder_of(home: str, id: str) -> Path:
+def directory_of(home: str, id: str) -> Path:
     """Return a session's directory, which may not exist."""
     if not _ID.fullmatch(id):
         raise NotFound(
@@ -63,7 +63,7 @@ def about(directory: Path) -> About | None:
 
 async def start(boot_connection: BootConnection, home: str, about: About, token: str) -> None:
     """Ask boot to start a session's process."""
-    directory = folder_of(home, about.id)
+    directory = directory_of(home, about.id)
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     files.replace(directory / "about.json", msgspec.json.encode(about), durable=False)
     spec = ProcessSpec(

@@ -90,7 +90,7 @@ class CertificateRenewal:
             if (name in due and failure.acme == names[name].acme) or (name not in names and failure.is_delaying)
         }
         for name in names.keys() - due:
-            await self._share(name, names[name])
+            await self._distribute(name, names[name])
         for name in due:
             failure = failures.get(name)
             if not names[name].may_order or (failure and failure.is_delaying):
@@ -118,7 +118,7 @@ class CertificateRenewal:
         certificates = {name: read_certificate(directory / certificate_secret(name)) for name in names}
         return {name: certificate for name, certificate in certificates.items() if is_due(certificate, name, now)}
 
-    async def _share(self, name: str, automatic: AutomaticName) -> None:
+    async def _distribute(self, name: str, automatic: AutomaticName) -> None:
         """Distribute a certificate that was obtained before the cluster existed, or installed by hand."""
         secret = certificate_secret(name)
         is_responsible = automatic.is_shared and automatic.may_order

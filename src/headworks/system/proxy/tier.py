@@ -12,7 +12,7 @@ from itertools import chain
 from pathlib import Path
 
 from headworks.foundation.procfs import tcp_sockets
-from headworks.host.processes import arguments, family
+from headworks.host.processes import arguments, process_tree
 from headworks.model.proxy import ServiceProxy
 from headworks.model.routes import Route
 from headworks.nodes.nginx import WORKERS, NginxBinary
@@ -76,7 +76,7 @@ class ProxyTier:
 
     def _workers(self) -> list[bytes]:
         master = self.control.pid()
-        return [title for pid in family(master) - {master} if (title := arguments(pid))] if master else []
+        return [title for pid in process_tree(master) - {master} if (title := arguments(pid))] if master else []
 
     def _spec(self) -> ProcessSpec | None:
         if self.binary is None or not self.control.file.exists():

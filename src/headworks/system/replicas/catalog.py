@@ -28,7 +28,7 @@ from headworks.model.state import State
 from headworks.names import app_of
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import repeat, start_task
-from headworks.system.nodes.peers import Question, decoded
+from headworks.system.nodes.peers import Question, decode_response
 from headworks.system.secrets.distribution import SecretDistribution
 
 if TYPE_CHECKING:
@@ -155,8 +155,8 @@ class ReplicaCatalog:
     async def call(self, node: str, method: str, path: str, body: object) -> ReplicaExchange:
         """Send a request to the catalog of another node."""
         request = Question(method, f"/v1/nodes/replicated{path}", msgspec.json.encode(body))
-        response = await self.context.nodes.peers.ask_long_running(node, request, RESPONSE_S)
-        result: ReplicaExchange = decoded(node, response, ReplicaExchange)
+        response = await self.context.nodes.peers.request_long_running(node, request, RESPONSE_S)
+        result: ReplicaExchange = decode_response(node, response, ReplicaExchange)
         return result
 
     def _load(self) -> None:

@@ -22,7 +22,7 @@ from headworks.model.state import Instance, State
 from headworks.system.runs import spawn_request
 from headworks.system.runs.spawn_request import Installation
 
-LOOK_S = 2.0  # timeout of the check
+CHECK_TIMEOUT_S = 2.0  # timeout of the check
 NAMED_MAX = 5
 _hanging: list[Future[list[tuple[str, Error]]]] = []  # timed-out checks; no new one starts until they finish
 
@@ -35,7 +35,7 @@ async def check_restart(installation: Installation, state: State, verb: str, tar
     if not replaced or any(not check.done() for check in _hanging):
         return
     _hanging.clear()
-    outcome, until = Future[list[tuple[str, Error]]](), time.monotonic() + LOOK_S
+    outcome, until = Future[list[tuple[str, Error]]](), time.monotonic() + CHECK_TIMEOUT_S
 
     def run_checks() -> None:
         failures: list[tuple[str, Error]] = []
@@ -45,7 +45,7 @@ async def check_restart(installation: Installation, state: State, verb: str, tar
             outcome.set_result(failures)
 
     threading.Thread(target=run_checks, name="restartable", daemon=True).start()
-    done, _ = await asyncio.wait([asyncio.wrap_future(outcome)], timeout=LOOK_S)
+    done, _ = await asyncio.wait([asyncio.wrap_future(outcome)], timeout=CHECK_TIMEOUT_S)
     if not done:
         _hanging.append(outcome)
     elif failures := outcome.result():

@@ -36,7 +36,7 @@ from headworks.model.home_format import (
     needs_newer,
     required_format,
 )
-from headworks.model.keys import OWN
+from headworks.model.keys import RESERVED_PREFIXES
 from headworks.model.limits import (
     ARGUMENTS_BYTES_MAX,
     CONFIG_BYTES_MAX,
@@ -272,7 +272,7 @@ def _bad_prefixes(unit: UnitSpec) -> Iterator[str]:
             yield error.message
         if any(
             f"{reserved}/".startswith(f"{prefix.rstrip('/')}/") or f"{prefix}/".startswith(f"{reserved}/")
-            for reserved in OWN
+            for reserved in RESERVED_PREFIXES
         ):
             yield f"keys under {prefix} cannot be watched because every platform action changes them"
 

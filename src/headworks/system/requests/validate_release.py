@@ -77,7 +77,9 @@ def check_rollback(history: History, target: Release) -> None:
         raise Conflict(message, hint=hint, code="rolled_back")
 
 
-def check_way(state: State, old: int, new: Release, now: Now, unit_bytes_max: int, *, placed: bool = True) -> None:
+def check_transition(
+    state: State, old: int, new: Release, now: Now, unit_bytes_max: int, *, placed: bool = True
+) -> None:
     """Raise Refused unless every intermediate configuration between two releases is valid.
 
     `placed` is False for a cluster release whose units have no nodes yet.

@@ -204,8 +204,8 @@ class EffectRunner:
         specs = [asdict(run.request) for run in runs]
         for run, spec in zip(runs, specs, strict=True):
             self._boot_connection.journal.record_request("spawn", run.id, argv=run.request.argv, cwd=run.request.cwd)
-            self._boot_connection.plans.boot_asked(spec)
-            self._boot_connection.stops.boot_asked(run.id, run.unit, _rank(run.state, run.unit))
+            self._boot_connection.plans.record_spawn(spec)
+            self._boot_connection.stops.record_spawn(run.id, run.unit, _rank(run.state, run.unit))
         results = await self._send_spawns(boot, specs)
         self._failpoint("after_spawn")
         for run, result in zip(runs, results, strict=True):

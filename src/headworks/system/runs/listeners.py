@@ -29,7 +29,7 @@ from headworks.host.boot_client_blocking import return_listener, take_listener
 from headworks.host.port_owners import holder_of, holders
 from headworks.model.specs import UnitSpec
 from headworks.names import instance_of, unit_of
-from headworks.system.boot.messages import OWN
+from headworks.system.boot.messages import PLATFORM_PREFIX
 
 GIVEN_UP_S, GIVEN_UP_TRIES = 0.05, 60
 
@@ -52,7 +52,7 @@ class Listeners:
                     await asyncio.to_thread(return_listener, self._home, name, duplicate)
         with suppress(Error):
             for name, address in (await boot.call("list"))["listeners"].items():
-                if name not in self._held and not name.startswith(OWN):
+                if name not in self._held and not name.startswith(PLATFORM_PREFIX):
                     self._held[name] = await asyncio.to_thread(take_listener, self._home, name)
                     self._addresses[name] = address
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from headworks.config.recipes.pins import read_pins
 from headworks.errors import Conflict, Error
 from headworks.home import Layout
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.host.port_owners import CheckedRun, ForeignListener, foreign_listener
 from headworks.host.processes import running_pid
 from headworks.model.specs import UnitSpec
@@ -60,7 +60,7 @@ class PortGuard:
     def _run(self, state: State, name: str) -> CheckedRun:
         run = state.instances[name].run
         run_id, pid = (run.id, run.pid or 0) if run is not None else ("", 0)
-        return CheckedRun(run_id, pid, self._home, str(folder_of(Path(self._home), name) / "lock"))
+        return CheckedRun(run_id, pid, self._home, str(directory_of(Path(self._home), name) / "lock"))
 
 
 def port_conflict(home: str, state: State, unit: UnitSpec) -> str:

@@ -2,8 +2,8 @@
 
 Preparing a start reads the unit's directory, its program and its `${file:…}` references. Any of them may be on an
 unreachable network mount, which blocks the thread in the kernel. A start that exceeds `SLOW_S` therefore keeps its
-thread, and a new thread prepares the rest. After `GIVE_UP_S` the start fails. While its thread is blocked, further
-starts of that instance fail immediately, so each instance blocks at most one thread.
+thread, and a new thread prepares the rest. After `PREPARE_TIMEOUT_S` the start fails. While its thread is blocked,
+further starts of that instance fail immediately, so each instance blocks at most one thread.
 
 Used by `effects.py`.
 """
@@ -26,7 +26,7 @@ from headworks.model.state import State
 from headworks.names import instance_of
 
 SLOW_S = 0.3
-GIVE_UP_S = 5.0
+PREPARE_TIMEOUT_S = 5.0
 
 T = TypeVar("T")
 
@@ -70,7 +70,7 @@ class Preparation(Generic[T]):
             step = self._step
             if step is not None and time.monotonic() - step.begun_at >= SLOW_S:
                 self._hanging.add(instance_of(step.run))
-                loop.call_later(GIVE_UP_S, _resolve_future, step.result, partial(self._give_up, step.run))
+                loop.call_later(PREPARE_TIMEOUT_S, _resolve_future, step.result, partial(self._give_up, step.run))
                 self._new_thread()
             self._is_watched = bool(self._queue or self._step)
         if self._is_watched:

@@ -24,7 +24,7 @@ from headworks.errors import Error
 from headworks.foundation.redact import Redactor
 from headworks.host.containers.network import listener_problem
 from headworks.host.containers.podman import Podman
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.host.output.lines import finds
 from headworks.host.output.reader import LogQuery, read_logs
 from headworks.host.port_owners import CheckedRun
@@ -181,7 +181,7 @@ class Probes:
         if run is None or run.pid is None:
             return None
         ports = (address.rpartition(":")[2] for address in listens if address.startswith("tcp://"))
-        lock = folder_of(Path(self._installation.home), instance.name) / "lock"
+        lock = directory_of(Path(self._installation.home), instance.name) / "lock"
         return CheckedRun(run.id, run.pid, self._installation.home, str(lock), frozenset(map(int, ports)))
 
     async def ask(self, probe: Probe, context: ProbeContext) -> ProbeResult:

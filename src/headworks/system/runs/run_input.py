@@ -81,9 +81,9 @@ def _path(home: str, run: str) -> Path:
 def _lines(streams: StreamsEngine, trigger_input: TriggerInput) -> Iterator[bytes]:
     if trigger_input.is_files:
         return _files(watched_path(streams.home, trigger_input.source), trigger_input)
-    from headworks.system.triggers.topic_records import read_again  # most platforms have no data trigger
+    from headworks.system.triggers.topic_records import reread  # most platforms have no data trigger
 
-    lines = read_again(streams, trigger_input)
+    lines = reread(streams, trigger_input)
     return with_output(Path(streams.home), lines) if trigger_input.source == EVENTS_TOPIC else lines
 
 

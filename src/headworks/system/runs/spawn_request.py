@@ -34,7 +34,7 @@ from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host import secret_fingerprints
 from headworks.host.containers.podman import Podman
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.host.unit_python import prepare
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Run
@@ -105,9 +105,9 @@ class Installation(Struct, frozen=True):
         """The socket for units with `user:` or `image:`. It accepts only requests with a token."""
         return f"{self.home}/{Layout.CHANNEL_SOCKET}"
 
-    def folder_of(self, run: str) -> Path:
+    def directory_of(self, run: str) -> Path:
         """Return the directory of a run's instance."""
-        return folder_of(_path(self.home), instance_of(run))
+        return directory_of(_path(self.home), instance_of(run))
 
     def interpreter_dir_for(self, user: str | None) -> str:
         """Return a directory whose `python` this user can execute: that of Headworks if the home is inaccessible."""
@@ -158,7 +158,7 @@ def expand(
     The scheduled time and arguments of `live_run` apply only to tasks: a service that restarts days later no longer
     belongs to its original schedule.
     """
-    location = topic_location.remembered(installation.home) if spec.streams.startswith("embedded") else TopicLocation()
+    location = topic_location.read_cached(installation.home) if spec.streams.startswith("embedded") else TopicLocation()
     shared, moves = location.shared_address if spec.uses_topics else "", uses_shared(spec)
     engine = location.engine(spec.streams, shared=moves) if spec.uses_topics else spec.streams
     shared_cluster = _cluster(installation.home, location.kafka_url, run) if shared else None
@@ -230,7 +230,7 @@ def note_private(installation: Installation, spec: UnitSpec, launch: Launch) -> 
         raise Unavailable(message, hint="check for a full disk") from error
     values = (*launch.secrets, *launch.env_file_values, *private_values(spec.env))
     fingerprints = secret_fingerprints.fingerprints(installation.secret, values)
-    secret_fingerprints.record(installation.folder_of(run), run_number(run), fingerprints)
+    secret_fingerprints.record(installation.directory_of(run), run_number(run), fingerprints)
 
 
 def initial_request(installation: Installation, spec: UnitSpec, launch: Launch, rank: int) -> SpawnRequest:
@@ -238,7 +238,7 @@ def initial_request(installation: Installation, spec: UnitSpec, launch: Launch, 
     run = launch.env["HEADWORKS_RUN"]
     return SpawnRequest(
         run=run,
-        dir=str(installation.folder_of(run)),
+        dir=str(installation.directory_of(run)),
         argv=[*_tty_prefix(spec.user), *launch.argv] if spec.tty else list(launch.argv),
         cwd=launch.directory,
         env=dict(launch.env),

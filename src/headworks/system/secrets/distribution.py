@@ -31,7 +31,7 @@ from headworks.names import is_instance, on_node
 from headworks.nodes.identity import require_server
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import repeat
-from headworks.system.nodes.peers import Question, decoded
+from headworks.system.nodes.peers import Question, decode_response
 from headworks.system.secrets.usage import inventory
 
 POLL_S = 300.0  # a safety net: membership changes and other nodes trigger a comparison at once
@@ -247,8 +247,8 @@ class SecretDistribution:
 
         async def call(node: str) -> None:
             try:
-                responses[node] = decoded(
-                    node, await self._nodes.peers.ask_long_running(node, request, RESPONSE_S), shape
+                responses[node] = decode_response(
+                    node, await self._nodes.peers.request_long_running(node, request, RESPONSE_S), shape
                 )
             except Denied:
                 errors[node] = Denied(f"{node} rejected the request; it may run an older version of Headworks")

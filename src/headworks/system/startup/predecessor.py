@@ -18,7 +18,7 @@ from importlib import import_module
 from pathlib import Path
 
 from headworks.errors import Unavailable
-from headworks.host.boot_client_blocking import ask
+from headworks.host.boot_client_blocking import send_request
 from headworks.host.process_exit import wait_for_exit
 
 BOOT_S_MAX = 60.0  # if boot is down for longer, this process exits, and the old one is replaced without overlap
@@ -42,7 +42,7 @@ async def replace_predecessor(home: Path) -> None:
     deadline = time.monotonic() + BOOT_S_MAX
     while True:
         try:
-            ask(home, "system", action="replace")
+            send_request(home, "system", action="replace")
             break
         except Unavailable:
             if time.monotonic() > deadline:

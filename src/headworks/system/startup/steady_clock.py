@@ -20,7 +20,7 @@ from headworks.errors import Refused
 from headworks.foundation.timeline import timeline_of
 from headworks.host import processes
 from headworks.host.clock import Clock, SavedClock, saved_clock
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.model.state import State
 
 TOLERANCE_S = 2.0  # smaller differences are due to imprecise start times, not to a clock step
@@ -57,7 +57,7 @@ def _offsets(home: Path, state: State) -> Iterator[float]:
             continue
         with suppress(OSError, Refused):  # it has exited in the meantime
             identity = processes.pid_file_content(run.pid or 0)
-            if (folder_of(home, instance.name) / "pid").read_bytes() == identity:
+            if (directory_of(home, instance.name) / "pid").read_bytes() == identity:
                 yield run.started_at - (int(identity.split()[1]) / os.sysconf("SC_CLK_TCK") - asleep_s)
 
 

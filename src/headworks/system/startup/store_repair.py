@@ -22,14 +22,14 @@ from headworks.core.turn import Turn
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.host.damage_list import describe_entry, keep_entry
-from headworks.host.output.files import folder_of, raw_files
+from headworks.host.output.files import directory_of, raw_files
 from headworks.host.process_log import log
 from headworks.model import codec
 from headworks.model.keys import (
     CHUNKS,
     OUTBOX,
-    OWN,
     PLATFORM_KEY,
+    RESERVED_PREFIXES,
     deployment_key,
     instance_key,
     trigger_state_key,
@@ -39,7 +39,7 @@ from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, State, TriggerState
 from headworks.model.triggers import OnStart
 from headworks.store import Delete, Entry, Store, open_store
-from headworks.system.loop.large_entries import joined, prefix_of
+from headworks.system.loop.large_entries import prefix_of, reassemble
 from headworks.system.loop.state_store import Part, StateStore
 
 HEADROOM_BYTES = 512 << 10  # keeps the store writable on a full disk
@@ -88,7 +88,7 @@ async def load(state_store: StateStore, store: Store, home: Path, lost: Sequence
 
 async def remove_unreadable(store: Store, home: Path) -> list[str]:
     """Remove each unreadable entry of the platform itself. Returns their keys."""
-    entries = [entry for prefix in OWN for entry in (await store.list(prefix)).entries]
+    entries = [entry for prefix in RESERVED_PREFIXES for entry in (await store.list(prefix)).entries]
     chunks = {entry.key: entry.value for entry in entries if entry.key.startswith(f"{CHUNKS}/")}
     lost = []
     for entry in entries:
@@ -103,7 +103,7 @@ async def remove_unreadable(store: Store, home: Path) -> list[str]:
 def _corruption_reason(key: str, value: bytes, chunks: Mapping[str, bytes]) -> str:
     """The reason why this entry is unreadable; empty when it is readable."""
     try:
-        value = joined(key, value, chunks)
+        value = reassemble(key, value, chunks)
         if key.startswith(f"{OUTBOX}/"):
             turn_in(key)
             msgspec.json.decode(value, type=Part)
@@ -153,7 +153,7 @@ def _platform_name(home: Path) -> str:
 
 def _recreate_instance(state: State, unit: UnitSpec, name: str, home: Path) -> Instance:
     """Recreate an instance as after a platform start, without reusing run numbers."""
-    number = max((file.number for file in raw_files(folder_of(home, name))), default=0)
+    number = max((file.number for file in raw_files(directory_of(home, name))), default=0)
     has_started = state.trigger_states[unit.full_name].platform_start == state.platform_start > 0
     up = has_started and unit.kind == "service" and any(isinstance(trigger, OnStart) for trigger in unit.triggers)
     return Instance(name, unit.full_name, up=up, reason="the stored state was corrupt", number=number)

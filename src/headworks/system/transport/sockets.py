@@ -23,7 +23,7 @@ from headworks.errors import Error
 from headworks.foundation import files
 from headworks.foundation.sockets import listen
 from headworks.host.boot_client import BootClient
-from headworks.host.boot_client_blocking import ask, return_listener, take_listener
+from headworks.host.boot_client_blocking import return_listener, send_request, take_listener
 from headworks.host.process_log import log
 from headworks.system.boot.messages import API_SOCKET
 from headworks.system.runs.spawn_request import Installation
@@ -61,7 +61,9 @@ class ApiSockets:
         """Return the names of the sockets that boot holds from an earlier system process."""
         with suppress(Error):
             return {
-                name for name in ask(self._home, "list", timeout_s=BOOT_S)["listeners"] if name.startswith(API_SOCKET)
+                name
+                for name in send_request(self._home, "list", timeout_s=BOOT_S)["listeners"]
+                if name.startswith(API_SOCKET)
             }
         return set()
 
@@ -98,7 +100,7 @@ class ApiSockets:
         for api_socket in self.open:
             api_socket.sock.close()
         with suppress(Error):  # without boot, there is no next process
-            if not ask(self._home, "hello", timeout_s=BOOT_S)["closing"]:
+            if not send_request(self._home, "hello", timeout_s=BOOT_S)["closing"]:
                 return
         for api_socket in self.open:
             files.remove(api_socket.path)

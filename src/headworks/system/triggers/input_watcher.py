@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from headworks.streams.client.connect import LastingClient
     from headworks.system.triggers.topic_records import TopicWatch
 
-LOOK_S = 1.0  # longest interval between polls
+POLL_S = 1.0  # longest interval between polls
 POLL_S_MIN = 0.01  # shortest interval, regardless of the write rate
 REMOTE_POLL_S = 0.25  # for remote topics, which have no inotify events
 RETRY_S = 5.0  # after an error
@@ -157,7 +157,7 @@ class InputWatcher:
         is_events = trigger.source == EVENTS_TOPIC
         if isinstance(watch, TopicWatch) and trigger.absent_s is None and not is_events:
             self._topics[key] = watch
-        pause_s = min(LOOK_S, trigger.stable_s / 4) if isinstance(trigger, File) else LOOK_S
+        pause_s = min(POLL_S, trigger.stable_s / 4) if isinstance(trigger, File) else POLL_S
         if isinstance(trigger, Data) and self._read_at[key].is_remote and not is_events:
             pause_s = REMOTE_POLL_S
         last_error = ""

@@ -34,8 +34,8 @@ from headworks.model.trigger_input import (
 )
 from headworks.model.triggers import File
 
-PLACES_MAX = 1_000  # marks in the store
-GONE_MAX = 20_000  # marks of deleted files, in addition to as many as there are files
+STORED_MARKS_MAX = 1_000  # marks in the store
+DELETED_MARKS_MAX = 20_000  # marks of deleted files, in addition to as many as there are files
 
 
 class FolderWatch:
@@ -115,22 +115,22 @@ class FolderWatch:
 
     def _read(self, name: str) -> NumberSet:
         try:
-            return NumberSet.read(folder_of(self._home) / name) if name else NumberSet()
+            return NumberSet.read(marks_directory(self._home) / name) if name else NumberSet()
         except OSError as error:
             log(f"{self._unit} cannot read its list of processed files ({error}); existing files will trigger it again")
             return NumberSet()
 
     def _spill(self, known: WatchedInput) -> MovedMarks | None:
         """Move marks from the store to a file."""
-        if self._next is None and len(known.places) > PLACES_MAX:
+        if self._next is None and len(known.places) > STORED_MARKS_MAX:
             waiting = {mark(item.number) for item in known.pending}
             moved = tuple(file_mark for file_mark in known.places if file_mark not in waiting)
             marks = NumberSet([*self._marks, *(int(file_mark, 16) for file_mark in moved)])
-            if len(marks) > 2 * self._scanner.count + GONE_MAX and (present := self._scanner.marks()):
+            if len(marks) > 2 * self._scanner.count + DELETED_MARKS_MAX and (present := self._scanner.marks()):
                 marks = NumberSet(number for number in marks if number in present)
             name = f"{self._unit.replace('/', '.')}-{secrets.token_hex(6)}"
             try:
-                marks.write(folder_of(self._home) / name)
+                marks.write(marks_directory(self._home) / name)
             except OSError as error:  # the store keeps them until then
                 self._log_error(f"{self._unit} cannot save its list of processed files: {error}")
                 return None
@@ -143,14 +143,14 @@ class FolderWatch:
             log(problem)
 
 
-def folder_of(home: Path) -> Path:
+def marks_directory(home: Path) -> Path:
     """Return the directory of the mark files."""
     return home / Layout.SEEN_FILES
 
 
 def clear(home: Path, state: State, names: list[str] | None = None) -> None:
     """Delete the mark files among `names` (default: all) that no trigger uses. Two triggers may share one."""
-    names = [path.name for path in folder_of(home).glob("*")] if names is None else names
+    names = [path.name for path in marks_directory(home).glob("*")] if names is None else names
     needed = (
         {watched.older for trigger_state in state.trigger_states.values() for watched in trigger_state.watched.values()}
         if names
@@ -158,4 +158,4 @@ def clear(home: Path, state: State, names: list[str] | None = None) -> None:
     )
     for name in names:
         if name and name not in needed:
-            files.remove(folder_of(home) / name)
+            files.remove(marks_directory(home) / name)

@@ -43,7 +43,9 @@ class StreamsEngine(NamedTuple):
         """Create the engine that a configuration specifies."""
         if spec is None:
             return cls(home)
-        return cls(home, spec.engines.get("streams", "embedded"), spec.topics.get, topic_location.remembered(str(home)))
+        return cls(
+            home, spec.engines.get("streams", "embedded"), spec.topics.get, topic_location.read_cached(str(home))
+        )
 
     def for_unit(self, unit: UnitSpec | None) -> StreamsEngine:
         """Return the engine that a unit's triggers read from."""

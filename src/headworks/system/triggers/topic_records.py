@@ -242,7 +242,7 @@ def quiet_s(trigger: Data) -> float:
     return (trigger.absent_s or 0.0) / 10
 
 
-def read_again(streams: StreamsEngine, trigger_input: TriggerInput) -> Iterator[bytes]:
+def reread(streams: StreamsEngine, trigger_input: TriggerInput) -> Iterator[bytes]:
     """Yield the records of a trigger input as JSON lines, skipping those that have been deleted."""
     source, as_read = streams.open(trigger_input.source), AsRead(streams, trigger_input.source)
     ordered = sorted(trigger_input.items, key=lambda item: (int(item.place), item.number))

@@ -24,7 +24,7 @@ import msgspec
 
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.host.output.kept_runs import kept_runs
 from headworks.model.report_limits import REPORT_BYTES_MAX
 from headworks.model.state import Instance, Now, Run, State
@@ -142,7 +142,7 @@ class Reporter:
 
     def path(self, instance: str) -> Path:
         """The file of an instance."""
-        return folder_of(self._home, instance) / FILE_NAME
+        return directory_of(self._home, instance) / FILE_NAME
 
     def update(self, state: State, names: Iterable[str], now: Now) -> None:
         """Queue the new spawn and exit reports of these instances."""

@@ -136,7 +136,7 @@ def _details(snapshot: Snapshot, instance: Instance) -> list[str]:
         details.append(f"arguments of {newest.id}: {shlex.join(newest.arguments)}")
     if run is not None and run.is_draining:
         details.append("the instance will be stopped after its open requests have finished")
-    if run is not None and run.stop_at is not None and dependencies.outlived(snapshot.state, instance):
+    if run is not None and run.stop_at is not None and dependencies.awaits_dependents(snapshot.state, instance):
         details.append("the unit will be stopped after its dependents have exited")
     if run is not None and run.status and not _not_ready(snapshot.state, instance):
         details.append(f"{run.id} reports: {run.status}")

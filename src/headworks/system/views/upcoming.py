@@ -141,7 +141,7 @@ class _Silence(Struct, frozen=True):
     until: float = 0.0
     why: str = ""
 
-    def why_not(self, at: float) -> str:
+    def suppression_reason(self, at: float) -> str:
         """Return the reason why a firing at this time is suppressed, or an empty string."""
         return self.why if self.since < at <= self.until else ""
 
@@ -164,7 +164,7 @@ def _nominal_firings(
     """Yield all nominal firings, including suppressed ones."""
     description = describe(trigger)
     for firing in firings(trigger, *between):
-        yield Firing(spec.full_name, firing.at, description, firing.suppressed or silence.why_not(firing.at))
+        yield Firing(spec.full_name, firing.at, description, firing.suppressed or silence.suppression_reason(firing.at))
 
 
 def _effective_firings(
@@ -174,7 +174,7 @@ def _effective_firings(
     description = describe(trigger)
     at = next_instant(trigger, between[0])
     while at is not None and at <= between[1]:
-        if not silence.why_not(at):
+        if not silence.suppression_reason(at):
             yield Firing(spec.full_name, at, description)
         elif silence.until >= between[1]:
             return
@@ -197,7 +197,7 @@ def _hours(spec: UnitSpec, trigger: Hours, between: tuple[float, float], silence
     for change in changes(trigger.window, between[0]):
         if change.at > between[1]:
             return
-        yield Firing(spec.full_name, change.at, _EDGES[change.kind], silence.why_not(change.at))
+        yield Firing(spec.full_name, change.at, _EDGES[change.kind], silence.suppression_reason(change.at))
 
 
 def _delayed_by_pause(spec: UnitSpec, trigger: Hours, cursor: float, silence: _Silence) -> Iterator[Firing]:

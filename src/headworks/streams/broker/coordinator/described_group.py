@@ -7,7 +7,7 @@ from headworks.streams.broker.coordinator.group_state import GroupState
 from headworks.streams.protocol.groups import DescribeGroups
 
 
-def described(group: ConsumerGroup) -> DescribeGroups.Response.Group:
+def describe_group(group: ConsumerGroup) -> DescribeGroups.Response.Group:
     """Subscriptions and assignments are included only while the group is stable."""
     stable = group.state is GroupState.STABLE
     return DescribeGroups.Response.Group(

@@ -361,7 +361,7 @@ class ConsumerGroup(Struct):
         member.deadline_ms = now_ms + member.session_ms
         member.synced = True
         if self.state is GroupState.STABLE:
-            self._answers.append((ticket, self._share(member)))
+            self._answers.append((ticket, self._sync_response(member)))
             return
         if member.syncing is not None:
             self._answers.append((member.syncing, SyncGroup.Response(error=error_codes.REBALANCE_IN_PROGRESS)))
@@ -385,11 +385,11 @@ class ConsumerGroup(Struct):
         for member in self.members.values():
             member.assignment = assignments.get(member.id, b"")
             if member.syncing is not None:
-                self._answers.append((member.syncing, self._share(member)))
+                self._answers.append((member.syncing, self._sync_response(member)))
                 member.syncing = None
                 member.deadline_ms = now_ms + member.session_ms
 
-    def _share(self, member: GroupMember) -> SyncGroup.Response:
+    def _sync_response(self, member: GroupMember) -> SyncGroup.Response:
         return SyncGroup.Response(
             protocol_type=self.protocol_type, protocol=self.protocol, assignment=member.assignment
         )

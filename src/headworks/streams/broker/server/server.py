@@ -100,7 +100,7 @@ class Server:
             connection.close()
 
 
-def allow_many_descriptors() -> None:
+def raise_descriptor_limit() -> None:
     """Raise the soft limit on open files to the hard limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft < hard:

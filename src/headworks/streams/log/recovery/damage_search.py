@@ -20,7 +20,13 @@ from headworks.home import Layout
 from headworks.streams.log.reader import Reader
 from headworks.streams.log.recovery.inventory import STATE_NAME, lost_segments
 from headworks.streams.log.segment import base_offsets, path_of
-from headworks.streams.log.topic_metadata import Topic, folder_removed, folders_of, load, path_of_topic
+from headworks.streams.log.topic_metadata import (
+    Topic,
+    load,
+    missing_directory_error,
+    partition_directories,
+    path_of_topic,
+)
 
 TIME_BUDGET_S = 5.0  # time budget for locating corruption for an error message
 
@@ -66,7 +72,7 @@ def damage_of(home: Path, topic: str) -> dict[int, list[Corrupt]]:
     by_partition = {
         number: [error] for number, error in _removed(home, load(home / Layout.TOPIC_SETTINGS)[0][topic]).items()
     }
-    for directory in folders_of(home / Layout.TOPICS, topic):
+    for directory in partition_directories(home / Layout.TOPICS, topic):
         errors = _missing_segment_errors(directory)
         for segment in _segments(directory):
             _, error = _check_segment(home, segment, lambda: False)
@@ -91,7 +97,11 @@ def find_damage(home: Path, topic: str, partition: int, offset: int | None = Non
 
 def _removed(home: Path, topic: Topic) -> dict[int, Corrupt]:
     directories = {number: home / Layout.TOPICS / f"{topic.name}-{number}" for number in range(topic.partitions)}
-    missing = {number: folder_removed(directory) for number, directory in directories.items() if not directory.exists()}
+    missing = {
+        number: missing_directory_error(directory)
+        for number, directory in directories.items()
+        if not directory.exists()
+    }
     is_deleted = not path_of_topic(home / Layout.TOPIC_SETTINGS, topic.name).exists()  # deleted concurrently
     return {} if is_deleted else missing
 

@@ -40,7 +40,7 @@ from headworks.errors import Error, Refused, Unavailable
 from headworks.model.events import HistoryEvent
 from headworks.model.stages import TargetState
 from headworks.system.api.context import ApiContext
-from headworks.system.api.data.given_values import listed
+from headworks.system.api.data.given_values import salvage_readings
 from headworks.system.api.request_body import unit_of
 from headworks.system.api.websocket import WebSocketConnection
 from headworks.system.unit_data import reports
@@ -147,7 +147,7 @@ class UnitConnection(WebSocketConnection):
         try:
             message = _decoder.decode(text)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            if (parsed := listed(text)) is None:
+            if (parsed := salvage_readings(text)) is None:
                 raise Refused(f"cannot parse the message: {error}", code="bad_message") from None
             await self._set_values(*parsed)
         else:

@@ -35,7 +35,7 @@ class _Loose(msgspec.Struct, frozen=True, tag="values"):
     values: list[msgspec.Raw]
 
 
-def named(data: bytes) -> Sorted:
+def parse_named(data: bytes) -> Sorted:
     """Parse `{"plc.level": 1.62, …}`. Raises Refused if the data is not an object."""
     try:
         return [_to_reading(name, value) for name, value in _by_name.decode(data).items()], {}
@@ -50,7 +50,7 @@ def named(data: bytes) -> Sorted:
     return readings, refused
 
 
-def listed(text: str | bytes) -> Sorted | None:
+def salvage_readings(text: str | bytes) -> Sorted | None:
     """Salvage the readings of a message that failed to decode. Returns None if it is not a `values` message."""
     try:
         raws = msgspec.json.decode(text, type=_Loose).values

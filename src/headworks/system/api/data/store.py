@@ -22,9 +22,9 @@ from headworks.store import Entry, Get, GetResult, List, ListResult, Store
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import content
-from headworks.system.loop.large_entries import is_chunked, joined, prefix_of
+from headworks.system.loop.large_entries import is_chunked, prefix_of, reassemble
 
-OWN = "/user/"
+USER_PREFIX = "/user/"
 SHARED = "/shared"
 ENTRIES_MAX = 10_000  # per response; `more` indicates truncation
 PAGE = 200  # entries whose values are in memory at once
@@ -62,8 +62,8 @@ def _key(http: Http) -> str:
 
 def _own_key(http: Http) -> str:
     key = _key(http)
-    if not key.startswith((OWN, SHARED + OWN)):
-        hint = f"use a key under {OWN}, or under {SHARED}{OWN} for cluster-wide entries"
+    if not key.startswith((USER_PREFIX, SHARED + USER_PREFIX)):
+        hint = f"use a key under {USER_PREFIX}, or under {SHARED}{USER_PREFIX} for cluster-wide entries"
         raise Denied(f"cannot write {key}: the key is reserved for the platform", hint=hint)
     return key
 
@@ -72,15 +72,17 @@ def store_with(context: ApiContext, key: str) -> tuple[Store, str]:
     """Return the store that holds a key, and the prefix under which the API mounts that store."""
     if f"{key}/".startswith(f"{SHARED}/") and context.nodes.shared is not None:
         return context.nodes.shared, SHARED
-    if key.startswith(SHARED + OWN):
-        raise NotFound(f"cannot find {key}: this platform is not part of a cluster", hint=f"use a key under {OWN}")
+    if key.startswith(SHARED + USER_PREFIX):
+        raise NotFound(
+            f"cannot find {key}: this platform is not part of a cluster", hint=f"use a key under {USER_PREFIX}"
+        )
     return context.store, ""
 
 
 @endpoint("GET", "/v1/store", query=("prefix", "after"))
 async def entries(context: ApiContext, http: Http) -> Entries:
     """List store keys under `prefix`."""
-    prefix, after = http.query_params.get("prefix", OWN).rstrip("/"), http.query_params.get("after")
+    prefix, after = http.query_params.get("prefix", USER_PREFIX).rstrip("/"), http.query_params.get("after")
     store, root = store_with(context, _checked(prefix) if prefix else "/")
     store_prefix, last = prefix.removeprefix(root) or "/", after.removeprefix(root) if after is not None else None
     shapes: list[EntryShape] = []
@@ -104,7 +106,7 @@ async def read(context: ApiContext, http: Http) -> Response:
     if entry is None:
         raise NotFound(f"cannot find the entry {key}", hint="list entries with `hw store ls`", code="no_such_entry")
     value = entry.value
-    if is_chunked(value) and not key.startswith(OWN) and not root:
+    if is_chunked(value) and not key.startswith(USER_PREFIX) and not root:
         entry, value = await _read_chunked(context.store, key)
     return Response(value, media_type="application/octet-stream", headers={"etag": f'"{entry.mod_rev}"'})
 
@@ -115,7 +117,7 @@ async def _read_chunked(store: Store, key: str) -> tuple[Entry, bytes]:
     assert isinstance(fetched, GetResult) and isinstance(listed, ListResult)
     if fetched.entry is None:
         raise NotFound(f"cannot find the entry {key}: it was deleted", code="no_such_entry")
-    return fetched.entry, joined(key, fetched.entry.value, {chunk.key: chunk.value for chunk in listed.entries})
+    return fetched.entry, reassemble(key, fetched.entry.value, {chunk.key: chunk.value for chunk in listed.entries})
 
 
 @endpoint("PUT", "/v1/store/{key:path}", body=bytes)

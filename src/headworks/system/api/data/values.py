@@ -21,7 +21,7 @@ from starlette.responses import StreamingResponse
 
 from headworks.errors import Unavailable
 from headworks.system.api.context import ApiContext
-from headworks.system.api.data.given_values import Given, named
+from headworks.system.api.data.given_values import Given, parse_named
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import caller_of, content, is_for_units, number, unit_of
 from headworks.system.unit_data.unit_data import UnitData
@@ -57,7 +57,7 @@ async def values(context: ApiContext, http: Http) -> Values:
 async def write(context: ApiContext, http: Http) -> SetResult:
     """Set values by name."""
     by = unit_of(context, http).instance if is_for_units(http.url.path) else await caller_of(http)
-    readings, unread = named(await content(http, BODY_BYTES_MAX))
+    readings, unread = parse_named(await content(http, BODY_BYTES_MAX))
     written = await context.unit_data.values.set(readings, by)
     return SetResult(written.taken, {**unread, **written.refused})
 

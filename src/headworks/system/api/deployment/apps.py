@@ -17,8 +17,8 @@ from headworks.core.cluster.revocations import pending_revocations
 from headworks.core.config_history import applied_before
 from headworks.core.releases import upgrade_gate
 from headworks.core.releases.deployed_apps import (
+    directories_in_use,
     failed_release,
-    folders_in_use,
     newest_release,
     release_of,
     releases_of,
@@ -57,7 +57,7 @@ from headworks.system.api.deployment.file_rollback import roll_back_files
 from headworks.system.api.deployment.release_plan import plan_waves
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, caller_of
-from headworks.system.api.supervision.requests import asked_by, committed
+from headworks.system.api.supervision.requests import committed, sanitize_text
 from headworks.system.processes.candidate_apps import candidates
 from headworks.system.requests import validate_release
 from headworks.system.views.snapshot import Snapshot
@@ -74,8 +74,8 @@ async def apps(context: ApiContext, http: Http) -> Apps:
         lambda: [CandidateShape(*candidate) for candidate in candidates(context.home)]
     )
     by_name = {name: _app_shape(state, name, count, now) for name, count in counts.items()}
-    by_name |= await cluster_apps.shown(context)
-    by_name |= {name: cluster_apps.marked(context, shape) for name, shape in by_name.items()}
+    by_name |= await cluster_apps.describe_apps(context)
+    by_name |= {name: cluster_apps.mark_stale(context, shape) for name, shape in by_name.items()}
     by_name = {name: _with_web(context, shape, state) for name, shape in by_name.items()}
     remote_clients = context.nodes.apps.remote_clients.required() if context.nodes.apps is not None else None
     revocations = list(pending_revocations(context.controller.state, remote_clients))
@@ -138,7 +138,7 @@ async def releases(context: ApiContext, http: Http) -> Releases:
         versions = await asyncio.to_thread(platform_versions.versions_of, context.home)
         if versions is not None:
             return Releases(app, [ReleaseShape(**entry) for entry in platform_versions.history(versions)])
-    used = set(folders_in_use(state, app))
+    used = set(directories_in_use(state, app))
     shared = cluster_apps.releases(context, app, used)
     local = [
         _release_shape(state, release, used)
@@ -237,7 +237,7 @@ async def add_release(context: ApiContext, http: Http) -> Upgrade:
 async def upgrade(context: ApiContext, http: Http) -> Upgrade:
     """Deploy an existing release, or pause, resume or cancel a deployment."""
     body, app = await body_of(http, UpgradeBody), http.path_params["app"]
-    by = asked_by(body.by) or await caller_of(http)
+    by = sanitize_text(body.by) or await caller_of(http)
     if (cluster := cluster_apps.of(context, app)) is not None:
         return await cluster_apps.change(context, cluster, app, body, by)
     async with context.controller.applying:
@@ -263,7 +263,7 @@ async def rollback(context: ApiContext, http: Http) -> Upgrade:
     For `main`, reapplies the previous settings of platform.yaml.
     """
     body, app = await body_of(http, UpgradeBody), http.path_params["app"]
-    by = asked_by(body.by) or await caller_of(http)
+    by = sanitize_text(body.by) or await caller_of(http)
     if (cluster := cluster_apps.of(context, app)) is not None:
         return await cluster_apps.change(context, cluster, app, body, by, is_back=True)
     async with context.controller.applying:
@@ -338,7 +338,7 @@ async def _begin(
     limit = context.store.limits.value_bytes_max
     numbers = (deployment.current,) if rollout is None else (rollout.old, rollout.new)  # it starts from one of these
     for number in numbers:
-        await asyncio.to_thread(validate_release.check_way, state, number, release, now, limit)
+        await asyncio.to_thread(validate_release.check_transition, state, number, release, now, limit)
     before, after = units_of(state, app, numbers[-1]), release.spec.units
     planned = [WaveShape(*wave) for wave in plan_waves(before, after, runs_tasks=mode != "back")]
     old_name = name_of(state, app, numbers[-1]) if numbers[-1] else ""

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from headworks.core.cluster.apply_assignment import whole
+from headworks.core.cluster.apply_assignment import full_release
 from headworks.core.cluster.convergence import NodeRelease, missing_instances, node_releases
 from headworks.core.releases.deployed_apps import release_of
 from headworks.core.releases.release_history import cluster_history
@@ -86,7 +86,7 @@ async def deploy(context: ApiContext, several: ClusterApps, release: Release, by
     deployment = state.deployments.get(release.app)
     current = deployment.current if deployment is not None else 0
     limit = context.store.limits.value_bytes_max
-    await asyncio.to_thread(validate_release.check_way, state, current, checked, now, limit, placed=False)
+    await asyncio.to_thread(validate_release.check_transition, state, current, checked, now, limit, placed=False)
     old_name = _name(several, release.app)
     number, desired = await several.deploy(checked, by)
     return Upgrade(release.app, old_name, release.name, number, desired.request, [])
@@ -112,7 +112,7 @@ async def change(
         validate_release.check_rollback(cluster_history(registry.apps[app], registry.releases[app]), new)
     if release is not None and not body.allow_move:
         several.check_storage(app, release)
-    units = [whole(side) if side is not None else {} for side in (old, new)]
+    units = [full_release(side) if side is not None else {} for side in (old, new)]
     planned = [WaveShape(*wave) for wave in plan_waves(*units, runs_tasks=not is_back)] if old or new else []
     response = Upgrade(app, old_name, release.name if release is not None else "", number, None, planned)
     if body.plan:
@@ -145,7 +145,7 @@ def _release_number(apps: ClusterApps, app: str, selector: str | int | None, *, 
 # --- queries
 
 
-async def shown(context: ApiContext) -> dict[str, AppShape]:
+async def describe_apps(context: ApiContext) -> dict[str, AppShape]:
     """Return the API representations of all cluster apps, by name."""
     cluster = context.nodes.apps
     if cluster is None:
@@ -158,7 +158,7 @@ async def shown(context: ApiContext) -> dict[str, AppShape]:
         release = registry.releases.get(name, {}).get(app.current)
         failed = app.ended[-1] if app.ended and app.ended[-1].reason else None
         tried = registry.releases[name].get(failed.tried) if failed is not None else None
-        placements = _places(name, assignments)
+        placements = _placements(name, assignments)
         shapes[name] = AppShape(
             name,
             "deployment",
@@ -188,7 +188,7 @@ def _missing_reasons(apps: ClusterApps, app: str) -> dict[str, str]:
     return {f"{instance}@{node}" if node else instance: reason for instance, node, reason in missing}
 
 
-def marked(context: ApiContext, app: AppShape) -> AppShape:
+def mark_stale(context: ApiContext, app: AppShape) -> AppShape:
     """Mark a cluster app as stale if this node has no connection to the cluster store."""
     cluster = context.nodes.apps
     if cluster is None or not cluster.has(app.name):
@@ -234,7 +234,7 @@ def without_node(context: ApiContext) -> list[str]:
     ]
 
 
-def _places(app: str, assignments: Mapping[str, NodeAssignment]) -> dict[str, list[str]]:
+def _placements(app: str, assignments: Mapping[str, NodeAssignment]) -> dict[str, list[str]]:
     """Map each instance to its assigned nodes."""
     placements: dict[str, list[str]] = {}
     for node, assignment in sorted(assignments.items()):

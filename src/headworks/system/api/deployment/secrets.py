@@ -15,7 +15,7 @@ from headworks.nodes.identity import edge_denied
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, calling_edge, is_set
-from headworks.system.nodes.peers import Question, decoded
+from headworks.system.nodes.peers import Question, decode_response
 from headworks.system.secrets.distribution import ABSENT, RESPONSE_S, SecretCopies, SecretQuery, SecretTransfer
 
 NODE_SECRET = "/v1/secrets/{name}/nodes/{node}"
@@ -128,7 +128,9 @@ async def _change_on_node(context: ApiContext, http: Http, value: str | None) ->
     body = b"" if value is None else msgspec.json.encode(NewSecret(value))
     request = Question(http.method, NODE_SECRET.format(name=name, node=node), body)
     try:
-        change = decoded(node, await context.nodes.peers.ask_long_running(node, request, RESPONSE_S), SecretChange)
+        change = decode_response(
+            node, await context.nodes.peers.request_long_running(node, request, RESPONSE_S), SecretChange
+        )
     except Denied as error:
         error.hint = error.hint or f"run the command on {node}, with --local instead of --node"
         raise

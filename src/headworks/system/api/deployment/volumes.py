@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from headworks.core.cluster.apply_assignment import whole
+from headworks.core.cluster.apply_assignment import full_release
 from headworks.core.releases.deployed_apps import releases_of
 from headworks.errors import Corrupt
 from headworks.host.releases.folders import AppFolder
@@ -99,7 +99,7 @@ def _retained_users(home: Path, state: State, volume: str) -> Iterator[str]:
     for app in (app_of(volume), OF_FILES):  # platform.yaml can declare other apps
         current = state.deployments[app].current if app in state.deployments else 0
         for release in releases_of(state, app):
-            uses = any(spec.name == volume for unit in whole(release).values() for spec in unit.volumes)
+            uses = any(spec.name == volume for unit in full_release(release).values() for spec in unit.volumes)
             is_retained = app == OF_FILES or (AppFolder(home, app).versions / release.name).is_dir()
             if uses and is_retained and release.number != current:
                 yield f"{app} {release.name}"

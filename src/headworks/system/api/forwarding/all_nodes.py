@@ -34,7 +34,7 @@ from headworks.system.api.forwarding import node_requests, other_nodes
 from headworks.system.api.forwarding.other_nodes import NodeResponses, Query
 from headworks.system.api.request_body import WAIT_S_MAX, number
 from headworks.system.nodes.membership import ONE_NODE
-from headworks.system.nodes.peers import Question, decoded
+from headworks.system.nodes.peers import Question, decode_response
 
 SUBJECT_PARAMETER = "about"  # query parameter for the subject of an event, which need not be a unit
 UNIT_PARAMETERS = ("name", SUBJECT_PARAMETER)  # query parameters that hold unit names
@@ -80,8 +80,8 @@ class _Call:
         """Query a single node, with a longer timeout than a fan-out. Returns the raw and the decoded body."""
         wait_s = number(self._http, "wait", 0, WAIT_S_MAX)
         request = Question("GET", other_nodes.target(path, query))
-        response = await self._peers.ask_long_running(node, request, SINGLE_NODE_TIMEOUT_S + wait_s)
-        return response.body, decoded(node, response, shape)
+        response = await self._peers.request_long_running(node, request, SINGLE_NODE_TIMEOUT_S + wait_s)
+        return response.body, decode_response(node, response, shape)
 
     # --- named resources, which are on one node
 
@@ -93,7 +93,7 @@ class _Call:
             return await self._of_request(name, node.split(node_requests.NODE_SEPARATOR))
         node = node or next(iter(self._nodes), "")
         if node == EVERY and issubclass(self._declared.answer, MergedResponse):
-            known, self._missing = await other_nodes.known(self._context, self._peers.managed)
+            known, self._missing = await other_nodes.collect_names(self._context, self._peers.managed)
             name_by_node = {node or self._local_node: name for name, node in self._resolve(known, name, is_unit=True)}
             path = other_nodes.path_of(self._declared.path, name := next(iter(name_by_node.values())))
             return await self._query_and_merge(path, dict.fromkeys(name_by_node, self._query), **{field: name})
@@ -103,7 +103,7 @@ class _Call:
             except NotFound as error:
                 if node != EVERY or error.code != "no_such_unit":
                     raise
-                known, _ = await other_nodes.known(self._context, self._peers.managed)
+                known, _ = await other_nodes.collect_names(self._context, self._peers.managed)
                 name, node = split_node(known.resolve(name)[0])
         body, _ = await self._query_single_node(
             node, other_nodes.path_of(self._declared.path, name), self._query, msgspec.Raw
@@ -114,12 +114,12 @@ class _Call:
         """Return the merged status of a request that was sent to several nodes."""
         path = other_nodes.path_of(self._declared.path, id)
 
-        async def answer_of(node: str) -> Any:
+        async def response_of(node: str) -> Any:
             if node != self._local_node:
                 return (await self._query_single_node(node, path, self._query, dict[str, Any]))[1]
             return msgspec.to_builtins(await self._query_local(self._query, id=id))
 
-        responses = await asyncio.gather(*(answer_of(other_nodes.checked(self._context, node)) for node in nodes))
+        responses = await asyncio.gather(*(response_of(other_nodes.check_node(self._context, node)) for node in nodes))
         return node_requests.merge_responses(dict(zip(nodes, responses, strict=True)))
 
     # --- lists, merged from all nodes
@@ -172,7 +172,7 @@ class _Call:
         """Return the responses of the other nodes."""
         shape = self._declared.answer
         if not is_alone:
-            return await other_nodes.ask(self._context, path, queries, shape)
+            return await other_nodes.query_nodes(self._context, path, queries, shape)
         ((node, query),) = queries.items()
         return NodeResponses({node: (await self._query_single_node(node, path, query, shape))[1]}, {})
 
@@ -185,11 +185,11 @@ class _Call:
         for word in typed:
             name, node = split_node(word)
             if node not in ("", EVERY) or len(chosen) == 1:
-                by_node.setdefault(other_nodes.checked(self._context, node or chosen[0]), []).append(name)
+                by_node.setdefault(other_nodes.check_node(self._context, node or chosen[0]), []).append(name)
             else:
                 elsewhere.append(name)
         if elsewhere:
-            known, self._missing = await other_nodes.known(
+            known, self._missing = await other_nodes.collect_names(
                 self._context, [node for node in chosen if node != self._local_node]
             )
             for word in elsewhere:
@@ -202,7 +202,7 @@ class _Call:
         """Return the nodes that the client selected."""
         if EVERY in self._nodes or not self._nodes:
             return [self._local_node, *self._peers.managed]
-        return list(dict.fromkeys(other_nodes.checked(self._context, node) for node in self._nodes))
+        return list(dict.fromkeys(other_nodes.check_node(self._context, node) for node in self._nodes))
 
     def _resolve(self, known: Names, word: str, *, is_unit: bool) -> list[tuple[str, str]]:
         """Resolve a name to units or instances, each with its node. Any node may have a subject that is not a unit."""
@@ -212,7 +212,7 @@ class _Call:
             if not is_unit:
                 return [(word, node) for node in self._selected_nodes()]
             apps = self._context.nodes.apps
-            if apps is not None and (reason := why_nowhere(apps.registry.apps, word)):
+            if apps is not None and (reason := unplaced_reason(apps.registry.apps, word)):
                 text = f"cannot find {word!r} on any node: {reason}"
                 raise NotFound(
                     text, hint="run `hw app ls` to see where the other instances are placed", code=error.code
@@ -225,7 +225,7 @@ class _Call:
         )
 
 
-def why_nowhere(apps: Mapping[str, ClusterApp], word: str) -> str:
+def unplaced_reason(apps: Mapping[str, ClusterApp], word: str) -> str:
     """Return why the named instance of a cluster app has no node, or an empty string if there is no such instance."""
     reasons = ((f"{name}/{instance}", reason) for name, app in apps.items() for instance, reason in app.reasons.items())
     return next((reason for name, reason in reasons if word in spellings(name)), "")

@@ -21,7 +21,7 @@ import msgspec
 
 from headworks import names
 from headworks.core.cluster.restart_order import AFTER_NODES, ROLLING_VERBS, predecessors
-from headworks.errors import NODE_AWAY, Error, NotFound, Unavailable, from_dict
+from headworks.errors import NODE_UNAVAILABLE, Error, NotFound, Unavailable, from_dict
 from headworks.host.output.files import was_unit
 from headworks.model.merged_response import Unreachable
 from headworks.names import EVERY, app_of, number_of, on_node, short, split_node, unit_of
@@ -29,8 +29,8 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Endpoint, Http
 from headworks.system.api.forwarding import other_nodes
 from headworks.system.api.request_body import caller_of, content
-from headworks.system.api.supervision.requests import asked_by
-from headworks.system.nodes.peers import ALIVE, Question, decoded
+from headworks.system.api.supervision.requests import sanitize_text
+from headworks.system.nodes.peers import ALIVE, Question, decode_response
 from headworks.system.replicas.guards import STOPPING_VERBS, protect_quorums
 
 ACCEPT_TIMEOUT_S = 60.0  # a node with thousands of units may take this long to commit a request
@@ -78,7 +78,8 @@ class _Change:
         self._predecessors: dict[str, list[str]] = {}
         self._was_unit = partial(was_unit, context.home)
         self._nodes = [
-            node if node == EVERY else other_nodes.checked(context, node) for node in http.query_params.getlist("node")
+            node if node == EVERY else other_nodes.check_node(context, node)
+            for node in http.query_params.getlist("node")
         ]
 
     # --- selecting the nodes
@@ -96,11 +97,11 @@ class _Change:
                 if node == EVERY or (not node and not self._is_local_only(name)):
                     unresolved.append((name, node))
                 else:
-                    by_node.setdefault(other_nodes.checked(self._context, node or self.here), []).append(name)
+                    by_node.setdefault(other_nodes.check_node(self._context, node or self.here), []).append(name)
         if unresolved:
-            known, missing = await other_nodes.known(self._context, self._live_nodes()[1:], self._was_unit)
+            known, missing = await other_nodes.collect_names(self._context, self._live_nodes()[1:], self._was_unit)
             for name, node in unresolved:
-                for target_node, resolved in self._places(known, name, is_everywhere=node == EVERY):
+                for target_node, resolved in self._locate(known, name, is_everywhere=node == EVERY):
                     by_node.setdefault(target_node, []).append(resolved)
             for node, error in missing.items():
                 if not self._skip(node, error):
@@ -142,7 +143,7 @@ class _Change:
         """Whether the unit belongs to a cluster app."""
         return self._context.nodes.apps is not None and self._context.nodes.apps.registry.is_shared(app_of(name))
 
-    def _places(self, known: names.Names, name: str, *, is_everywhere: bool) -> list[tuple[str, str]]:
+    def _locate(self, known: names.Names, name: str, *, is_everywhere: bool) -> list[tuple[str, str]]:
         """Resolve a name to pairs of node and name. Raises NotFound if the user must specify the node."""
         matches = known.resolve(name)
         if not is_everywhere and not self._is_shared(matches[0]):
@@ -192,7 +193,7 @@ class _Change:
                 if "id" in self._body
                 else "some nodes may still execute the request"
             )
-            raise Unavailable("; ".join(failed), hint=hint, code=NODE_AWAY)
+            raise Unavailable("; ".join(failed), hint=hint, code=NODE_UNAVAILABLE)
         joined = merge_responses({node: result for node, result in responses.items() if not isinstance(result, Error)})
         missing = [self._not_delivered(node) for node in self.down]
         if self._misses_edge_units(joined.get("targets", ())):
@@ -222,14 +223,14 @@ class _Change:
             if node == self.here:
                 local_response: Answer = msgspec.to_builtins(await self.own(targets, query))
                 return local_response
-            by = asked_by(str(self._body.get("by", ""))) or await caller_of(self._http)
+            by = sanitize_text(str(self._body.get("by", ""))) or await caller_of(self._http)
             body = {name: value for name, value in self._body_for(node, targets).items() if name != "by"}
             data = msgspec.json.encode(body)
             path = self._declared.path + (f"?{query}" if query else "")
-            response = await self._context.nodes.peers.ask_long_running(
+            response = await self._context.nodes.peers.request_long_running(
                 node, Question("POST", path, data, by), ACCEPT_TIMEOUT_S
             )
-            remote_response: Answer = decoded(node, response, dict[str, Any])
+            remote_response: Answer = decode_response(node, response, dict[str, Any])
             return remote_response
         except Error as error:
             return error

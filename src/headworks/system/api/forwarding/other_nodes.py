@@ -17,7 +17,7 @@ from headworks.names import Names, never, on_node, split_node
 from headworks.nodes.identity import require_server
 from headworks.system.api.context import ApiContext
 from headworks.system.nodes.members import not_found
-from headworks.system.nodes.peers import Question, decoded
+from headworks.system.nodes.peers import Question, decode_response
 
 Query = Sequence[tuple[str, Any]]
 _PARAMETER = re.compile(r"{\w+(?::\w+)?}")
@@ -46,7 +46,7 @@ def target(path: str, query: Query) -> str:
     return f"{path}?{urlencode(query)}" if query else path
 
 
-def checked(context: ApiContext, node: str) -> str:
+def check_node(context: ApiContext, node: str) -> str:
     """Return the node name, or raise if it is unknown or not accessible from here."""
     assert context.nodes.identity is not None
     if node != context.nodes.identity.name and node not in context.nodes.peers.managed:
@@ -55,24 +55,24 @@ def checked(context: ApiContext, node: str) -> str:
     return node
 
 
-async def ask(context: ApiContext, path: str, queries: Mapping[str, Query], shape: Any) -> NodeResponses:
+async def query_nodes(context: ApiContext, path: str, queries: Mapping[str, Query], shape: Any) -> NodeResponses:
     """Send a GET to several nodes, each with its own query."""
     requests = {node: Question("GET", target(path, query)) for node, query in queries.items()}
     responses, missing = dict[str, Any](), dict[str, Error]()
     for node, response in (await context.nodes.peers.ask_all(requests)).items():
         try:
-            responses[node] = decoded(node, response, shape)
+            responses[node] = decode_response(node, response, shape)
         except Error as error:
             missing[node] = error
     return NodeResponses(responses, missing)
 
 
-async def known(
+async def collect_names(
     context: ApiContext, nodes: Iterable[str], was_unit: Callable[[str], bool] = never
 ) -> tuple[Names, dict[str, Error]]:
     """Collect the instance names of this node and the given ones, and the errors of nodes that did not respond."""
     assert context.nodes.identity is not None
-    responses = await ask(context, "/v1/units", {node: [("names", 1)] for node in nodes}, _NameList)
+    responses = await query_nodes(context, "/v1/units", {node: [("names", 1)] for node in nodes}, _NameList)
     others = [on_node(split_node(name)[0], node) for node, listing in responses.found.items() for name in listing.names]
     names = Names([*context.controller.state.instances, *others], was_unit, context.nodes.identity.name)
     return names, responses.missing

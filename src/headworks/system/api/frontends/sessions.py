@@ -21,7 +21,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, caller_of, is_set
 from headworks.system.journals.process_folders import entries
-from headworks.system.processes.sessions import SESSION, About, about, folder_of, start, sweep
+from headworks.system.processes.sessions import SESSION, About, about, directory_of, start, sweep
 
 
 class NewSession(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -115,7 +115,7 @@ async def open_session(context: ApiContext, http: Http) -> Opened:
     if not is_running(body.pid, body.start):
         raise Refused("cannot open a session: the client process is not running", code="no_such_process")
     id = body.id or secrets.token_hex(3)
-    directory = folder_of(context.home, id)
+    directory = directory_of(context.home, id)
     if body.id is None:
         front = (body.pid, body.start)
         metadata = About(id, await caller_of(http), body.terminal[:100], context.clock.now().wall, front)
@@ -136,7 +136,7 @@ async def open_session(context: ApiContext, http: Http) -> Opened:
 async def own_data(context: ApiContext, http: Http) -> OwnData:
     """Get a session's private data. Requires the session's token."""
     id = http.path_params["id"]
-    directory = folder_of(context.home, id)
+    directory = directory_of(context.home, id)
     _check_token(context, id, http.headers.get("authorization", "").partition(" ")[2].strip())
     variables = await asyncio.to_thread(entries, directory / "data")
     return OwnData(id, {name: entry["value"] for name, entry in variables.items()})

@@ -15,7 +15,7 @@ from headworks import names
 from headworks.errors import Error, Refused
 from headworks.host.output.files import was_unit
 from headworks.model.events import HistoryEvent
-from headworks.model.merged_response import MergedResponse, counted
+from headworks.model.merged_response import MergedResponse, int_parameter
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.long_poll import long_poll
@@ -60,7 +60,7 @@ class Events(MergedResponse, frozen=True):
                 hint="query each node separately with the `node` parameter",
             )
         merged = [replace(event, node=node) for node, response in answers.items() for event in response.events]
-        limit = counted(query, "limit")
+        limit = int_parameter(query, "limit")
         count = LIMIT if limit is None else limit
         return cls(
             sorted(merged, key=attrgetter("at"))[-count:] if count else [],

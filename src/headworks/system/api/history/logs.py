@@ -18,7 +18,7 @@ from headworks.errors import NotFound, Refused, Unavailable
 from headworks.host.output.pages import PART_LINES_MAX, LogLine, LogPart, LogRange, part_query, read_part, shape
 from headworks.host.output.reader import LogQuery, ReadBudget, read_logs
 from headworks.host.output.removed_units import resolve_with_removed
-from headworks.model.merged_response import MergedResponse, counted
+from headworks.model.merged_response import MergedResponse, int_parameter
 from headworks.names import instance_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
@@ -50,7 +50,7 @@ class LogLines(MergedResponse, frozen=True):
         merged.sort(key=attrgetter("at"))
         if "tail" not in query and "since" in query:
             return cls(merged[:LINES_MAX])
-        tail = counted(query, "tail")
+        tail = int_parameter(query, "tail")
         count = TAIL if tail is None else tail
         return cls(merged[-count:] if count else [])
 
@@ -137,7 +137,7 @@ async def in_thread(http: Http, read: Callable[[], Found], query: LogQuery) -> F
         query.effort.end()
 
 
-async def last_words(http: Http, home: str, instances: tuple[str, ...]) -> list[str]:
+async def stderr_tail(http: Http, home: str, instances: tuple[str, ...]) -> list[str]:
     """The newest lines that these instances wrote to stderr, if they are in the newest part of their output."""
     instances = instances[:STDERR_INSTANCES_MAX]
     query = LogQuery(tail=STDERR_LINES, stream="stderr", effort=ReadBudget(STDERR_BYTES_MAX))

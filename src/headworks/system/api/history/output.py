@@ -20,7 +20,7 @@ from headworks import names
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.redact import Redactor
 from headworks.host.output.files import instances
-from headworks.host.output.stream import StreamTask, WantedOutput, frame, query_of, whole_frames
+from headworks.host.output.stream import StreamTask, WantedOutput, frame, pop_frames, query_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of
@@ -91,5 +91,5 @@ async def _read_frame(reader: asyncio.StreamReader) -> bytes:
 
 
 def _redact_frame(data: bytes, redactor: Redactor) -> bytes:
-    (lines,) = whole_frames(bytearray(data))
+    (lines,) = pop_frames(bytearray(data))
     return frame([line._replace(data=redactor.known_bytes(line.data)) for line in lines]) if lines else data

@@ -16,7 +16,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.history.logs import run_output
 from headworks.system.api.request_body import body_of, caller_of
-from headworks.system.api.supervision.requests import asked_by, committed
+from headworks.system.api.supervision.requests import committed, sanitize_text
 
 NOTE_CHARS_MAX = 500
 EXPLAINED_MAX = 10  # alerts that include their last output
@@ -79,7 +79,7 @@ async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
             f"cannot save a note of {len(body.note)} characters", hint=f"use at most {NOTE_CHARS_MAX} characters"
         )
     subject = _resolve_subject(context.controller.state, http.path_params["about"])
-    by, note = asked_by(body.by) or await caller_of(http), asked_by(body.note, NOTE_CHARS_MAX)
+    by, note = sanitize_text(body.by) or await caller_of(http), sanitize_text(body.note, NOTE_CHARS_MAX)
 
     def is_done(state: State) -> bool:
         alert = state.alerts.get(subject)  # it may have been resolved meanwhile

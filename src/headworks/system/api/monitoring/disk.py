@@ -18,7 +18,7 @@ from headworks.errors import Conflict, NotFound, Refused
 from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.output import kept_runs
-from headworks.host.output.files import folder_of, has_folder, instances
+from headworks.host.output.files import directory_of, has_directory, instances
 from headworks.host.output.reader import LogQuery, read_logs
 from headworks.host.output.written import wait_for_output
 from headworks.model.events import ReleaseMarked
@@ -104,7 +104,7 @@ def _protected_items(home: Path, state: State) -> Iterator[KeptItem]:
     )
     yield from (KeptItem("release", f"{release.app} {release.name}") for release in marked)
     for name in instances(home):
-        for number in sorted(kept_runs.kept_runs(folder_of(home, name))):
+        for number in sorted(kept_runs.kept_runs(directory_of(home, name))):
             yield KeptItem("run", f"{name}#{number}")
     for path in sorted((home / Layout.ARCHIVES).glob(f"*/{KEPT_ARCHIVE}")):
         yield KeptItem("archive", path.parent.name)
@@ -140,7 +140,7 @@ def _mark_run(context: ApiContext, body: Mark) -> KeptItem:
     number = names.run_number(body.name)
     instance_name = names.instance_of(body.name)
     (instance, *others) = (
-        (instance_name,) if has_folder(home, instance_name) else names.resolve(instance_name, instances(home))
+        (instance_name,) if has_directory(home, instance_name) else names.resolve(instance_name, instances(home))
     )
     if others:
         raise Refused(
@@ -149,7 +149,7 @@ def _mark_run(context: ApiContext, body: Mark) -> KeptItem:
         )
     run = f"{instance}#{number}"
     if not body.keep:
-        kept_runs.let_go(home, run)
+        kept_runs.unmark(home, run)
         return KeptItem("run", run)
     current = state.instances.get(instance)
     if current is not None and current.run is not None and current.run.id == run:

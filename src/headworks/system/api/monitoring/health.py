@@ -13,7 +13,7 @@ from headworks.model.health import SEPARATOR, HealthPart, HealthReport, all_part
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import is_set, number
-from headworks.system.health.monitor import shortened
+from headworks.system.health.monitor import truncate_group
 from headworks.system.health.units import UNITS, units
 
 PARTS_MAX = 10_000
@@ -46,7 +46,7 @@ async def health(context: ApiContext, http: Http) -> HealthReport:
         await context.survey.update()
     report = await context.health.history.at(at) if at else await context.health.measure()
     if is_set(http, "all") and not at and report.enabled:
-        all_units = shortened(units(await context.health.snapshot(), include_healthy=True), PARTS_MAX)
+        all_units = truncate_group(units(await context.health.snapshot(), include_healthy=True), PARTS_MAX)
         report = structs.replace(report, parts=[all_units if part.id == UNITS else part for part in report.parts])
     part_id = http.query_params.get("part")
     return structs.replace(report, parts=[_find_part(report, part_id)]) if part_id else report

@@ -31,7 +31,7 @@ class Reader(msgspec.Struct, frozen=True):
     movable: bool = False  # POST /v1/groups/{group}/offsets would currently accept a reset
 
 
-def described(state: State, reader: Reader, rate: float) -> Reader:
+def describe_group(state: State, reader: Reader, rate: float) -> Reader:
     """Add the platform's information to the broker's view of a group. `rate` is in records per second."""
     if reader.group.startswith(TRIGGER_GROUP):  # a trigger may wait for many records, and cannot be reset
         spec = state.unit(reader.group.removeprefix(TRIGGER_GROUP))

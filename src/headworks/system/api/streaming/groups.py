@@ -19,7 +19,7 @@ from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, caller_of, number
 from headworks.system.api.streaming.group_readers import stage_runs, unit_of_group
 from headworks.system.api.streaming.records import TIME_MAX, partitions_of, with_client
-from headworks.system.api.supervision.requests import asked_by
+from headworks.system.api.supervision.requests import sanitize_text
 
 if TYPE_CHECKING:
     from headworks.streams.client.interface import KafkaClient, TopicPartition
@@ -140,7 +140,7 @@ async def preview(context: ApiContext, http: Http) -> GroupMove:
 async def move(context: ApiContext, http: Http) -> GroupMove:
     """Reset the offsets of a consumer group, which must have no active members."""
     group, body = http.path_params["group"], await body_of(http, NewOffsets)
-    by, state = asked_by(body.by) or await caller_of(http), context.controller.state
+    by, state = sanitize_text(body.by) or await caller_of(http), context.controller.state
     spec = unit_of_group(state, group)
     hint = f"stop it first with `hw stop {short(spec.full_name)}`" if spec else "stop its consumers first"
     if stage_runs(state, spec):  # it would continue from its own position and commit that

@@ -27,7 +27,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import is_set, number
-from headworks.system.api.streaming.group_readers import Reader, described
+from headworks.system.api.streaming.group_readers import Reader, describe_group
 from headworks.system.api.streaming.record_search import Found, Search
 
 if TYPE_CHECKING:
@@ -36,14 +36,14 @@ if TYPE_CHECKING:
     from headworks.streams.log.record_batch import Record
 
 T = TypeVar("T")
-PATIENCE_S = 2.0
+RETRY_TIMEOUT_S = 2.0
 RATE_S = 60.0
 TOPICS_MAX = 200
 RECORDS_MAX = 500
 READERS_MAX = 200  # listed for each topic
 SHOWN_BYTES = 4096  # of a value; the single-record endpoint returns all of it
 TIME_MAX = 4e9
-ALL_ASKED_MAX = 200  # with more groups in an external cluster, their topics are cached …
+UNCACHED_GROUPS_MAX = 200  # with more groups in an external cluster, their topics are cached …
 CACHE_TTL_S = 30.0  # … for this long
 
 
@@ -114,7 +114,7 @@ class GroupTopics:
         if (exact := client.groups_of_topics(sorted(topics))) is not None:
             return group_offsets.lags(client, [name for name in exact if not is_internal(name)])
         names, now = group_offsets.readers(client), time.monotonic()
-        asks_all = len(names) <= ALL_ASKED_MAX or now - self._full_query_at > CACHE_TTL_S
+        asks_all = len(names) <= UNCACHED_GROUPS_MAX or now - self._full_query_at > CACHE_TTL_S
         cached = {} if asks_all else self._topics
         queried = [name for name in names if not cached.get(name) or not cached[name].isdisjoint(topics)]
         group_lags = group_offsets.lags(client, queried)
@@ -150,7 +150,7 @@ async def uses(context: ApiContext, http: Http) -> TopicUses:
     rows = [
         replace(
             use,
-            readers=[described(state, reader, use.rate) for reader in use.readers],
+            readers=[describe_group(state, reader, use.rate) for reader in use.readers],
             declared=use.name in specs,
             fault=faults.get(use.name, ""),
         )
@@ -224,7 +224,7 @@ async def with_client(context: ApiContext, operation: Callable[[KafkaClient], T]
     def work() -> T:
         from headworks.streams.client.connect import connect
 
-        with connect(broker.place(), PATIENCE_S) as client:
+        with connect(broker.place(), RETRY_TIMEOUT_S) as client:
             return operation(client)
 
     return await asyncio.to_thread(work)
@@ -321,7 +321,7 @@ def _search(client: KafkaClient, topic: str, http: Http) -> Search:
         topic_partition: (starts[topic_partition], max(starts[topic_partition], ends[topic_partition]))
         for topic_partition in partitions
     }
-    for partition, at in _places(query.get("cursor", "")):
+    for partition, at in _parse_cursor(query.get("cursor", "")):
         topic_partition = (topic, partition)
         if topic_partition in ranges:
             start, end = ranges[topic_partition]
@@ -335,7 +335,7 @@ def _cursor(search: Search) -> str:
     return ",".join(f"{partition[1]}:{span[1 if search.backwards else 0]}" for partition, span in search.ranges.items())
 
 
-def _places(cursor: str) -> list[tuple[int, int]]:
+def _parse_cursor(cursor: str) -> list[tuple[int, int]]:
     try:
         return [(int(pair.partition(":")[0]), int(pair.partition(":")[2])) for pair in cursor.split(",") if pair]
     except ValueError as error:

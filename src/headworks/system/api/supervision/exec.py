@@ -74,7 +74,7 @@ async def _local_instance(context: ApiContext, name: str) -> Instance:
     except NotFound:
         if context.nodes.identity is None:
             raise
-        matches = (await other_nodes.known(context, context.nodes.peers.managed))[0].resolve(name)
+        matches = (await other_nodes.collect_names(context, context.nodes.peers.managed))[0].resolve(name)
     if len({names.unit_of(names.split_node(match)[0]) for match in matches}) > 1:
         raise Refused(f"cannot run a command in {name}: it matches several units", hint="specify one unit")
     local = [instances[match] for match in matches if match in instances]

@@ -26,7 +26,7 @@ from headworks.model.state import Instance, Request, State
 from headworks.model.trigger_input import InputItem, RunInput, TriggerInput
 from headworks.names import instance_of, short
 from headworks.system.triggers.streams_engine import StreamsEngine
-from headworks.system.triggers.topic_records import read_again
+from headworks.system.triggers.topic_records import reread
 
 if TYPE_CHECKING:
     from headworks.system.api.context import ApiContext
@@ -213,7 +213,7 @@ def _without_missing(streams: StreamsEngine, run_input: RunInput) -> RunInput:
 def _remaining_records(streams: StreamsEngine, trigger_input: TriggerInput) -> tuple[InputItem, ...]:
     items = {(int(item.place), item.number): item for item in trigger_input.items}
     remaining = []
-    for line in read_again(streams, trigger_input):
+    for line in reread(streams, trigger_input):
         record = msgspec.json.decode(line)
         item = items[record["partition"], record["offset"]]
         if abs(record["time"] - item.at) <= CLOCK_TOLERANCE_S:

@@ -9,7 +9,7 @@ from operator import attrgetter
 from msgspec import structs
 
 from headworks import names
-from headworks.model.merged_response import MergedResponse, counted
+from headworks.model.merged_response import MergedResponse, int_parameter
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import is_set, number
@@ -31,7 +31,7 @@ class Next(MergedResponse, frozen=True):
         merged = [
             structs.replace(firing, node=node) for node, response in answers.items() for firing in response.firings
         ]
-        count = counted(query, "count")
+        count = int_parameter(query, "count")
         return cls(sorted(merged, key=attrgetter("at"))[: COUNT if count is None else count])
 
 

@@ -232,7 +232,7 @@ async def ask(context: ApiContext, http: Http) -> Request:
         raise Refused(
             f"cannot use the request ID {name!r}", hint="use 1 to 64 letters, digits, `.`, `-` or `_`", code="bad_id"
         )
-    by, state = asked_by(body.by) or await caller_of(http), context.controller.state
+    by, state = sanitize_text(body.by) or await caller_of(http), context.controller.state
     if name not in state.requests:
         names.refuse_runs(body.verb, body.targets)
         choice = Selector(tuple(body.labels), body.app)
@@ -280,7 +280,7 @@ def _check_restart_order(context: ApiContext, request: Request) -> None:
         raise Refused(f"cannot use `{AFTER_NODES}`: it must be a list of other nodes", code="bad_args")
 
 
-def asked_by(text: str, chars_max: int = BY_CHARS_MAX) -> str:
+def sanitize_text(text: str, chars_max: int = BY_CHARS_MAX) -> str:
     """Truncate a client-supplied name or other text, and reduce it to one printable line."""
     return " ".join("".join(char if char.isprintable() else " " for char in text[:chars_max]).split())
 

@@ -15,7 +15,7 @@ from msgspec import structs
 
 from headworks import names
 from headworks.core.supervision import rollout
-from headworks.model.merged_response import MergedResponse, counted, merged_errors
+from headworks.model.merged_response import MergedResponse, int_parameter, merged_errors
 from headworks.model.selection import Selector
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Exit, Instance, Run, Status
@@ -23,7 +23,7 @@ from headworks.model.unit_list import ExitShape, ListedUnit, UnitQuery, UnitShap
 from headworks.names import number_of, split_app, split_node, unit_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.history.logs import last_words
+from headworks.system.api.history.logs import stderr_tail
 from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import is_set, number
 from headworks.system.views.hanging_tasks import hanging_reason
@@ -56,8 +56,8 @@ class Units(MergedResponse, frozen=True):
         ]
         chosen, _ = select(units, UnitQuery(sort=query.get("sort", "name")))
         part = slice(
-            offset := counted(query, "offset") or 0,
-            None if (limit := counted(query, "limit")) is None else offset + limit,
+            offset := int_parameter(query, "offset") or 0,
+            None if (limit := int_parameter(query, "limit")) is None else offset + limit,
         )
         names = sorted((name for response in answers.values() for name in response.names), key=_order)
         counts = Counter[str]()
@@ -75,8 +75,8 @@ class Units(MergedResponse, frozen=True):
     @classmethod
     def part_of(cls, query: Mapping[str, str]) -> dict[str, Any]:
         """Request all pages up to the current one from each node, because any of them may end up on the merged page."""
-        limit = counted(query, "limit")
-        return {"offset": 0} if limit is None else {"offset": 0, "limit": (counted(query, "offset") or 0) + limit}
+        limit = int_parameter(query, "limit")
+        return {"offset": 0} if limit is None else {"offset": 0, "limit": (int_parameter(query, "offset") or 0) + limit}
 
 
 class RunShape(msgspec.Struct, frozen=True):
@@ -197,12 +197,12 @@ async def unit(context: ApiContext, http: Http) -> UnitDetail:
         instances=[instance_shape(snapshot, name) for name in matches],
         needs={name: str(condition) for name, condition in spec.depends_on.items()} if spec is not None else {},
         next=upcoming(snapshot.state, snapshot.now, period),
-        stderr=[] if is_brief else await last_words(http, context.home, matches),
+        stderr=[] if is_brief else await stderr_tail(http, context.home, matches),
         trouble=snapshot.trouble,
     )
 
 
-def wanted(instance: Instance, kind: str) -> str:
+def desired_state(instance: Instance, kind: str) -> str:
     """Return an instance's desired state. A task is `up` while it has an active or pending run."""
     if instance.held:
         return "held"
@@ -226,7 +226,7 @@ def unit_shape(snapshot: Snapshot, instance: Instance) -> UnitShape:
         name=name,
         instance=int(number) if number else None,
         kind=kind,
-        wanted=wanted(instance, kind),  # type: ignore[arg-type]
+        wanted=desired_state(instance, kind),  # type: ignore[arg-type]
         found=status.value,
         run=run.id if run is not None else None,
         pid=run.pid if run is not None and not is_gone else None,

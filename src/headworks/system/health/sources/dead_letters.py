@@ -14,7 +14,7 @@ from pathlib import Path
 
 from headworks.connectors.table import connectors_of
 from headworks.errors import Error
-from headworks.foundation.file_timeouts import in_time
+from headworks.foundation.file_timeouts import call_with_timeout
 from headworks.home import Layout
 from headworks.model.conditions import Condition, Kind
 from headworks.model.stages import StageSpec
@@ -54,7 +54,7 @@ class DeadLetterConditions:
             return
         self._is_polling = True
         with suppress(Error):  # an unavailable broker is a condition of its own
-            in_time(lambda: self._count(only), RESPONSE_S)
+            call_with_timeout(lambda: self._count(only), RESPONSE_S)
 
     def _count(self, only: Container[str] | None) -> None:
         try:

@@ -18,7 +18,7 @@ import msgspec
 from headworks.config.known_secrets import KnownSecrets
 from headworks.errors import Error
 from headworks.foundation import files
-from headworks.foundation.control_characters import one_line, without_controls
+from headworks.foundation.control_characters import one_line, strip_controls
 from headworks.home import Layout
 from headworks.host.output.lines import Line
 from headworks.host.output.reader import LogQuery, read_logs
@@ -62,7 +62,7 @@ class LoggedIncidents:
                         if self._load().get(instance) != _position(line):
                             yield (
                                 line,
-                                one_line(without_controls(self._secrets.redactor().excerpt(line.data, DETAIL_MAX))),
+                                one_line(strip_controls(self._secrets.redactor().excerpt(line.data, DETAIL_MAX))),
                             )
 
     def _load(self) -> dict[str, str]:

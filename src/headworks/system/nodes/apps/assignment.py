@@ -20,10 +20,10 @@ import msgspec
 from headworks.core.cluster.apply_assignment import restricted
 from headworks.core.cluster.own_assignment import (
     KnownAssignment,
+    count_local_services,
     follows,
     hold_event,
     next_event,
-    own_services,
     refusal,
     report_of,
     stopping_instances,
@@ -256,7 +256,7 @@ class OwnAssignment:
         name = state.spec.name if state.spec is not None else ""
         new = release or Release(event.app, "", "", PlatformSpec(name, {}))
         check_extended([*new.spec.units.values(), *new.elsewhere.values()], self._home)
-        validate_release.check_way(state, old, new, now, self._store.limits.value_bytes_max)
+        validate_release.check_transition(state, old, new, now, self._store.limits.value_bytes_max)
 
     # --- reporting
 
@@ -268,7 +268,8 @@ class OwnAssignment:
         report = NodeReport(
             revision, dict(self._apps()), self._fetch.has(), self._fetch.cannot(), self.refuses,
             memory // ROUND_BYTES * ROUND_BYTES, float(len(os.sched_getaffinity(0))),
-            self._boot.ends_runs, self._ending, own_services(state, self.known) if self.known.share.draining else 0,
+            self._boot.ends_runs, self._ending,
+            count_local_services(state, self.known) if self.known.share.draining else 0,
             stuck_with=self.stuck_with(), capabilities=tuple(sorted(self._fetch.capabilities.available)),
         )  # fmt: skip
         history = self._mirror.history

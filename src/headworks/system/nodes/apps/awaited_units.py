@@ -17,7 +17,7 @@ import asyncio
 from msgspec.structs import replace
 
 from headworks.core.cluster.remote_bindings import grants
-from headworks.core.cluster.remote_dependencies import own_instances, picture
+from headworks.core.cluster.remote_dependencies import local_instances, merge_remote_instances
 from headworks.model.bindings import provisions_of, remote_clients
 from headworks.model.events import ReachedPublished, RemoteUnitsSeen
 from headworks.model.keys import names_in
@@ -88,7 +88,7 @@ class AwaitedUnits:
         node = self._node
         await self._publish_reached()
         if self._instances.place is not None:
-            instances = own_instances(node.controller.state, sorted(self._units), node.name)
+            instances = local_instances(node.controller.state, sorted(self._units), node.name)
             instances += tuple(grants(node.controller.state, self._clients, node.name))
             new = NodeInstances(self._started_at, instances) if instances else NodeInstances()
             if new != self._instances.values.get(node.name, NodeInstances()):
@@ -116,7 +116,7 @@ class AwaitedUnits:
             key: run if run.node == name else replace(run, run=f"{run.run}@{run.node}")
             for key, run in self._reached.values.items()
         }
-        instances, awaits_route = await routed_grants(picture(others, live), self._grants)
+        instances, awaits_route = await routed_grants(merge_remote_instances(others, live), self._grants)
         self._report(RemoteUnits("store", instances, reached))
         await asyncio.sleep(BATCH_DELAY_S)
         return RETRY_S if awaits_route else None

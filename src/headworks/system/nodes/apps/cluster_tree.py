@@ -103,12 +103,12 @@ class ProcessTree:
             with suppress(Error):
                 lease = await self._node.store.lease(ALIVE_S)
                 try:
-                    await self._show(lease)
+                    await self._publish_entries(lease)
                 finally:
                     lease.release()
             await asyncio.sleep(RETRY_S)
 
-    async def _show(self, lease: Lease) -> None:
+    async def _publish_entries(self, lease: Lease) -> None:
         """Keep the entries current until there are none, the lease is lost, or the store's history changes."""
         written, history = dict[str, bytes](), self._mirror.history
         lost = asyncio.create_task(lease.lost.wait())

@@ -40,7 +40,7 @@ from headworks.system.nodes.mirror import Mirror, decode, encode
 NAME = "leader"
 SHARES, REPORTS = "/share", "/report"
 LEASE_S = 6.0
-PATIENCE_S = 8.0  # the grace period for nodes not seen since the leader connected
+GRACE_S = 8.0  # the grace period for nodes not seen since the leader connected
 RETRY_S = 1.0
 PRUNED_MAX = 20  # expired releases deleted per transaction
 NON_LOCAL_ENGINES = ("remote", "none")
@@ -74,7 +74,7 @@ class Leader:
         """Campaign and lead until cancelled."""
         while True:
             if self._store.limits.engine in NON_LOCAL_ENGINES:
-                await asyncio.sleep(PATIENCE_S)
+                await asyncio.sleep(GRACE_S)
                 continue
             try:
                 await end_predecessor(self._store, NAME, self._name.encode())
@@ -164,8 +164,8 @@ class Leader:
                 self._down_since[name] = None
             elif name == self._name and self._members.connected_s() < RETRY_S:  # no heartbeat yet after a restart
                 self._down_since[name], recheck_at = None, min(recheck_at, now + RETRY_S)
-            elif name not in self._down_since and name not in self._members.were_up and now < since + PATIENCE_S:
-                recheck_at = min(recheck_at, since + PATIENCE_S)
+            elif name not in self._down_since and name not in self._members.were_up and now < since + GRACE_S:
+                recheck_at = min(recheck_at, since + GRACE_S)
             elif self._down_since.get(name) is None:
                 self._down_since[name] = now
             report = self._reports.values.get(name, NodeReport())

@@ -15,7 +15,7 @@ from collections.abc import Set
 
 from msgspec.structs import replace
 
-from headworks.core.cluster.apply_assignment import whole
+from headworks.core.cluster.apply_assignment import full_release
 from headworks.core.cluster.placement import needs_lease
 from headworks.core.releases.deployed_apps import release_of, releases_of
 from headworks.errors import Corrupt
@@ -88,7 +88,7 @@ class OrphanedApps:
         for app in apps:
             former = self.assignments[app]
             release = release_of(state, app, former.release)
-            leased = {unit.name for unit in whole(release).values() if needs_lease(unit)} if release else set()
+            leased = {unit.name for unit in full_release(release).values() if needs_lease(unit)} if release else set()
             elsewhere = {
                 unit for assignment in assignments if app in assignment.apps for unit in assignment.apps[app].units
             }

@@ -19,7 +19,7 @@ from headworks.model.state import Request, State
 from headworks.names import split_node, unit_of
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat, start_task
-from headworks.system.nodes.peers import BUSY_S, Peers, Question, decoded
+from headworks.system.nodes.peers import BUSY_S, Peers, Question, decode_response
 
 POLL_S = 0.5
 UNREACHABLE_S = 30.0  # a preceding node that is silent for this long cancels the restart
@@ -109,4 +109,4 @@ class RollingRestarts:
 
     async def _get(self, node: str, path: str) -> Any:
         response = await self._peers.ask(node, Question("GET", path), BUSY_S)
-        return decoded(node, response, dict[str, Any])
+        return decode_response(node, response, dict[str, Any])

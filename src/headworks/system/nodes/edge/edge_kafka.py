@@ -22,7 +22,7 @@ from headworks.model.edge_access import EdgeGrant
 from headworks.nodes.topic_location import HostedKafka
 from headworks.system.loop.tasks import repeat
 from headworks.system.nodes.membership import JoinedNode, Nodes
-from headworks.system.nodes.peers import Question, decoded
+from headworks.system.nodes.peers import Question, decode_response
 from headworks.system.nodes.topics.hosted_topics import EDGE_SECRET, admin_connection
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ class EdgeKafka:
         reason = "no server is available"
         for server in filter(node.members.is_up, self._nodes.peers.names):
             try:
-                decoded(server, await self._nodes.peers.ask(server, request, RESPONSE_S), dict)
+                decode_response(server, await self._nodes.peers.ask(server, request, RESPONSE_S), dict)
             except Error as error:
                 reason = error.message
                 continue

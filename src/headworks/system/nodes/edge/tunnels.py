@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 
-from headworks.errors import NODE_AWAY, Error, Unavailable
-from headworks.foundation.addresses import joined
+from headworks.errors import NODE_UNAVAILABLE, Error, Unavailable
+from headworks.foundation.addresses import join_host_port
 from headworks.foundation.durations import backoff_s
 from headworks.host.process_log import log
 from headworks.nodes import openssh
@@ -69,13 +69,13 @@ class TunnelServer:
 
     def address_of(self, node: str) -> str:
         """The local end of a node's tunnel. It refuses connections while the tunnel is closed."""
-        return joined(LOOPBACK, self._port_of(node))
+        return join_host_port(LOOPBACK, self._port_of(node))
 
     def check_open(self, node: str) -> None:
         """Raises Unavailable with the reason if a node has no tunnel."""
         if problem := self._problems.get(node, "its tunnel is not connected"):
             hint = "check its status with `hw node ls`"
-            raise Unavailable(f"cannot contact edge node {node}: {problem}", hint=hint, code=NODE_AWAY)
+            raise Unavailable(f"cannot contact edge node {node}: {problem}", hint=hint, code=NODE_UNAVAILABLE)
 
     def remove(self, node: str) -> None:
         """Close the tunnel of a node that has left the cluster."""

@@ -17,10 +17,10 @@ import time
 from collections.abc import Container, Sequence
 from contextlib import suppress
 
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.host.process_log import log
 from headworks.host.process_sockets import Descriptor, OpenSocket, open_sockets, shut_down
-from headworks.host.processes import family
+from headworks.host.processes import process_tree
 
 ESTABLISHED = "01"
 PROBE_S = 3.0  # the interval and the timeout of probes
@@ -42,7 +42,7 @@ def _scan(master_pid: int, node_ports: Container[int]) -> tuple[dict[tuple[str, 
     """The connections of all workers, including those that drain after a reload, and the CPU time of the scan."""
     started_at = time.thread_time()
     by_peer: dict[tuple[str, int], list[OpenSocket]] = {}
-    for connection in open_sockets(family(master_pid) - {master_pid}, ESTABLISHED):
+    for connection in open_sockets(process_tree(master_pid) - {master_pid}, ESTABLISHED):
         if connection.tcp.peer_port in node_ports:
             by_peer.setdefault(connection.peer, []).append(connection)
     return by_peer, time.thread_time() - started_at
@@ -54,7 +54,7 @@ async def _check(peer: tuple[str, int], connections: Sequence[OpenSocket], timeo
         if not await _is_unreachable(peer, timeout_s):
             return
         await asyncio.sleep(next_at - time.monotonic())
-    log(f"{joined(*peer)} is unreachable; closing the connections to its published ports")
+    log(f"{join_host_port(*peer)} is unreachable; closing the connections to its published ports")
     await asyncio.to_thread(close_connections, [connection.descriptor for connection in connections])
 
 

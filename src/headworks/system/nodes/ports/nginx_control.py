@@ -22,7 +22,7 @@ from pathlib import Path
 from headworks.foundation import files
 from headworks.host.port_owners import LISTENING
 from headworks.host.process_sockets import open_sockets
-from headworks.host.processes import arguments, family
+from headworks.host.processes import arguments, process_tree
 from headworks.nodes.published import DIGEST_SOCKET, Ports, configuration
 
 RETRY_S = 5.0  # between reloads of the same configuration; nginx itself retries a bind for 2.5 s
@@ -96,7 +96,7 @@ class NginxControl:
         """Wait while nginx still forwards one of these loopback ports to another node."""
         deadline = time.monotonic() + timeout_s
         while ports and time.monotonic() < deadline and (pid := self.pid()):
-            if not any(listener.tcp.port in ports for listener in open_sockets(family(pid), LISTENING)):
+            if not any(listener.tcp.port in ports for listener in open_sockets(process_tree(pid), LISTENING)):
                 return
             time.sleep(0.05)
 

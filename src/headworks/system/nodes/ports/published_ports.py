@@ -31,12 +31,12 @@ from headworks.core.draft import instances_of
 from headworks.core.supervision.rollout import HEALTHY
 from headworks.errors import Error, NotFound
 from headworks.foundation import files
-from headworks.foundation.addresses import joined
+from headworks.foundation.addresses import join_host_port
 from headworks.foundation.sockets import is_loopback
 from headworks.home import Layout
 from headworks.host.process_log import log, log_error
 from headworks.host.process_sockets import unix_connections
-from headworks.host.processes import family
+from headworks.host.processes import process_tree
 from headworks.model.conditions import Condition, ConditionRegistry
 from headworks.model.proxy import PRIVATE_PORTS, ServiceProxy, certificate_secret
 from headworks.model.specs import Publish
@@ -488,8 +488,8 @@ def _with_number(node: Neighbour) -> tuple[Neighbour, bool]:
     """The node with its IP address, and whether that is confirmed. If the lookup fails, it serves nothing."""
     host, port = host_and_port(node.address)
     try:
-        address, is_confirmed = host_addresses.chosen(host, port)
-        return node._replace(address=joined(address, port)), is_confirmed
+        address, is_confirmed = host_addresses.choose_address(host, port)
+        return node._replace(address=join_host_port(address, port)), is_confirmed
     except OSError:
         return node._replace(served={}), False
 
@@ -506,4 +506,4 @@ def _close_revoked(master_pid: int, ports: Ports) -> None:
     def is_revoked(path: str) -> bool:
         return path.startswith(str(directory / EDGE_SOCKET)) and path not in permitted
 
-    close_connections(unix_connections(family(master_pid) - {master_pid}, is_revoked))
+    close_connections(unix_connections(process_tree(master_pid) - {master_pid}, is_revoked))

@@ -32,7 +32,7 @@ from headworks.store import Store, open_cluster
 from headworks.store.engine import Engine
 from headworks.store.follower import StoreFollower
 from headworks.store.movable import Movable
-from headworks.store.move import start_over
+from headworks.store.move import reinitialize
 from headworks.store.move_state import StoreEndpoint, state_of
 from headworks.store.prefixed import PrefixedEngine
 from headworks.system.loop.tasks import start_task
@@ -42,13 +42,13 @@ from headworks.system.nodes.store.store_location import (
     StoreNotice,
     StoreSecret,
     newest,
-    own_secrets,
     read_store_location,
+    referenced_secrets,
     save_store_location,
     with_texts,
 )
 
-OWN = "/shared"  # the prefix in the hosting node's local store
+LOCAL_PREFIX = "/shared"  # the prefix in the hosting node's local store
 SERVER = "/headworks"  # the prefix on a server, followed by the platform name
 PEER_POLL_S = 10.0
 DOWN_PEER_POLL_TURNS = 6
@@ -81,7 +81,7 @@ class ClusterStore:
         self.moving = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
         self.file_changed = asyncio.Event()  # set when a new configuration is applied
-        self._served = Movable(PrefixedEngine(local_store.engine, OWN))
+        self._served = Movable(PrefixedEngine(local_store.engine, LOCAL_PREFIX))
 
     @property
     def identity(self) -> Identity:
@@ -143,7 +143,7 @@ class ClusterStore:
         """Open the store at `endpoint`. The engine connects and reconnects automatically."""
         if not endpoint.address:
             return (
-                Movable(PrefixedEngine(self.own.engine, OWN))
+                Movable(PrefixedEngine(self.own.engine, LOCAL_PREFIX))
                 if endpoint.node == self.identity.name
                 else self._remote(endpoint)
             )
@@ -155,7 +155,7 @@ class ClusterStore:
         """
 
         def known() -> dict[str, StoreSecret]:
-            local_secrets, others = own_secrets(self.home, address), newest(secrets, self.known.secrets)
+            local_secrets, others = referenced_secrets(self.home, address), newest(secrets, self.known.secrets)
             return {**others, **local_secrets} if self.known.file == address else {**local_secrets, **others}
 
         return await open_server(self.identity.platform, address, known)
@@ -222,7 +222,9 @@ class ClusterStore:
     def notice(self) -> StoreNotice:
         """The details that other nodes need to connect. For a store on a server, this includes the CA key."""
         endpoint = self.place
-        secrets = newest(self.known.secrets, own_secrets(self.home, endpoint.address)) if endpoint.address else {}
+        secrets = (
+            newest(self.known.secrets, referenced_secrets(self.home, endpoint.address)) if endpoint.address else {}
+        )
         address = self.keeper(endpoint.node).address if endpoint.node else ""
         key = self.authority_key() if endpoint.address else ""
         routes = self.known.routes if self.answers else ()
@@ -294,9 +296,9 @@ async def open_server(platform: str, address: str, secrets: Callable[[], dict[st
 
 async def discard_moved_store(own: Store, node: str) -> None:
     """Prepare for a new cluster. A store that has moved away from this node would redirect to the former cluster."""
-    engine = PrefixedEngine(own.engine, OWN)
+    engine = PrefixedEngine(own.engine, LOCAL_PREFIX)
     if (await state_of(engine)).seal is not None:
-        await start_over(engine, StoreEndpoint(node=node))
+        await reinitialize(engine, StoreEndpoint(node=node))
 
 
 def _read(home: Path, first_node: str) -> StoreLocation:

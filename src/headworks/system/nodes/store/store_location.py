@@ -89,7 +89,7 @@ def save_store_location(home: Path, known: StoreLocation) -> None:
     files.replace(home / Layout.NODE_STORE, msgspec.json.encode(known), durable=True)
 
 
-def own_secrets(home: Path, address: str) -> dict[str, StoreSecret]:
+def referenced_secrets(home: Path, address: str) -> dict[str, StoreSecret]:
     """The secrets that an address refers to and that exist in this home."""
     secrets = {}
     for kind, name in late_references(address):

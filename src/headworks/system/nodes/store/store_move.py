@@ -31,12 +31,12 @@ from headworks.store.engine import Engine
 from headworks.store.move import Journey, move, rename
 from headworks.store.move_state import StoreEndpoint, StoreState, state_of
 from headworks.store.prefixed import PrefixedEngine
-from headworks.system.nodes.store.cluster_store import OWN, ClusterStore, open_server
-from headworks.system.nodes.store.store_location import StoreNotice, own_secrets
+from headworks.system.nodes.store.cluster_store import LOCAL_PREFIX, ClusterStore, open_server
+from headworks.system.nodes.store.store_location import StoreNotice, referenced_secrets
 from headworks.system.nodes.store.store_routes import to_other_machines
 
 CHECK_S = 20.0  # for a node to test the new location
-FOUND_S = 5.0  # for this node to reach the current location after a start
+CONNECT_TIMEOUT_S = 5.0  # for this node to reach the current location after a start
 SWITCH_S = 15.0  # for a node to switch
 CUT_OFF = StoreEndpoint(-1)  # the response of a node that cannot use the current location
 
@@ -55,7 +55,7 @@ async def move_store(shared: ClusterStore, address: str, *, replacing: bool = Fa
 
 async def _move_store(shared: ClusterStore, address: str, *, replacing: bool, force: bool) -> None:
     with suppress(Error):  # it may be unavailable, or have moved before this process started
-        await shared.follower.arrived(shared.place, FOUND_S)
+        await shared.follower.arrived(shared.place, CONNECT_TIMEOUT_S)
     identity, old = shared.identity, shared.place
     if address == (old.address or (EMBEDDED if old.node == identity.name else "")):
         return
@@ -65,9 +65,11 @@ async def _move_store(shared: ClusterStore, address: str, *, replacing: bool, fo
         raise Conflict(message, hint="run `hw store host` again")
     new = StoreEndpoint(number, address) if address != EMBEDDED else StoreEndpoint(number, node=identity.name)
     store_move = Journey(secrets.token_hex(8), old, new, identity.name, replacing)
-    passwords = {**shared.known.secrets, **own_secrets(shared.home, address)}
+    passwords = {**shared.known.secrets, **referenced_secrets(shared.home, address)}
     notice = StoreNotice(new, passwords, store_move.id, identity.address if new.node else "", shared.authority_key())
-    engine = PrefixedEngine(shared.own.engine, OWN) if new.node else await shared.open_server(address, passwords)
+    engine = (
+        PrefixedEngine(shared.own.engine, LOCAL_PREFIX) if new.node else await shared.open_server(address, passwords)
+    )
     try:
         notice, users = await _check_on_servers(shared, notice, force=force)
         notice = await _transfer(shared, engine, store_move, notice, users)
@@ -198,7 +200,7 @@ async def probe_location(shared: ClusterStore, notice: StoreNotice) -> StoreNoti
 async def is_available(shared: ClusterStore) -> bool:
     """Whether this node can use the store at its current location."""
     try:
-        async with asyncio.timeout(FOUND_S):
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
             await state_of(shared.follower.engine)
             return True
     except (Error, TimeoutError):

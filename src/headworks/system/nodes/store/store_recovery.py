@@ -20,7 +20,7 @@ from headworks.store.move import restore
 from headworks.store.move_state import StoreEndpoint
 from headworks.store.prefixed import PrefixedEngine
 from headworks.store.snapshot import StoreSnapshot
-from headworks.system.nodes.store.cluster_store import OWN, REQUEST_TIMEOUT_S, ClusterStore
+from headworks.system.nodes.store.cluster_store import LOCAL_PREFIX, REQUEST_TIMEOUT_S, ClusterStore
 from headworks.system.nodes.store.store_location import StoreNotice
 from headworks.system.nodes.store.store_move import is_available, switch_nodes
 from headworks.system.runs.data_hooks import published_installation, run_unit_hook
@@ -45,7 +45,7 @@ async def recover_store(shared: ClusterStore, state: State, servers: list[str]) 
         await _check_lost(shared, lost, servers)
         origin, entries = copy
         endpoint = StoreEndpoint(lost.number + 1, node=shared.identity.name)
-        await restore(PrefixedEngine(shared.own.engine, OWN), entries, origin, endpoint)
+        await restore(PrefixedEngine(shared.own.engine, LOCAL_PREFIX), entries, origin, endpoint)
         notice = StoreNotice(endpoint, node_address=shared.identity.address)
         await shared.take(notice, SWITCH_S)
         await switch_nodes(shared, notice)

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from headworks.foundation.addresses import without_login
+from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.sockets import is_loopback
 from headworks.model.specs import Publish
 from headworks.nodes.identity import host_and_port
@@ -34,7 +34,7 @@ class Route(msgspec.Struct, frozen=True):
 def local_ports(address: str) -> list[int]:
     """The loopback ports in a store address."""
     scheme, _, rest = address.partition("://")
-    hosts = without_login(rest).partition("/")[0]
+    hosts = strip_credentials(rest).partition("/")[0]
     ports = []
     for host, _, port in (server.partition(":") for server in hosts.split(",")):
         if host in ("127.0.0.1", "localhost") and scheme in DEFAULT_PORTS:

@@ -11,14 +11,14 @@ from contextlib import suppress
 from pathlib import Path
 
 from headworks.errors import Error
-from headworks.foundation.addresses import without_login
+from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.procfs import tcp_sockets
-from headworks.host.output.files import folder_of
+from headworks.host.output.files import directory_of
 from headworks.host.port_owners import LISTENING, CheckedRun, Processes
 from headworks.model.state import State
 from headworks.nodes import host_addresses, own_address
 from headworks.nodes.identity import host_and_port
-from headworks.system.nodes.peers import Peers, Question, decoded
+from headworks.system.nodes.peers import Peers, Question, decode_response
 from headworks.system.nodes.store.cluster_store import ClusterStore
 from headworks.system.nodes.store.store_location import STORE_UNITS_PATH, StoreUnits, with_texts
 from headworks.system.nodes.store.store_routes import DEFAULT_PORTS
@@ -33,7 +33,7 @@ def local_units(home: Path, state: State, address: str, app: str) -> list[str]:
         unit, run = state.unit(instance.unit), instance.run
         if unit is None or unit.app != app or run is None or run.pid is None:
             continue
-        processes = Processes(CheckedRun(run.id, run.pid, str(home), str(folder_of(home, instance.name) / "lock")))
+        processes = Processes(CheckedRun(run.id, run.pid, str(home), str(directory_of(home, instance.name) / "lock")))
         if (unit.publish is not None and unit.publish.port in ports) or any(map(processes.has, inodes)):
             names.add(unit.name)
     return sorted(names)
@@ -42,7 +42,7 @@ def local_units(home: Path, state: State, address: str, app: str) -> list[str]:
 def _ports_on_this_machine(address: str) -> set[int]:
     scheme, _, rest = address.partition("://")
     ports = set()
-    for server in without_login(rest).partition("?")[0].partition("/")[0].split(","):
+    for server in strip_credentials(rest).partition("?")[0].partition("/")[0].split(","):
         with suppress(Error, OSError):  # not a TCP address, or an unknown host
             host, port = host_and_port(server)
             port = port or DEFAULT_PORTS.get(scheme, 0)
@@ -59,7 +59,7 @@ async def serving_units(shared: ClusterStore, peers: Peers, state: State, app: s
     request = Question("GET", STORE_UNITS_PATH.format(app=app))
     for node, response in (await peers.ask_all(dict.fromkeys(shared.live_peers(), request))).items():
         with suppress(Error):  # behind a firewall, or an older version
-            names.update(decoded(node, response, StoreUnits).units)
+            names.update(decode_response(node, response, StoreUnits).units)
     return names
 
 

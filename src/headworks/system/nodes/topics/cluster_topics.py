@@ -38,7 +38,7 @@ from headworks.nodes.topic_calls import LinkSettings, calling_context, open_link
 from headworks.nodes.topic_location import Choice, HostedKafka, TopicLocation, needs_other_node, role_of, uses_shared
 from headworks.store import CreateRev, Delete, Put, Store
 from headworks.streams.access import BrokerUser
-from headworks.streams.address import OWN_HOST, free_port
+from headworks.streams.address import LOOPBACK_HOST, free_port
 from headworks.streams.handover import NodeClient
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.tasks import repeat, start_task
@@ -224,7 +224,7 @@ class ClusterTopics:
         if (location.role, location.node) != (before.role, before.node):
             self.is_reached, self._outage, self._failed_at = False, "", 0.0
             if location.is_needed or location.role == "own":
-                log(described(location))
+                log(describe_location(location))
         self._broker.move(location)
 
     def _restart_stages(self, location: TopicLocation, *, is_new: bool) -> None:
@@ -403,7 +403,7 @@ class ClusterTopics:
             return "that node has left the cluster; run `hw node topics here` to store the topics on this node"
         try:
             context = await asyncio.to_thread(calling_context, self._identity)
-            _, writer = await open_link(context, self._identity.platform, peer, NodeClient((OWN_HOST, 0)))
+            _, writer = await open_link(context, self._identity.platform, peer, NodeClient((LOOPBACK_HOST, 0)))
         except Unavailable as error:
             return error.message.removeprefix(f"cannot use the topics of {peer.name}: ")
         writer.transport.abort()
@@ -437,7 +437,7 @@ class ClusterTopics:
             broker.is_closed_to_guests,
             edges=self._edges(),
         )
-        addresses = (*local_addresses, *([f"{OWN_HOST}:{location.port}"] if location.port else []))
+        addresses = (*local_addresses, *([f"{LOOPBACK_HOST}:{location.port}"] if location.port else []))
         self._settings = msgspec.json.encode(settings, order="sorted")
         return ProcessSpec(
             folder=Path(self._home, Layout.LINK_FOLDER),
@@ -546,7 +546,7 @@ def with_records(home: Path) -> Iterator[str]:
             yield directory.name.rpartition("-")[0]
 
 
-def described(location: TopicLocation) -> str:
+def describe_location(location: TopicLocation) -> str:
     """Describe a topic location for the user."""
     if location.role == "stores":
         return "this node stores the topics of all nodes"

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from headworks.config.env_files import DEFAULT_NAMES
-from headworks.config.run_environment import release_folders
+from headworks.config.run_environment import release_directories
 from headworks.errors import Error, Refused, Unavailable
 from headworks.foundation import files
 from headworks.home import Layout
@@ -230,7 +230,7 @@ def _mount_options(run: PendingRun, container: Container) -> Iterator[str]:
     shared = [os.path.dirname(run.installation.open_socket)]
     shared += [f"{home}/{Layout.BOOT_NOTIFY}"] if _notifies(run.unit) else []
     shared += filter(os.path.exists, (run.request.env.get(name, "") for name in _INPUT_FILES))
-    data_dir = release_folders(home, run.unit).get("data_dir") or f"{home}/{Layout.VOLUMES}/{run.unit.full_name}"
+    data_dir = release_directories(home, run.unit).get("data_dir") or f"{home}/{Layout.VOLUMES}/{run.unit.full_name}"
     mirrored = [target for target, mount in container.mounts.items() if mount.source == target]
     hidden = (path for path in shared if not any(map(Path(path).is_relative_to, mirrored)))
     automatic = {path: BindMount(path, read_only=True) for path in hidden}

@@ -8,7 +8,7 @@ from headworks.config.recipes.versions import major, reported_version
 from headworks.errors import Refused, Unavailable
 from headworks.host.data_directories import credentials
 from headworks.system.runs.hooks.interface import PendingRun, RunHook
-from headworks.system.runs.preparation import GIVE_UP_S
+from headworks.system.runs.preparation import PREPARE_TIMEOUT_S
 
 
 class ServerVersionHook(RunHook):
@@ -20,7 +20,7 @@ class ServerVersionHook(RunHook):
             return
         command, pinned = provision.version_command, provision.version
         try:
-            installed = reported_version(command, GIVE_UP_S - 1, env=run.launch.env, **credentials(run.unit))
+            installed = reported_version(command, PREPARE_TIMEOUT_S - 1, env=run.launch.env, **credentials(run.unit))
         except subprocess.TimeoutExpired:
             raise Unavailable(f"cannot start {run.id}: `{' '.join(command)}` timed out") from None
         if installed and major(installed) != pinned:
