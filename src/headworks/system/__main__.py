@@ -116,7 +116,7 @@ async def main(home: Path) -> None:
 
 
 async def rehearse(home: Path) -> None:
-    """Dry run for `hw upgrade` on a copy of the state: load everything, compute one turn and serve the API."""
+    """Dry run for `hw self-update` on a copy of the state: load everything, compute one turn and serve the API."""
     from headworks.system.serving import serve, with_observers
 
     async with AsyncExitStack() as closing:
