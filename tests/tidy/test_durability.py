@@ -46,7 +46,7 @@ UNSYNCED = {
         "operations/releases/git_hooks.py:_push_lock", "foundation/sockets.py:listen",
         "stage/archives/parquet.py:open",
         "stage/positions/parquet_slots.py:swap_claim",
-        "streams/log/journal.py:_take_folder", "streams/log/log.py:open", "*/redo_replay.py:recover",
+        "streams/log/journal.py:_lock_directory", "streams/log/log.py:open", "*/redo_replay.py:recover",
         "operations/topics/migration.py:_paused",
         "operations/offsite/shipping.py:locked",
     ),

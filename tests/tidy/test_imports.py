@@ -90,6 +90,7 @@ def test_the_system_process_starts_no_module_of_the_command_line() -> None:
     modules = sources(ROOT / "src")
     users = [path for path, text in modules.items() if re.search(r"headworks\.cli\b", text)]
     users.remove("headworks/operations/self_update/node_script.py")  # a unit that runs another version's `hw`
+    users.remove("headworks/operations/self_update/rehearsal.py")  # runs the `hw` of a rollback's target
     assert users and not [path for path in users if path.startswith(("headworks/system/", "headworks/operations/"))]
 
 

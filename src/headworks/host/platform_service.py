@@ -62,13 +62,13 @@ def _starts_home(file: Path, home: Path) -> bool:
 
 
 def keep_right_to_start(home: Path) -> None:
-    """Spawn the helper before root drops privileges. It exits on `dismiss_helper` or when this process does."""
+    """Spawn the helper before root drops privileges. It exits on `dismiss_starter` or when this process does."""
     if home not in _of_root and (service := service_of(home)):
         with suppress(OSError):
             _of_root[home] = _spawn_starter(service)
 
 
-def dismiss_helper(home: Path) -> None:
+def dismiss_starter(home: Path) -> None:
     """Dismiss the helper, once boot is running or will not be started."""
     if child := _of_root.pop(home, None):
         child.communicate()

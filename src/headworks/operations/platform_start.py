@@ -85,7 +85,7 @@ def begin_boot(home: Path) -> BootStart:
         hint = "free 1 MB on its disk, then try again" if is_in_use else "choose another with --home"
         raise Refused(f"cannot use {home} as a home directory: {reason}", hint=hint) from error
     finally:
-        platform_service.dismiss_helper(home)
+        platform_service.dismiss_starter(home)
 
 
 def warn_if_outside_service(report: Reporter, home: Path) -> None:
