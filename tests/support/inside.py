@@ -23,7 +23,6 @@ from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.client.connection import BrokerConnection
 from headworks.streams.client.consumer import Consumer as OwnMember
 from headworks.streams.client.embedded import EmbeddedClient
-from headworks.streams.client.interface import RETRY_TIMEOUT_S
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol.frames import read_request_header
@@ -94,7 +93,7 @@ class Inside:
         self._loop.wake()
         return caller.answer.result(2 * TIMEOUT_S)
 
-    def cluster(self, patience_s: float = RETRY_TIMEOUT_S) -> EmbeddedClient:
+    def cluster(self, patience_s: float = 30.0) -> EmbeddedClient:
         """It, as our own client sees it."""
         return InsideCluster(self, patience_s)
 
@@ -104,7 +103,8 @@ class InsideConnection(BrokerConnection):
 
     def __init__(self, inside: Inside) -> None:
         self.address, self._inside, self._number = ADDRESS, inside, 0
-        self._ranges = self._negotiate_versions()
+        # test_redo_log.py also runs this module against 0.2.0, where the method has another name.
+        self._ranges = (getattr(self, "_look_around", None) or self._negotiate_versions)()
 
     def _exchange(self, frames: Sequence[bytes], wait_s: float) -> list[bytes]:
         return [self._inside.exchange(frame) for frame in frames]
