@@ -55,7 +55,7 @@ STAGES = (
     Stage("simulation", 14, 35, processes=2),
     Stage("wire", 4, 86, fast=True),
     Stage("contracts", 10, 383, processes=6),
-    Stage("faults", 25, 353, processes=6, whole_files=True),
+    Stage("faults", 35, 353, processes=6, whole_files=True),
     Stage("clients", 20, 215, processes=6, whole_files=True),
     Stage("docs", 10, 34, processes=4),
     Stage("system", 55, 679, processes=4, whole_files=True),

@@ -34,7 +34,7 @@ import psutil
 import pytest
 
 from support import power_cuts_init
-from support.cli import COMMAND_S, HW, Done, Site
+from support.cli import HW, Done, Site
 from support.fake_clock import FakeClock
 from support.platform import print_logs
 from support.ports import own_folder
@@ -42,6 +42,7 @@ from support.waiting import TIMEOUT_S, wait_for
 
 UNSHARE = ("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 DISK = "mnt/disk"
+COMMAND_S = 400.0  # `hw up` may install servers on the loop device while other tests do the same
 
 
 class Machine(Site):

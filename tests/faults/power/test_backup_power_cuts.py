@@ -12,6 +12,7 @@ from support.waiting import wait_for
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.timeout(1200)
 def test_backups_continue_after_power_cuts_and_lose_nothing() -> None:
     with machine() as box:
         repository, kit = box.root / "repository", box.root / "kit"
