@@ -43,13 +43,15 @@ def exit_code(listener: Listener, client: Client, app: str, request: Request) ->
     """The exit status of a finished rollout. After a rollback, also report the failed program's last output."""
     if request["status"] != "failed":
         return _report_unplaced(listener, client, app)
-    if not (request.get("args") or {}).get("has_place", True):
+    args = request.get("args") or {}
+    if not args.get("has_place", True):
         return Exit.NO_PLACE
     releases = client.fetch(Releases, "GET", f"/v1/apps/{app}/releases")["releases"]
-    name = (request.get("args") or {}).get("release")
+    name = args.get("release")
     release = next((entry for entry in reversed(releases) if entry["name"] == name), None)
     if release is None or release["state"] != "rolled back":
-        return Exit.FAILED
+        # While a local app becomes a cluster app, the node may still list only its local releases.
+        return Exit.ROLLED_BACK if args.get("rolled_back") else Exit.FAILED
     with suppress(Error):
         if run := _failed_run(client, app, release["reason"]):
             print_output_of(listener, client, run, load_redactor(client.home))  # it may end up in CI logs

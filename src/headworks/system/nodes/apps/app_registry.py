@@ -147,6 +147,8 @@ class AppRegistry:
             )
         if not end.has_place:
             request = replace(request, args={**args, "has_place": False})
+        elif end.reason and tried is not None and end.release != end.tried:
+            request = replace(request, args={**args, "rolled_back": True})
         names = {number: release.name for number, release in releases.items()}
         is_rollback = desired.is_back if desired.request == id else end.tried < end.release
         result = _result_text(app, end, names, is_rollback=is_rollback) + pending
