@@ -105,7 +105,13 @@ def assert_delivered_once(cluster: Cluster, last: int) -> None:
             return [number for (number,) in database.execute("select n from saved")]
 
     numbers, counted = list(range(1, last + 1)), [cluster[name].folder / "counted" for name in "ab"]
-    wait_for(lambda: last in saved() and all(len(given(file)) >= last for file in counted), timeout_s=SLOW_S / 3)
+    try:
+        wait_for(lambda: last in saved() and all(len(given(file)) >= last for file in counted), timeout_s=SLOW_S / 3)
+    except AssertionError:
+        for command in ("status", "ps", "topic lag", "logs copy", "logs save", "logs kafka"):
+            result = cluster["a"].hw(*command.split())
+            print(f"$ hw {command}\n{result.out}{result.err}")
+        raise
     assert saved() == numbers
     assert [given(file) for file in counted] == [[str({"n": number}) for number in numbers]] * 2
 
