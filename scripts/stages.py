@@ -58,7 +58,7 @@ STAGES = (
     Stage("faults", 35, 353, processes=6, whole_files=True),
     Stage("clients", 20, 215, processes=6, whole_files=True),
     Stage("docs", 10, 34, processes=4),
-    Stage("system", 55, 679, processes=4, whole_files=True),
+    Stage("system", 65, 679, processes=4, whole_files=True),
     Stage("endurance", 15, 21, processes=2),
 )
 JOURNEYS = Stage("journeys", 8, processes=4, whole_files=True)  # a subset of the other stages
