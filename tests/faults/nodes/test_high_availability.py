@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from confluent_kafka.admin import AclBindingFilter, AdminClient
 from kafka import KafkaConsumer, TopicPartition
 
 from headworks.config.cluster_connection import connection_of
@@ -120,6 +121,22 @@ def node_status(server: Site, name: str) -> Any:
     return next(node for node in server.hw("node", "status", "--json").good().json["nodes"] if node["name"] == name)
 
 
+def acls_of(server: Site, user: str) -> list[Any]:
+    """Ask as the admin. The user's own client may open a new connection at any time, which fails once it is deleted."""
+    admin = admin_connection(server.home)
+    client = AdminClient(
+        {
+            "bootstrap.servers": ",".join(admin.servers),
+            "security.protocol": "SASL_PLAINTEXT",
+            "sasl.mechanism": admin.mechanism,
+            "sasl.username": admin.username,
+            "sasl.password": admin.password,
+        }
+    )
+    of_user = AclBindingFilter("ANY", None, "ANY", f"User:{user}", None, "ANY", "ANY")
+    return client.describe_acls(of_user).result()
+
+
 def check_permissions_and_revoke(server: Site, box: Site) -> None:
     assert [path.name for path in (box.home / "secrets").glob("[!.]*")] == ["edge.kafka.password"]
     location = topic_location.read(box.home)
@@ -143,8 +160,9 @@ def check_permissions_and_revoke(server: Site, box: Site) -> None:
             client.delete_topic("readings")
         with pytest.raises(Denied):
             client.transactions("field.uplink.to.kafka.shared.readings.box2:all")
-        server.hw("node", "rm", "box", "--force").good()
-        wait_for(lambda: not client.topics(), "the open connection to lose its permissions")
+    assert acls_of(server, account.username)
+    server.hw("node", "rm", "box", "--force").good()
+    wait_for(lambda: not acls_of(server, account.username), "open connections to lose their permissions")
     wait_for(is_rejected, "the user's deletion")
 
 
