@@ -54,6 +54,16 @@ def versions(here: Site) -> set[str]:
     return {path.name for path in (here.home / "modules/shop/version").iterdir()}
 
 
+def module_files(here: Site) -> set[str]:
+    """List `modules/`. Retry while an old release is being pruned in the background."""
+
+    def listing() -> set[str] | None:
+        names = set(tree(here.home / "modules"))
+        return None if any(".removed." in name for name in names) else names
+
+    return wait_for(listing, "old releases to be deleted")
+
+
 def entries(here: Site, folder: str) -> set[str]:
     """The names below a folder of the app in the store."""
     keys = here.hw("store", "ls", f"/app/shop/{folder}", "-o", "name").good().out.split()
@@ -90,7 +100,7 @@ def test_tests_run_without_a_release_and_leave_nothing(here: Site) -> None:
     folder = source(here, "2.9", "good", check)
     here.hw("deploy", str(folder)).good()
     (here.home / "modules/shop/version/2.9/left").unlink()
-    before, api = set(tree(here.home / "modules")), here.until("api", "ready")["pid"]
+    before, api = module_files(here), here.until("api", "ready")["pid"]
     source(here, "2.10", "bad", check)
     done = here.hw("test", "../shop")
     assert done.code == 1 and "  built\n  bad\n" in done.err and "cannot test shop 2.10: `sh -c" in done.err
@@ -102,7 +112,7 @@ def test_tests_run_without_a_release_and_leave_nothing(here: Site) -> None:
     assert "fresh 1 (archive fresh-1.tgz) has no tests" in here.hw("test", "../fresh-1.tgz").good().out
     assert "cannot find fresh" in here.hw("test", "fresh").err
     assert "cannot test main: it has no release" in here.hw("test", "main").err
-    after = set(tree(here.home / "modules"))  # older releases may still be pruned in the background
+    after = module_files(here)
     assert after <= before and "shop/version/2.9/text" in after and here.units()["api"]["pid"] == api
 
 
