@@ -6,6 +6,7 @@
         line.mend()
         line.fail(ListOffsets)         the next such request ends its connection
         line.fail(ListOffsets, 6)      … or its answer has this error code
+        line.edits[ListOffsets] = f    every such response is replaced with f(response)
 
 A cut link is silent, like a pulled cable. With `hangs_up=True`, it closes connections instead.
 """
@@ -16,8 +17,9 @@ import socket
 import struct
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, Literal
 
 from headworks.streams.protocol import error_codes
@@ -47,6 +49,8 @@ class KafkaLine:
         self.bytes_per_s = self._spared = 0
         self.failing: tuple[type[Api], int] | None = None
         self._errors = dict[tuple[socket.socket, bytes], tuple[type[Api], int, int]]()  # by client and correlation id
+        self.edits = dict[type[Api], Callable[[Any], Any]]()
+        self._to_edit = dict[tuple[socket.socket, bytes], tuple[type[Api], int, Callable[[Any], Any]]]()
 
     def fail(self, kind: type[Api], error: int = 0, *, after: int = 0) -> None:
         """Let a request of this kind fail, `after` so many have passed."""
@@ -89,6 +93,9 @@ class KafkaLine:
     def _ends_connection(self, client: socket.socket, request: bytes) -> bool:
         """Whether `fail` has ordered that for this request. If it has ordered an error, that is noted."""
         key, version, correlation = struct.unpack_from(">hh4s", request)
+        for kind, edit in list(self.edits.items()):
+            if key == kind.key:
+                self._to_edit[client, correlation] = kind, version, edit
         if (failing := self.failing) is None or key != failing[0].key:
             return False
         (kind, error), self._spared = failing, self._spared - 1
@@ -110,9 +117,12 @@ class KafkaLine:
                 if are_requests and self._ends_connection(source, body):
                     break
                 if ordered := self._errors.pop((target, body[:4]), None):
-                    failed = _failed_answer(body, *ordered)
+                    failed = _edited(body, *ordered[:2], partial(_with_error, error=ordered[2]))
                     assert failed != body
                     head, body, self.failing = struct.pack(">i", len(failed)), failed, None
+                if pending := self._to_edit.pop((target, body[:4]), None):
+                    body = _edited(body, *pending)
+                    head = struct.pack(">i", len(body))
                 if key == Produce.key and self._will_lose:
                     self._loses, self._will_lose = self._will_lose, None
                 if passes and self._loses and key == EndTxn.key:
@@ -129,10 +139,10 @@ class KafkaLine:
                 end.shutdown(socket.SHUT_RDWR)
 
 
-def _failed_answer(answer: bytes, kind: type[Api], version: int, error: int) -> bytes:
+def _edited(answer: bytes, kind: type[Api], version: int, edit: Callable[[Any], Any]) -> bytes:
     flexible = version >= kind.flexible
     message = decode(kind.Response, answer, 4 + flexible, version, flexible=flexible)
-    return answer[: 4 + flexible] + encode(_with_error(message, error), version, flexible=flexible)
+    return answer[: 4 + flexible] + encode(edit(message), version, flexible=flexible)
 
 
 def _with_error(part: Any, error: int) -> Any:

@@ -45,6 +45,7 @@ import msgspec
 
 from headworks.errors import Error, Refused, Unavailable
 from headworks.foundation.durations import backoff_s
+from headworks.foundation.lazy import lazy_property
 from headworks.model.specs import TopicSpec
 from headworks.model.wire_format import without_schema_id
 from headworks.streams.client import dead_letters
@@ -198,7 +199,7 @@ class Topics:
             self.__dict__.pop(name, None)
         self._records = ReadRecords()
 
-    @cached_property
+    @lazy_property
     def _cluster(self) -> KafkaClient:
         if not self._address:
             raise Unavailable("cannot reach a broker: HEADWORKS_BOOTSTRAP is not set", hint="run the program as a unit")
@@ -216,11 +217,11 @@ class Topics:
             cluster.persist(lambda: cluster.topics([]))
         return cluster
 
-    @cached_property
+    @lazy_property
     def _writer(self) -> RecordProducer:
         return self._cluster.producer()
 
-    @cached_property
+    @lazy_property
     def _dead(self) -> DeadLetterTopics:
         return DeadLetterTopics(self._cluster)
 

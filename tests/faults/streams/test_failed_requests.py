@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import gc
+import os
+import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from pathlib import Path
 
 import pytest
 
-from headworks.errors import Unavailable
+from headworks.errors import Error, Unavailable
+from headworks.stage.kafka.chain_state import ChainState
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END, START
 from headworks.streams.kafka import client as cluster_client
+from headworks.streams.kafka.handles import returns
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol.configs import DescribeConfigs
 from headworks.streams.protocol.fetch import Fetch
@@ -20,7 +26,8 @@ from headworks.streams.protocol.records import DeleteRecords, ListOffsets
 from headworks.streams.protocol.topics import Metadata
 from support.broker_server import running
 from support.kafka_line import kafka_line
-from support.ports import own_folder
+from support.ports import free_port, own_folder
+from support.waiting import TIMEOUT_S, wait_for
 
 HANG_UP, NOT_LEADER, LOADING, NO_COORDINATOR, NOT_COORDINATOR, NEW_LEADER, UNSTABLE = 0, 6, 14, 15, 16, 78, 88
 OF_LEADERS, OF_COORDINATORS = (HANG_UP, NOT_LEADER, NEW_LEADER), (HANG_UP, LOADING, NO_COORDINATOR, NOT_COORDINATOR)
@@ -128,6 +135,69 @@ def test_a_request_that_was_given_up_is_not_sent_later(address, monkeypatch) -> 
         line.mend()
         client.patience_s = 60.0
         assert client.committed("late") == {}
+
+
+def lose_coordinator(line) -> None:
+    """Report a dead coordinator, then fail the next lookup. librdkafka 2.16 can then never destroy the handle."""
+    responses = iter(
+        [FindCoordinator.Response(node=99, host="127.0.0.1", port=free_port()), FindCoordinator.Response(error=-1)]
+    )
+    line.edits[FindCoordinator] = lambda response: next(responses, response)
+
+
+def test_the_client_recovers_from_a_lost_coordinator(address) -> None:
+    with kafka_line(address) as line, connect(f"kafka://{line.address}", 0.0) as client:
+        client.topics(["raw"])  # later metadata would remove the dead broker
+        lose_coordinator(line)
+        with suppress(Error):
+            assert returns(lambda: client.committed("reader"), TIMEOUT_S)
+        assert returns(client.close, TIMEOUT_S)
+        line.edits.clear()
+        client.patience_s = 60.0
+        assert client.committed("reader") == {RAW: (2, "note")}
+
+
+def test_a_producer_can_be_dropped_after_a_lost_coordinator(address) -> None:
+    with kafka_line(address) as line, connect(f"kafka://{line.address}") as client:
+        writers = [client.transactions("lost")]
+        writers[0].commit("first", {RAW: 1})
+        member = writers[0]._non_member_metadata("second")  # its own lookup must not get the faulty responses
+        lose_coordinator(line)
+        with suppress(Error):
+            writers[0].commit("second", {RAW: 1}, member)
+        assert returns(lambda: (writers.clear(), gc.collect()), TIMEOUT_S)
+
+
+def test_closed_clients_leave_no_threads(address) -> None:
+    def thread_ids() -> set[int]:
+        return {int(path.parent.name) for path in Path("/proc/self/task").glob("*/comm") if "rdk:" in path.read_text()}
+
+    before = set(map(int, os.listdir("/proc/self/task")))
+    with connect(f"kafka://{address}") as client:
+        client.producer().append("spare", [Record(b"", b"")])
+        assert next(client.fetch({RAW: 0})).records
+        wait_for(lambda: thread_ids() - before)
+    wait_for(lambda: thread_ids() <= before, "librdkafka's threads to exit")
+
+
+def test_a_stage_that_waits_for_its_broker_does_not_block_another(address) -> None:
+    wiring, is_waiting, may_respond = {"main.a.to.b": "raw"}, threading.Event(), threading.Event()
+
+    def delay(response):
+        is_waiting.set()
+        may_respond.wait()
+        return response
+
+    with kafka_line(address) as line, connect(line.address, 10 * TIMEOUT_S) as slow, connect(address) as healthy:
+        line.edits[OffsetFetch] = delay
+        blocked = threading.Thread(target=lambda: slow.persist(lambda: ChainState(slow, wiring).moving))
+        blocked.start()
+        try:
+            assert is_waiting.wait(TIMEOUT_S)
+            assert returns(lambda: ChainState(healthy, wiring).moving, TIMEOUT_S)
+        finally:
+            may_respond.set()
+            blocked.join()
 
 
 def test_our_own_client_connects_again_after_a_failure(address) -> None:

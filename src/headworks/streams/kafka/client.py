@@ -53,7 +53,7 @@ from headworks.streams.kafka.connection import SERVERS, ClusterConnection
 from headworks.streams.kafka.consumer import SESSION_MS, ClusterConsumer
 from headworks.streams.kafka.errors import IN_ADDRESS, IN_ENGINES, Reports, translate_error
 from headworks.streams.kafka.fetcher import LONG_POLL, ClusterBatch, Fetcher, as_batches
-from headworks.streams.kafka.handles import make
+from headworks.streams.kafka.handles import OurAdmin, make, wait_until_destroyed
 from headworks.streams.kafka.producer import ClusterProducer, ClusterTransactions
 from headworks.streams.log.record_batch import unpack
 from headworks.streams.protocol import error_codes
@@ -114,6 +114,7 @@ class ClusterClient:
         self._fetcher.close()
         self._follower.close()
         self._admin_client, self._writer, self._nodes = None, None, ()
+        wait_until_destroyed()
 
     def persist(self, work: Callable[[], T]) -> T:
         """Retry `work` without reconnecting, since librdkafka manages its own connections."""
@@ -130,7 +131,7 @@ class ClusterClient:
         if self._admin_client is None:
             self._reports = Reports()
             servers = ",".join(dict.fromkeys((*self.connection.servers, *self._nodes)))  # the seeds may be down
-            self._admin_client = make(AdminClient, {**self.settings(self._reports), SERVERS: servers, "log_level": 6})
+            self._admin_client = make(OurAdmin, {**self.settings(self._reports), SERVERS: servers, "log_level": 6})
         return self._admin_client
 
     def _result(self, future: Future[Any], action: str) -> Any:
@@ -400,6 +401,7 @@ class ClusterClient:
             except (Denied, Unavailable) as error:
                 if error.code != f"kafka_{error_codes.UNSTABLE_OFFSETS}":
                     self._admin_client = None
+                    wait_until_destroyed()
                 raise
 
         return self.persist(attempt)

@@ -2,25 +2,38 @@
 
 Each handle runs threads, which do not survive a fork. In a child process, the parent's handles never respond, and even
 destroying one blocks forever. They are therefore leaked there, and callers create new ones.
+
+Destroying a handle can also block forever after a broker failure. For example, librdkafka 2.16 leaks a reference to a
+dead coordinator if the lookup of its successor fails, and then waits for that broker's thread. Handles are therefore
+destroyed in the background, and abandoned if that does not finish.
 """
 
 from __future__ import annotations
 
+import _thread
+import atexit
 import ctypes
 import os
+import sys
 import threading
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar
 from weakref import WeakSet
 
 from confluent_kafka import Consumer, KafkaException, Producer
+from confluent_kafka.admin import AdminClient
 
 from headworks.errors import Refused, Unavailable
 from headworks.streams.client.interface import TopicPartition
 from headworks.streams.kafka.errors import Reports, sentence
 
 T = TypeVar("T")
+DESTROY_S = 5.0
+CLOSE_S = 60.0  # leaving a group can take a whole session timeout
+RELEASE_POLL_S = 0.001
 _alive: WeakSet[Any] = WeakSet()  # the handles that this process created
+_destructions: dict[threading.Event, float] = {}  # those in progress, with their deadlines
 
 
 class ClusterAccess(Protocol):
@@ -41,12 +54,47 @@ class ClusterAccess(Protocol):
     ) -> tuple[dict[TopicPartition, int], set[TopicPartition]]: ...
 
 
-class OurConsumer(Consumer):
-    """A Python subclass, which supports weak references."""
+class _DestroyedInBackground:
+    """Passes the last reference to another thread, because confluent-kafka destroys a handle when it is deallocated."""
+
+    _is_finalizing = staticmethod(sys.is_finalizing)  # the module's globals may be gone by then
+
+    def __del__(self) -> None:
+        if self._is_finalizing():
+            return
+        done = threading.Event()
+        _destructions[done] = time.monotonic() + DESTROY_S
+        try:  # `Thread.start` takes locks that a garbage collection may have interrupted
+            _thread.start_new_thread(_destroy, ([self], done))
+        except RuntimeError:  # no new threads are allowed, so this one destroys the handle
+            del _destructions[done]
 
 
-class OurProducer(Producer):
-    """A Python subclass, which supports weak references."""
+class OurAdmin(_DestroyedInBackground, AdminClient):
+    """An admin client that can be dropped without blocking."""
+
+
+class OurConsumer(_DestroyedInBackground, Consumer):
+    """A consumer that can be dropped without blocking."""
+
+
+class OurProducer(_DestroyedInBackground, Producer):
+    """A producer that can be dropped without blocking."""
+
+
+def _destroy(holder: list[_DestroyedInBackground], done: threading.Event) -> None:
+    """Drop the reference in `holder` once the finalizer has released its own. Python does not finalize twice."""
+    while sys.getrefcount(holder[0]) > 2 and time.monotonic() < _destructions[done]:  # the list and the argument
+        time.sleep(RELEASE_POLL_S)
+    holder.clear()
+    del _destructions[done]
+    done.set()
+
+
+def wait_until_destroyed() -> None:
+    """Wait for dropped handles to disconnect, each for at most `DESTROY_S` since it was dropped."""
+    for done, deadline in _destructions.copy().items():
+        done.wait(deadline - time.monotonic())
 
 
 def make(kind: type[T], settings: Mapping[str, Any]) -> T:
@@ -63,7 +111,11 @@ def make(kind: type[T], settings: Mapping[str, Any]) -> T:
 
 def close(consumer: Consumer) -> None:
     """Leave the group and disconnect, unless the consumer belongs to a parent process."""
-    if consumer in _alive:
+    if consumer not in _alive:
+        return
+    if threading.main_thread().is_alive():
+        returns(consumer.close, CLOSE_S)
+    else:  # the interpreter is exiting, and may not start threads
         consumer.close()
 
 
@@ -95,6 +147,8 @@ def _leak_inherited_handles() -> None:
     for client in list(_alive):
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(client))
     _alive.clear()
+    _destructions.clear()
 
 
 os.register_at_fork(after_in_child=_leak_inherited_handles)
+atexit.register(wait_until_destroyed)  # before OpenSSL is unloaded
