@@ -223,6 +223,7 @@ def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster)
     append(first, "saved")
     produce(cluster, 5)
     assert_delivered_once(cluster, 5)
+    wait_for(lambda: is_in_sync(first), "the restarted member to catch up", timeout_s=SLOW_S)
     result = first.hw("backup", archive, "--json").good().json
     assert (result["complete"], result["topics"]) == (True, [])
     append(first, "too-late")
