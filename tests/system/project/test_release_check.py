@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from release_check import ROOT, check, main, parts, run
+from release_check import ROOT, check, git, main, parts, run
 
 
 def interrupt() -> None:
@@ -45,6 +45,19 @@ def test_an_interrupted_run_fails_despite_an_earlier_success(capsys, tmp_path: P
     capsys.readouterr()
     assert check(PARTS, ["interrupted", "good"], tmp_path / "commit.json") == 1
     assert summary(capsys) == ["not run"] * 4
+
+
+def test_uncommitted_changes_do_not_count_for_their_commit(capsys, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("release_check.ROOT", tmp_path)
+    monkeypatch.setattr("release_check.parts", lambda small: PARTS)
+    git("init", "--quiet")
+    git("-c", "user.name=test", "-c", "user.email=test@example.org", "commit", "--allow-empty", "-m", "Start")
+    (tmp_path / "change").touch()
+    assert main(["good"]) == 0
+    assert "Release check of uncommitted changes" in capsys.readouterr().out
+    (tmp_path / "change").unlink()
+    assert main(["bad"]) == 1
+    assert summary(capsys) == ["FAILED", "not run", "not run", "not run"]
 
 
 def test_an_unknown_part_is_a_usage_error(capsys) -> None:
