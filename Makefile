@@ -28,7 +28,7 @@ sim: environment  ## run the simulation with ten times as many seeds
 endurance: environment  ## run the endurance test with SEEDS seeds (default: 10), beginning at SEED (default: 1)
 	@TEST_SEED=$(or $(SEED),1) ENDURANCE_SEEDS=$(or $(SEEDS),10) ./test --patience $(or $(SEEDS),10) endurance -- -rP -k endures
 
-nightly: environment  ## run every test at full size with new seeds (hours; 90 minutes with SMALL=1)
+nightly: environment  ## run every test at full size with new seeds (hours), or at normal sizes with SMALL=1
 	@failed=; \
 	./test --nightly $(if $(SMALL),--small) || failed="$$failed tests"; \
 	$(python) benchmarks/time_oracle.py $(if $(SMALL),--quick --for 1m) || failed="$$failed time_oracle"; \

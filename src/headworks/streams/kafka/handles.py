@@ -59,8 +59,15 @@ class _DestroyedInBackground:
 
     _is_finalizing = staticmethod(sys.is_finalizing)  # the module's globals may be gone by then
 
+    def __init__(self, *arguments: Any) -> None:
+        self._creator_pid = os.getpid()
+        super().__init__(*arguments)
+
     def __del__(self) -> None:
         if self._is_finalizing():
+            return
+        if self._creator_pid != os.getpid():  # an earlier fork handler has dropped it
+            _leak(self)
             return
         done = threading.Event()
         _destructions[done] = time.monotonic() + DESTROY_S
@@ -142,10 +149,14 @@ def returns(call: Callable[[], object], limit_s: float) -> bool:
     return True
 
 
+def _leak(handle: object) -> None:
+    ctypes.pythonapi.Py_IncRef(ctypes.py_object(handle))
+
+
 def _leak_inherited_handles() -> None:
     """Leak the parent's handles after a fork."""
     for client in list(_alive):
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(client))
+        _leak(client)
     _alive.clear()
     _destructions.clear()
 
