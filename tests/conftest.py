@@ -18,6 +18,8 @@ from hypothesis.internal.conjecture import providers
 from headworks import GARBAGE_OBJECTS
 from support.ports import own_folder
 
+pytest_plugins = ["support.costs"]
+
 SERVICE = Path("/var/lib/headworks")
 CALLERS_VARIABLES = "HEADWORKS_", "NOTIFY_SOCKET", "LISTEN_", "SUDO_USER"
 

@@ -24,7 +24,7 @@ from headworks.client import Client
 from headworks.client.boot import pid_of
 from headworks.operations.doctor import CheckedPlatform
 from headworks.operations.doctor.catalog import all_checks, examine
-from support import conda, warm_hw
+from support import conda, costs, warm_hw
 from support.ports import own_folder
 from support.processes import alive, end, end_tree, with_environment
 from support.waiting import wait_for
@@ -87,6 +87,8 @@ class Site:
     ) -> Done:
         """Run `hw words…` to its end. `before`: a program that starts it (`prlimit …`)."""
         variables, folder = self.environment(**(env or {})), folder or self.folder
+        if words[:1] == ("up",):
+            costs.count_platform_start()
         is_usual = not (before or self.starts) and not any(name.startswith(warm_hw.AT_START) for name in env or {})
         done = warm_hw.call(words, variables, folder, timeout_s) if is_usual else None
         done = done or subprocess.run(

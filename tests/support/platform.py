@@ -29,6 +29,7 @@ from headworks.host.boot_client_blocking import send_request
 from headworks.host.boot_process import hello, install_boot, start_boot, stop_boot
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.triggers import OnStart
+from support import costs
 from support.ports import free_port, own_folder
 from support.processes import end, end_tree, with_environment
 from support.waiting import wait_for
@@ -170,6 +171,7 @@ def running(home: Path | None = None, program: Sequence[str] = SYSTEM, **system:
     # Tests patch the copy of boot in a given home to stand for an older version.
     install_boot(home, [sys.executable, *program, str(home)], {"PATH": os.environ["PATH"]}, keep_code=True, **system)
     platform = Platform(home)
+    costs.count_platform_start()
     try:
         start_boot(home)
         platform.system_pid()
