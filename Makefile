@@ -1,7 +1,7 @@
 # For developers: see CONTRIBUTING.md.
 python := .venv/bin/python
 
-.PHONY: help environment check test fix bench sim endurance nightly coverage release-check docs jmx clean
+.PHONY: help environment check test fix bench sim endurance nightly coverage release-check docs lock jmx clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/'
@@ -38,7 +38,7 @@ nightly: environment  ## run every test at full size with new seeds (hours), or 
 
 coverage: export COVERAGE_RCFILE := scripts/coverage.ini
 coverage: environment  ## measure the branch coverage of TESTS (default: the unit tests and stories)
-	@$(python) -m pip install --quiet --disable-pip-version-check 'coverage>=7.10'
+	@$(python) -m pip install --quiet --disable-pip-version-check --constraint constraints.txt 'coverage>=7.10'
 	@rm -rf build/coverage
 	@$(python) -m coverage run -m pytest -q -m 'not nightly and not alone' $(or $(TESTS),tests/unit tests/stories); status=$$?; \
 	$(python) -m coverage combine --quiet && \
@@ -50,6 +50,9 @@ release-check: environment  ## run the checks for a release, or only PARTS: whee
 
 docs: environment  ## build the manual as a searchable site and check its links
 	@.venv/bin/mkdocs build --strict
+
+lock:  ## refresh the locked versions: all, or UPGRADE=none, or UPGRADE="PACKAGE ..."
+	@scripts/lock $(or $(UPGRADE),all)
 
 jmx: environment  ## compile the JMX client that smoke tests use
 	$(python) scripts/jmx_query.py

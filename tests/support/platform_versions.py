@@ -16,7 +16,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 EARLIER = "423e72b"  # the first released commit
-SOURCES = ("src", "examples", "schemas", "pyproject.toml", "README.md", "LICENSE")
+SOURCES = ("src", "examples", "schemas", "pyproject.toml", "constraints.txt", "README.md", "LICENSE")
 MAIN = "headworks/system/__main__.py"
 _DEPENDENCIES = re.compile(r"^dependencies = \[\n.*?^\]\n", re.DOTALL | re.MULTILINE)
 FUTURE = "from __future__ import annotations\n"

@@ -11,6 +11,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from headworks.operations.self_update.packages import DEVELOPMENT_EXTRAS
 from support.tidy import ROOT, files, imported
 
 DIRECT_MAX = 14
@@ -56,7 +57,8 @@ def test_there_are_few_direct_dependencies() -> None:
 
 def test_what_is_installed_with_us_is_permissive() -> None:
     """Of everything that `pip install headworks[modbus]` brings, not only of what we name ourselves."""
-    packages = installed("headworks", frozenset(PROJECT["optional-dependencies"]) - {"test", *CHOSEN_BY_USERS})
+    extras = frozenset(PROJECT["optional-dependencies"]) - DEVELOPMENT_EXTRAS - CHOSEN_BY_USERS
+    packages = installed("headworks", extras)
     assert len(packages) > len(PROJECT["dependencies"])
     said = {package: licence(metadata.metadata(package)) for package in packages}
     assert {package: text for package, text in said.items() if not permissive(text)} == {}

@@ -56,6 +56,7 @@ def clone(tmp_path: Path) -> Path:
     shutil.copy(ROOT / "hw", root)
     shutil.copy(ROOT / "scripts" / "environment", root / "scripts")
     (root / "pyproject.toml").write_text(PROJECT)
+    (root / "constraints.txt").touch()
     (root / "backend.py").write_text(textwrap.dedent(BACKEND))
     return root
 

@@ -1,6 +1,6 @@
 """Headworks works with exactly the minimum versions in pyproject.toml.
 
-pip installs the newest ones: a wrong minimum shows only where Headworks is added to an environment with older packages.
+The lock has recent ones: a wrong minimum shows only where Headworks is added to an environment with older packages.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
+from headworks.operations.self_update.packages import DEVELOPMENT_EXTRAS
 from stages import NIGHTLY
 
 ROOT = Path(__file__).parents[3]
@@ -43,10 +44,10 @@ def test_the_lowest_versions_work(tmp_path: Path) -> None:
     python = str(tmp_path / "env/bin/python")
     env = {name: value for name, value in os.environ.items() if name not in NIGHTLY}
     install = [python, "-m", "pip", "install", "-q", "-e"]
-    extras = ",".join(project["optional-dependencies"].keys() - {"test"})
+    extras = ",".join(project["optional-dependencies"].keys() - DEVELOPMENT_EXTRAS)
     for command in (
         [sys.executable, "-m", "venv", str(tmp_path / "env")],
-        [*install, f"{ROOT}[modbus,test]"],  # separately, so that development tools do not raise the minimums
+        [*install, f"{ROOT}[modbus,test]", "-c", "constraints.txt"],  # separately: tools would raise the minimums
         [*install, f"{ROOT}[{extras}]", *map(lowest, project["dependencies"])],
         [python, "-m", "pytest", "-q", "-p", "no:cacheprovider", *SUITES],
     ):

@@ -52,7 +52,7 @@ def test_a_newer_python_works(version: str, tmp_path: Path) -> None:
     env |= {"PATH": f"{programs}:{os.environ['PATH']}", "HEADWORKS_HOME": str(tmp_path / "home")}
     for command, folder in (
         ([python(version, tmp_path / "python"), "-m", "venv", str(tmp_path / "env")], ROOT),
-        ([str(programs / "python"), "-m", "pip", "install", "-q", f"{ROOT}[modbus,test]"], ROOT),
+        ([str(programs / "python"), "-m", "pip", "install", "-q", "-c", "constraints.txt", ".[modbus,test]"], ROOT),
         (["sh", "-c", USE], tmp_path),
         ([str(programs / "python"), "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/unit"], ROOT),
     ):

@@ -12,6 +12,7 @@ from packaging.requirements import Requirement
 from headworks.config.recipes.programs import Programs, find_on_machine
 from headworks.config.recipes.recipe import RECIPE_FILE, SHIPPED
 from headworks.errors import NotFound
+from headworks.operations.self_update.packages import DEVELOPMENT_EXTRAS
 
 ROOT = Path(__file__).parents[3]
 REFERENCE = ROOT / "docs/reference"
@@ -29,7 +30,8 @@ def test_all_variables_are_documented(name: str) -> None:
 
 def test_all_python_dependencies_are_listed() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    extras = [text for extra, texts in project["optional-dependencies"].items() if extra != "test" for text in texts]
+    optional = project["optional-dependencies"]
+    extras = [text for extra in optional.keys() - DEVELOPMENT_EXTRAS for text in optional[extra]]
     page = (REFERENCE / "third-party.md").read_text()
     assert [text for text in project["dependencies"] + extras if f"\n| `{Requirement(text).name}` |" not in page] == []
 

@@ -26,7 +26,7 @@ from headworks.foundation import files
 from headworks.host.empty_files import was_emptied
 from headworks.model.releases import OF_PLATFORM
 
-NOT_FOR_USERS = "test"  # the extra with the development tools
+DEVELOPMENT_EXTRAS = frozenset({"mutate", "test"})
 SCRIPTS = "bin"
 _INSPECT_SCRIPT = """
 import json, site, sys
@@ -94,7 +94,7 @@ def extras_of(known: Mapping[str, metadata.Distribution]) -> list[str]:
         is_installed = name in known and _names(known[name], inner) <= known.keys()
         complete[extra] = complete.get(extra, True) and is_installed
     return sorted(
-        extra for extra, is_installed in complete.items() if is_installed and extra not in ("", NOT_FOR_USERS)
+        extra for extra, is_installed in complete.items() if is_installed and extra not in ("", *DEVELOPMENT_EXTRAS)
     )
 
 
