@@ -4,7 +4,7 @@ Each line is one item: `hw logs option --since TEXT`, `platform.yaml services.*.
 grow. `needs`, the required inputs, may only shrink for items that the older version had.
 
 `python -m support.offer` prints the lines of the commit that is checked out. `offers/COMMIT/` holds those of an older
-one, and what `answers.py` printed there.
+one, and the output of `answers.py`, `spec_fields.py` and `digest_samples.py` there.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ def older(commit: str, name: str) -> set[str]:
 def broken(before: set[str], now: set[str]) -> list[str]:
     """What a caller of the older version would miss, or would have to give from now on."""
     new = [line for line in now - before if NEEDS in line]
-    needed = [line for line in new if any(one.startswith(line.partition(NEEDS)[0] + " ") for one in before)]
+    all_before = "\n" + "\n".join(before)
+    needed = [line for line in new if f"\n{line.partition(NEEDS)[0]} " in all_before]
     offered = {*map(_as_typed, now), *(_as_typed(line).replace(" argument many ", " argument one ") for line in now)}
     missing = [line for line in before if NEEDS not in line and _as_typed(line) not in offered]
     return [f"is gone: {line}" for line in sorted(missing)] + [f"must be given now: {line}" for line in sorted(needed)]

@@ -15,8 +15,13 @@ from support.config import loaded_from
 COMMITS = sorted(path.name for path in offer.OLDER.iterdir())
 
 
+@pytest.fixture(scope="module")
+def current() -> set[str]:
+    return set(offer.lines())
+
+
 @pytest.mark.parametrize("commit", COMMITS)
-def test_commands_keys_routes_and_modules_are_still_there(commit: str) -> None:
+def test_commands_keys_routes_and_modules_are_still_there(commit: str, current: set[str]) -> None:
     # The old schema had a wildcard below `limits`, but validation accepted only these names.
     rlimits = "as core cpu data fsize memlock msgqueue nice nofile nproc rss rtprio rttime sigpending stack"
     before = {
@@ -26,7 +31,7 @@ def test_commands_keys_routes_and_modules_are_still_there(commit: str) -> None:
     }
     before |= {line.replace(" needs folder", " needs directory") for line in before if line.startswith("hw topic ")}
     assert len(before) > 1000
-    assert offer.broken(before, set(offer.lines())) == []
+    assert offer.broken(before, current) == []
 
 
 def test_what_is_gone_and_what_is_needed_now_is_found() -> None:
