@@ -1,4 +1,4 @@
-"""Deprecated spellings, and the annotations that give the history of a configuration key.
+"""Deprecated spellings of commands, options and configuration keys.
 
 A deprecated spelling is never removed, and behaves exactly like its replacement. Only `hw validate` mentions it. Help,
 completion and suggestions omit it, and the reference lists it in a separate table.
@@ -12,12 +12,6 @@ import os
 import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
-
-
-class Added(NamedTuple):
-    """The first version that accepts a key."""
-
-    version: str
 
 
 class Replaced(NamedTuple):

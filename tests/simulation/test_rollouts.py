@@ -5,7 +5,8 @@ from __future__ import annotations
 import itertools
 import random
 
-from headworks.model.specs import PlatformSpec, Ready, UnitSpec, run_digest
+from headworks.model.digests import run_digest
+from headworks.model.specs import PlatformSpec, Ready, UnitSpec
 from headworks.model.state import Exit
 from headworks.model.triggers import OnStart
 from support.simulated import Behaviour, Machine

@@ -8,8 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.core.cluster.placement import assignment_of
+from headworks.model.digests import run_digest
 from headworks.model.placement import Assignments, Here
-from headworks.model.specs import PlatformSpec, UnitSpec, run_digest
+from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.triggers import OnStart
 from support import promises
 from support.simulated import Behaviour, Machine

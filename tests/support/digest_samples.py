@@ -20,9 +20,10 @@ from typing import Any
 import msgspec
 from msgspec import inspect
 
-from headworks.config import digest, load
+from headworks.config import load
+from headworks.model.digests import config_digest, run_digest
 from headworks.model.home_format import required_format
-from headworks.model.specs import PlatformSpec, UnitSpec, run_digest
+from headworks.model.specs import PlatformSpec, UnitSpec
 
 REFERENCE = Path(__file__).parents[2] / "examples" / "reference"
 RANDOM_SAMPLES = 600
@@ -53,7 +54,7 @@ tasks:
 def results(spec: PlatformSpec) -> dict[str, Any]:
     """Return the values that must not change."""
     units = {name: [run_digest(unit), required_format([unit])[0]] for name, unit in spec.units.items()}
-    return {"digest": digest(spec), "units": units}
+    return {"digest": config_digest(spec), "units": units}
 
 
 def load_files(files: dict[str, str]) -> PlatformSpec:

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from headworks.config.building.host_checks import Checks
     from headworks.config.loading import Loaded, load, validate
-    from headworks.config.planning import Change, Plan, digest, plan
+    from headworks.config.planning import Change, Plan, plan
     from headworks.config.reading.diagnostics import ConfigError, Diagnostic, errors_of, render
     from headworks.config.reading.platform_name import platform_name
     from headworks.config.run_environment import Account, Launch, RunFacts, expand_unit
@@ -37,7 +37,6 @@ __all__ = [
     "Loaded",
     "Plan",
     "RunFacts",
-    "digest",
     "errors_of",
     "expand_unit",
     "explain",
@@ -57,7 +56,7 @@ _EXPORTS = {
     "building.host_checks": ("Checks",),
     "reading.diagnostics": ("Diagnostic", "ConfigError", "errors_of", "render"),
     "reading.platform_name": ("platform_name",),
-    "planning": ("Change", "Plan", "digest", "plan"),
+    "planning": ("Change", "Plan", "plan"),
 }
 _MODULE_OF = {name: module for module, names in _EXPORTS.items() for name in names}
 

@@ -40,7 +40,6 @@ from headworks.config.building.topics import build_topics, check_partitions, che
 from headworks.config.building.values import build_values
 from headworks.config.building.volumes import DeclaredVolume, attach_volumes, build_volumes, volume_reference
 from headworks.config.node_name import node_name
-from headworks.config.planning import digest
 from headworks.config.reading.applied_from import AppliedFrom, applied_from
 from headworks.config.reading.diagnostics import ConfigError, Diagnostic, Location, Report
 from headworks.config.reading.layers import MAIN, Sources, merge, read_layers, with_class
@@ -60,6 +59,7 @@ from headworks.config.schema.validate import ValidationContext, report_variable,
 from headworks.config.schema.yaml_snippets import as_list, command_argv
 from headworks.home import Layout
 from headworks.model import bindings
+from headworks.model.digests import config_digest
 from headworks.model.limits import DISK_LIMIT_MIN, NAME
 from headworks.model.replication import Definition
 from headworks.model.specs import (
@@ -259,7 +259,7 @@ class Loading:
         spec = msgspec.structs.replace(spec, shared_topics=self.shared_topics, health=self.health, alerts=self.alerts)
         spec = msgspec.structs.replace(spec, console=self.console, disk_limit_bytes=self.disk_limit, zone=self.zone)
         spec = msgspec.structs.replace(spec, apps_directory=self.apps_directory, broker=self.broker, pools=self.pools)
-        spec = msgspec.structs.replace(spec, digest=digest(spec))
+        spec = msgspec.structs.replace(spec, digest=config_digest(spec))
         warnings = tuple(sorted(self.report.warnings))
         return Loaded(
             spec,

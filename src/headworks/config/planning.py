@@ -4,7 +4,7 @@
     create    the unit is new
     reload    settings change while its processes keep running: triggers, restart policy, probes, instance count,
               and any change to a task, which takes effect at its next run
-    restart   a run setting of a service changed (`model/specs.RUN_FIELDS`), or it follows a unit that restarts
+    restart   a run setting of a service changed (`model/digests.py`), or it follows a unit that restarts
     recreate  the unit changes kind, between service and task or between a single and numbered instances
     remove    the unit is no longer declared
     run       a release task, or a changed task with `trigger: on-apply`
@@ -31,14 +31,12 @@ from headworks.foundation.durations import duration_text
 from headworks.home import Layout
 from headworks.model.bindings import ACCOUNTS
 from headworks.model.containers import Container
+from headworks.model.digests import config_digest, run_settings
 from headworks.model.placement import NodeChoice
 from headworks.model.resource_limits import ResourceLimits
 from headworks.model.specs import (
-    RUN_FIELDS,
-    AlertSettings,
     EnvFile,
     FinishBy,
-    HealthSettings,
     PlatformSpec,
     Restart,
     TopicSpec,
@@ -75,12 +73,6 @@ _DAILY = re.compile(r"(?:(\d+) )?(\d+) (\d+) \* \* \*")  # the cron expression o
 _TOPIC_KEYS = {"retention_s": "retention", "retention_bytes": "retention.size", "backoff_s": "backoff"}
 _STAGE_KEYS = {"source": "from", "targets": "to", "program": "command"}
 _BYPASSED = ("sql", "program", "plugin", "window_s")  # the settings that `bypass: true` removes from a stage
-_FIRST_FIELDS = frozenset({  # the unit fields of the 0.1.0 preview
-    "app", "name", "kind", "command", "directory", "env", "vars", "instances", "depends_on", "triggers", "ready",
-    "health", "restart", "stop", "user", "group", "umask", "limits", "nice", "cpus", "stdin", "stderr", "success_exit",
-    "timeout_s", "retries", "rerun_safe", "listen", "watchdog_s", "reload_signal", "labels", "logs", "version",
-    "origin", "concurrency", "zone", "streams",
-})  # fmt: skip
 _TASK_RESTART = Restart("never", backoff_s=60.0, backoff_max_s=600.0)
 TEXT_MAX = 60  # characters of a value in a reason
 CONTEXT_CHARS = 20  # shown before the first difference of two long values
@@ -136,73 +128,6 @@ class Plan(msgspec.Struct, frozen=True):
         return {change.unit for change in self.changes if change.step in ("restart", "recreate", "create")}
 
 
-def digest(spec: PlatformSpec) -> str:
-    """Hash the content of a configuration, ignoring source locations.
-
-    Settings that a later version adds must not affect the digest while they are unset. Otherwise every update of
-    Headworks would look like a changed file.
-    """
-    units = {name: _as_first_stored(unit) for name, unit in spec.units.items()}
-    topics = [_topic_as_first_stored(topic) for _, topic in sorted(spec.topics.items())]
-    shared = [] if spec.shared_topics == ("*",) else [spec.shared_topics]  # keeps older digests unchanged
-    health = [] if spec.health == HealthSettings() else [spec.health]
-    alerts = [] if spec.alerts == AlertSettings() else [_alerts_as_first_stored(spec.alerts)]
-    console = [] if spec.console is None else [spec.console]
-    disk = [] if spec.disk_limit_bytes is None else [{"disk_limit": spec.disk_limit_bytes}]
-    apps = [{"apps_directory": spec.apps_directory}] if spec.apps_directory else []
-    broker = [] if spec.broker is None else [{"broker": spec.broker}]
-    pools = [{"pools": sorted(spec.pools.items())}] if spec.pools else []
-    added = [*shared, *health, *alerts, *console, *disk, *apps, *broker, *pools]
-    names = dict(sorted(units.items()))  # `order` would also sort the fields of each unit
-    content = msgspec.json.encode((spec.name, dict(sorted(spec.engines.items())), names, *topics, *added))
-    return hashlib.blake2b(content, digest_size=16).hexdigest()
-
-
-def _as_first_stored(unit: UnitSpec) -> dict[str, Any]:
-    """The unit without the fields that were added since the 0.1.0 preview, unless they are set."""
-    fields: dict[str, Any] = msgspec.to_builtins(msgspec.structs.replace(unit, origin=""), order="deterministic")
-    fields = {name: value for name, value in fields.items() if value or name in _FIRST_FIELDS}
-    if not fields.pop("uses_topics", False):  # true by default
-        fields["uses_topics"] = False
-    if unit.here is not None:  # even if it is empty
-        fields["here"] = unit.here
-    if unit.upgrade is not None:
-        del fields["upgrade"]["first"]
-    for name in ("snapshot", "volume") if unit.data is not None else ():
-        if not getattr(unit.data, name):
-            del fields["data"][name]
-    for name in ("fields", "lookups", "state", "rule") if unit.stage is not None else ():
-        if not getattr(unit.stage, name):
-            del fields["stage"][name]
-    stop = fields["stop"]
-    if stop["to"] == "all":
-        del stop["to"]
-    if not stop["command"]:
-        del stop["command"]
-    for probe in (fields["ready"]["probe"], fields["health"], *fields.get("upgrade", {}).get("smoke", ())):
-        if probe and not probe["headers"]:
-            del probe["headers"]
-    return fields
-
-
-def _alerts_as_first_stored(alerts: AlertSettings) -> object:
-    fields, defaults = msgspec.structs.asdict(alerts), AlertSettings()
-    first = ("after_s", "remind_s")
-    return {name: value for name, value in fields.items() if name in first or value != getattr(defaults, name)}
-
-
-def _topic_as_first_stored(topic: TopicSpec) -> dict[str, Any]:
-    """Like `_as_first_stored`, for a topic."""
-    fields: dict[str, Any] = msgspec.to_builtins(msgspec.structs.replace(topic, origin=""), order="deterministic")
-    if topic.schema is not None and not topic.schema.convert:
-        del fields["schema"]["convert"]
-    return {
-        name: value
-        for name, value in fields.items()
-        if value or name not in ("replicas", "settings", "fixed_retention")
-    }
-
-
 def plan(old: PlatformSpec | None, new: PlatformSpec) -> Plan:
     """Compare the applied configuration with a new one."""
     current = with_current_defaults(old, new) if old is not None else None
@@ -215,13 +140,13 @@ def plan(old: PlatformSpec | None, new: PlatformSpec) -> Plan:
         if name not in new.units
     ]
     # Prefer the stored digest: a recomputed one may differ once a later version adds unit fields.
-    digests = ((old.digest or digest(old)) if old is not None else "", digest(new))
+    digests = ((old.digest or config_digest(old)) if old is not None else "", config_digest(new))
     token = hashlib.blake2b("/".join(digests).encode(), digest_size=8).hexdigest()
     topics = tuple(_topics(old.topics if old is not None else {}, new.topics))
     addresses = [spec.engines.get("store", "embedded") for spec in (old, new) if spec is not None]
     store = (addresses[0], addresses[-1]) if addresses[0] != addresses[-1] else None
     pools = tuple(_pools(old.pools if old is not None else {}, new.pools))
-    is_equivalent = current is not None and current is not old and digest(current) == digests[1]
+    is_equivalent = current is not None and current is not old and config_digest(current) == digests[1]
     return Plan(tuple(changes), token, *digests, topics, store, pools, is_equivalent)
 
 
@@ -320,17 +245,23 @@ def _change(old: UnitSpec | None, new: UnitSpec) -> Change:
         name for name in new.__struct_fields__ if name not in ignored and getattr(old, name) != getattr(new, name)
     ]
     reasons = tuple(dict.fromkeys(_explain_unit(old, new, fields)))
-    effective = {name for name in fields if name != "stage" or not _only_chain_differs(old.stage, new.stage)}
+    restarts = bool(fields) and _run_settings_differ(old, new)
     step: Step = "none"
     if "kind" in fields or _is_numbered(old) != _is_numbered(new):
         step = "recreate"
-    elif new.kind == "service" and any(name in RUN_FIELDS for name in effective):
+    elif new.kind == "service" and restarts:
         step = "restart"
-    elif new.on_apply and any(name in RUN_FIELDS for name in effective):
+    elif new.on_apply and restarts:
         step = "run"
     elif fields:
         step = "reload"
     return Change(new.full_name, step, tuple(dict.fromkeys(_CONFIG_KEYS.get(name, name) for name in fields)), reasons)
+
+
+def _run_settings_differ(old: UnitSpec, new: UnitSpec) -> bool:
+    """Ignores `leased`, which the cluster sets after planning."""
+    before, after = (run_settings(msgspec.structs.replace(unit, leased=False)) for unit in (old, new))
+    return before != after
 
 
 def _only_chain_differs(old: StageSpec | None, new: StageSpec | None) -> bool:

@@ -30,9 +30,10 @@ from headworks.core.scheduling.fire_triggers import skipped
 from headworks.core.supervision import dependencies, renamed_units, rollout
 from headworks.core.supervision.operator_requests import deadline_name, prune_closed, stop
 from headworks.core.supervision.start_blockers import effect_of_pause
+from headworks.model.digests import run_digest
 from headworks.model.events import ConfigApplied
 from headworks.model.keys import PLATFORM_KEY, retired_key, spec_key, trigger_state_key
-from headworks.model.specs import PlatformSpec, UnitSpec, run_digest
+from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import PLATFORM_START, Instance, Now, Start, State, TriggerState
 from headworks.model.triggers import Hours, OnStart
 from headworks.schedules.windows import is_open

@@ -26,9 +26,10 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from headworks.model.digests import run_digest
 from headworks.model.installations import Installation
 from headworks.model.placement import Here, Needs, NodeChoice
-from headworks.model.specs import Kind, UnitSpec, run_digest
+from headworks.model.specs import Kind, UnitSpec
 from headworks.names import without_app
 
 EARLIER_MAX = 32  # assignments that a node may miss around a failover of the store

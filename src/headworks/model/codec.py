@@ -60,16 +60,16 @@ class AppliedConfig(msgspec.Struct, frozen=True):
     pools: dict[str, int] = {}
 
 
+def _platform_settings(source: AppliedConfig | PlatformSpec) -> dict[str, Any]:
+    """The fields that the two structs share."""
+    return {name: getattr(source, name) for name in AppliedConfig.__struct_fields__ if name != "platform_start"}
+
+
 def encode_entry(state: State, key: str) -> bytes | None:
     """Encode the value for `key`. None means that the entry must be deleted."""
     if key == PLATFORM_KEY:
-        spec = state.spec
-        head = AppliedConfig(state.platform_start) if spec is None else AppliedConfig(
-            state.platform_start, spec.name, spec.digest, spec.root, spec.engines, spec.vars, spec.topics,
-            spec.shared_topics, spec.console, spec.health, spec.alerts, spec.disk_limit_bytes,
-            spec.apps_directory, spec.broker, spec.pools,
-        )  # fmt: skip
-        return msgspec.json.encode(head)
+        settings = {} if state.spec is None else _platform_settings(state.spec)
+        return msgspec.json.encode(AppliedConfig(state.platform_start, **settings))
     if key == ALERTS_KEY:
         return msgspec.json.encode(state.alerts) if state.alerts else None
     if request := request_in(key):
@@ -111,11 +111,9 @@ def decode_state(entries: Iterable[tuple[str, bytes]]) -> State:
     if (
         head.name is not None or units
     ):  # units without a head: it was damaged, and `system/startup/store_repair.py` replaces it
-        state.spec = PlatformSpec(
-            head.name or "", units, head.engines, head.vars, head.root, head.digest, head.topics, head.shared_topics,
-            head.console, head.health, head.alerts, head.disk_limit_bytes, head.apps_directory,
-            head.broker, head.pools,
-        )  # fmt: skip
+        settings = _platform_settings(head)
+        settings["name"] = head.name or ""
+        state.spec = PlatformSpec(units=units, **settings)
     return state
 
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 from msgspec import Struct
+
+from headworks.model.compatibility import Since
 
 # The first word of such a unit's `command`. Version 0.1.0 ignores `container`, and must not run the rest on the host.
 ENTRYPOINT = "<entrypoint>"
@@ -33,15 +35,13 @@ class Container(Struct, frozen=True):
     entrypoint: tuple[str, ...] = ()
     user: str = ""
     directory: str = ""
-    port: int = 0  # in a private network; 0: it shares the host's network
-    host_port: int = 0  # forwarded to `port`, unless the proxy assigns one to each run
-    devices: tuple[str, ...] = ()  # `HOST` or `HOST:CONTAINER`
-    shm_bytes: int = 0
-
-    @property
-    def has_newer_settings(self) -> bool:
-        """Whether it has settings that version 0.2.0 ignores."""
-        return bool(self.port or self.devices or self.shm_bytes)
+    # in a private network; 0: it shares the host's network
+    port: Annotated[int, Since("0.3.0", restarts=True, ignorable=False)] = 0
+    # forwarded to `port`, unless the proxy assigns one to each run
+    host_port: Annotated[int, Since("0.3.0", restarts=True, ignorable=False)] = 0
+    # `HOST` or `HOST:CONTAINER`
+    devices: Annotated[tuple[str, ...], Since("0.3.0", restarts=True, ignorable=False)] = ()
+    shm_bytes: Annotated[int, Since("0.3.0", restarts=True, ignorable=False)] = 0
 
 
 class ImageReference(NamedTuple):

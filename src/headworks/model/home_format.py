@@ -1,18 +1,13 @@
 """The format number of a home, which covers everything written there. It is stored as `meta.format`.
 
-An older version may have to reopen the home: within the first minute after `hw self-update`, or after a downgrade. So
-any data that an older version cannot read increments `FORMAT`, and is written only to a home with that format. A
-version that finds a higher number refuses to start and reports both numbers.
+An older version may have to reopen the home: within the first minute after `hw self-update`, or after a downgrade. A
+version that finds a higher number than its own refuses to start and reports both numbers.
+
+Every home has at least `FORMAT`. It has the format of a later version only while it stores a setting of that version
+that older ones must not ignore (`compatibility.py`), so other homes can still return to them.
 
 `hw self-update` starts the new version with the home's current format, which is raised once it passes its trial
-(`system/startup/version_trial.py`). Until then the API rejects anything that needs the new format (`needs_newer`).
-
-To add something: increment `FORMAT`; write it only if `store.limits.format` is high enough; list new literal values in
-`NEW_VALUES`; add a row to docs/reference/compatibility.md. tests/unit/core/test_home_format.py detects omissions.
-
-Version 0.1.0 would silently ignore the `EXTENDED_FIELDS` of a unit, and run it without its limits, for example. A home
-has `EXTENDED_FORMAT` only while it stores such a unit, so other homes can still return to that version.
-`LATEST_FORMAT` does the same for the settings that version 0.2.0 would ignore.
+(`system/startup/version_trial.py`). Until then the API rejects anything that needs a higher format.
 """
 
 from __future__ import annotations
@@ -22,58 +17,68 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from headworks.model.compatibility import UsedSetting, used_settings
+
 if TYPE_CHECKING:
-    from headworks.model.specs import UnitSpec
+    from headworks.model.specs import PlatformSpec, UnitSpec
     from headworks.model.state import State
 
-FORMAT = 3
-EXTENDED_FORMAT = 4
-LATEST_FORMAT = 5
-EXTENDED_FIELDS = (
-    "resources", "container", "volumes", "proxy", "bindings", "provides", "program_dirs", "data", "on_apply",
-    "more_ports", "peer_ports", "replica_of", "access",
-)  # fmt: skip
+FORMATS = {"0.1.0": 3, "0.2.0": 4, "0.3.0": 5, "0.4.0": 6}  # the highest that each version reads, including the next
+FORMAT = FORMATS["0.1.0"]
+LATEST_FORMAT = max(FORMATS.values())
 CHUNKED_FORMAT = 2  # the first format with chunked entries of any size
-NEW_VALUES = {  # field values that versions with a lower format reject
+NEW_VALUES = {  # field values that homes below `FORMAT` cannot store; later ones are declared with `NewValues`
     2: frozenset({"Probe.kind log"}),
     3: frozenset({"Probe.kind sql", "Probe.kind jmx"}),
 }
 
 
-def required_format(units: Iterable[UnitSpec]) -> tuple[int, str]:
-    """Return the highest format that the units require, and the name of one that requires it."""
-    formats = ((_format_for(unit), unit.full_name) for unit in units)
-    return max(formats, key=lambda pair: pair[0], default=(FORMAT, ""))
+def required_format(specs: Iterable[PlatformSpec | UnitSpec]) -> tuple[int, str]:
+    """Return the format that the specs require and, above `FORMAT`, the owner of a setting that requires it."""
+    required = FORMAT
+    required_by = ""
+    for owner, setting in settings_in_use(specs):
+        if not setting.ignorable and FORMATS[setting.version] > required:
+            required = FORMATS[setting.version]
+            required_by = owner
+    return required, required_by
 
 
-def _format_for(unit: UnitSpec) -> int:
-    return LATEST_FORMAT if _is_latest(unit) else EXTENDED_FORMAT if _is_extended(unit) else FORMAT
+def settings_in_use(specs: Iterable[PlatformSpec | UnitSpec]) -> Iterator[tuple[str, UsedSetting]]:
+    """Yield the settings that some version lacks, each after its owner: a unit, a topic or the platform."""
+    from headworks.model.specs import UnitSpec  # the store imports this module only for its constants
+
+    for spec in specs:
+        if isinstance(spec, UnitSpec):
+            for setting in (*used_settings(spec), *_new_uses(spec)):
+                yield spec.full_name, setting
+            continue
+        yield from settings_in_use(spec.units.values())
+        for topic in spec.topics.values():
+            for setting in used_settings(topic):
+                yield f"topic {topic.name}", setting
+        for setting in used_settings(msgspec.structs.replace(spec, units={}, topics={})):
+            yield "the platform", setting
 
 
-def _is_latest(unit: UnitSpec) -> bool:
-    """Whether version 0.2.0 would accept the unit, but run it wrongly."""
-    if unit.proxy is not None and (unit.data or unit.exclusive or unit.proxy.has_newer_routes):
-        return True
+def _new_uses(unit: UnitSpec) -> Iterator[UsedSetting]:
+    """Yield new combinations of older fields and new syntax in them, which no single field can declare."""
+    if b"${label:" in msgspec.json.encode(unit):
+        yield UsedSetting("${label:…}", "0.2.0")
+    if unit.proxy is not None and (unit.data or unit.exclusive):
+        yield UsedSetting("proxy with data or exclusive", "0.3.0")
     if unit.stage is not None and unit.stage.fields and not unit.stage.source.startswith("modbus"):
-        return True
-    if any(part is not None and part.has_newer_settings for part in (unit.container, unit.stage)):
-        return True
-    remote_clients = unit.provides.remote_clients if unit.provides is not None else ()
-    return any(client.read_only for client in (*remote_clients, *(binding.client for binding in unit.bindings)))
+        yield UsedSetting("fields or format on a source other than Modbus", "0.3.0")
 
 
-def _is_extended(unit: UnitSpec) -> bool:
-    if unit.stage is not None and unit.stage.fields:
-        return True
-    return any(getattr(unit, field) for field in EXTENDED_FIELDS) or b"${label:" in msgspec.json.encode(unit)
-
-
-def stored_units(state: State) -> Iterator[UnitSpec]:
-    """Yield every unit that runs, or could run after a rollback or a failover."""
-    yield from state.spec.units.values() if state.spec is not None else ()
+def stored_specs(state: State) -> Iterator[PlatformSpec | UnitSpec]:
+    """Yield every spec that is in effect, or could be after a rollback or a failover."""
+    if state.spec is not None:
+        yield state.spec
     yield from (previous.unit for by_digest in state.previous.values() for previous in by_digest.values())
     for release in state.releases.values():
-        yield from (*release.spec.units.values(), *release.elsewhere.values())
+        yield release.spec
+        yield from release.elsewhere.values()
 
 
 def needs_newer(value: Any, format: int) -> str:

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import hashlib
 import re
+from typing import Annotated
 
 from msgspec import Struct
+
+from headworks.model.compatibility import Since
 
 ACCOUNT_NAME_MAX = 48  # leaves room for a prefix within the identifier limits of common servers
 REPLICATED = "*"  # the `node` of a replicated service
@@ -23,8 +26,8 @@ class Client(Struct, frozen=True, order=True, omit_defaults=True):
     service: str
     unit: str
     namespace: str  # the app whose data the account may use
-    read_only: bool = False
-    captures: bool = False  # it reads the change log
+    read_only: Annotated[bool, Since("0.3.0", restarts=False, ignorable=False)] = False
+    captures: Annotated[bool, Since("0.3.0", restarts=False, ignorable=True)] = False  # it reads the change log
 
     @property
     def secret(self) -> str:
@@ -61,16 +64,20 @@ class Provision(Struct, frozen=True, omit_defaults=True):
     address: str = ""  # the template for `service:NAME`
     version: str = ""  # the pinned version of the server
     version_command: tuple[str, ...] = ()  # verifies it before each start
-    databases: tuple[str, ...] = ()  # the command that exports and imports the data of one namespace
-    read_only: bool = False  # the recipe supports read-only accounts
+    # the command that exports and imports the data of one namespace
+    databases: Annotated[tuple[str, ...], Since("0.3.0", restarts=False, ignorable=True)] = ()
+    # the recipe supports read-only accounts
+    read_only: Annotated[bool, Since("0.3.0", restarts=False, ignorable=True)] = False
     engines: tuple[Client, ...] = ()
     remote_clients: tuple[Client, ...] = ()  # units of cluster apps; maintained by the system process
     node: str = ""  # only in the description that other nodes receive: the node that hosts the service
     # Only for replicated services:
     member: str = ""  # `Definition.member_key` of this node's member
     synced: tuple[str, ...] = ()  # the command that checks whether the member has caught up
-    recover: tuple[str, ...] = ()  # the command that turns the stopped member into a service of one
-    leader: tuple[str, ...] = ()  # the command that succeeds on the member that must restart last
+    # the command that turns the stopped member into a service of one
+    recover: Annotated[tuple[str, ...], Since("0.3.0", restarts=False, ignorable=True)] = ()
+    # the command that succeeds on the member that must restart last
+    leader: Annotated[tuple[str, ...], Since("0.3.0", restarts=False, ignorable=True)] = ()
     clients: tuple[Client, ...] = ()  # on all nodes
     granted: tuple[str, ...] = ()  # the units among them whose accounts have been created
 
@@ -89,7 +96,8 @@ class Binding(Struct, frozen=True, omit_defaults=True):
     node: str = ""  # the other node that hosts the service
     variables: tuple[str, ...] = ()  # added to `env`
     dependencies: tuple[str, ...] = ()  # added to `depends_on`
-    templates: dict[str, str] = {}  # the unit's own variables that contain a `FIELD` of this service
+    # the unit's own variables that contain a `FIELD` of this service
+    templates: Annotated[dict[str, str], Since("0.3.0", restarts=False, ignorable=True)] = {}
 
 
 class PendingRevocation(Struct, frozen=True):

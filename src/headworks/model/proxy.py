@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 import msgspec
 
 from headworks.foundation.addresses import join_host_port
+from headworks.model.compatibility import Since
 
 PORT_VARIABLE = "$PORT"  # replaced in the commands and checks of a run
 PRIVATE_PORTS = range(61000, 65536)  # above the ephemeral ports of Linux
@@ -22,7 +25,7 @@ class Acme(msgspec.Struct, frozen=True):
 
 
 class ServiceProxy(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The public addresses of a service. Fields from `aliases` on are newer than 0.2.0, and are stored only if set."""
+    """The public addresses of a service."""
 
     host: str
     port: int
@@ -31,25 +34,24 @@ class ServiceProxy(msgspec.Struct, frozen=True, omit_defaults=True):
     tls: bool = msgspec.field(default_factory=lambda: False)
     drain_s: float = msgspec.field(default_factory=lambda: 30.0)
     body_bytes_max: int = msgspec.field(default_factory=lambda: BODY_BYTES_MAX)
-    aliases: tuple[str, ...] = ()  # further names
-    path: str = ""  # a prefix without a trailing slash
-    default_listen: bool = False  # `listen` is omitted: also on IPv6, and behind the front nginx of a cluster node
-    strict: bool = False  # requests for unknown names get status 404
-    redirect_port: int = 0  # redirects to HTTPS, and serves ACME challenges
-    acme: Acme | None = None
-    rate_limit: int = 0
-    log: bool = True
-    hold_s: float = 0.0  # if set, runs never overlap, and requests wait this long for the next run
+    aliases: Annotated[tuple[str, ...], Since("0.3.0", restarts=True, ignorable=False)] = ()  # further names
+    path: Annotated[str, Since("0.3.0", restarts=True, ignorable=False)] = ""  # a prefix without a trailing slash
+    # `listen` is omitted: also on IPv6, and behind the front nginx of a cluster node
+    default_listen: Annotated[bool, Since("0.3.0", restarts=True, ignorable=True)] = False
+    # requests for unknown names get status 404
+    strict: Annotated[bool, Since("0.3.0", restarts=True, ignorable=False)] = False
+    # redirects to HTTPS, and serves ACME challenges
+    redirect_port: Annotated[int, Since("0.3.0", restarts=True, ignorable=False)] = 0
+    acme: Annotated[Acme | None, Since("0.3.0", restarts=True, ignorable=True)] = None
+    rate_limit: Annotated[int, Since("0.3.0", restarts=True, ignorable=False)] = 0
+    log: Annotated[bool, Since("0.3.0", restarts=True, ignorable=True)] = True
+    # if set, runs never overlap, and requests wait this long for the next run
+    hold_s: Annotated[float, Since("0.3.0", restarts=False, ignorable=True)] = 0.0
 
     @property
     def names(self) -> tuple[str, ...]:
         """All host names."""
         return (self.name, *self.aliases)
-
-    @property
-    def has_newer_routes(self) -> bool:
-        """Whether version 0.2.0 would serve it differently."""
-        return bool(self.aliases or self.path or self.strict or self.redirect_port or self.rate_limit)
 
     @property
     def origins(self) -> list[str]:

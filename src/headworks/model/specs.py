@@ -4,16 +4,18 @@
 `env`, `directory`, paths and addresses of probes) may still contain `${…}`, which `config/reading/variables.py` expands
 when a run starts. Durations are in seconds, sizes in bytes. A unit's full name is `app/unit`; an instance is
 `app/unit.2`, or `app/unit` without `instances:`.
+
+Every new field needs a `Since` declaration; see `compatibility.py`.
 """
 
 from __future__ import annotations
 
-import hashlib
 from functools import lru_cache
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 
+from headworks.model.compatibility import RESTARTS, Since
 from headworks.model.containers import Container
 from headworks.model.edge_access import UnitAccess
 from headworks.model.placement import Here, Needs, NodeChoice
@@ -56,8 +58,8 @@ class Stop(msgspec.Struct, frozen=True):
 
     signal: str = "TERM"
     grace_s: float = 10.0
-    to: Literal["all", "main"] = "all"
-    command: tuple[str, ...] = ()
+    to: Annotated[Literal["all", "main"], Since("0.1.0", restarts=False, ignorable=False)] = "all"
+    command: Annotated[tuple[str, ...], Since("0.1.0", restarts=False, ignorable=False)] = ()
 
 
 class Probe(msgspec.Struct, frozen=True):
@@ -73,9 +75,10 @@ class Probe(msgspec.Struct, frozen=True):
     timeout_s: float = 1.0
     failures: int = 3  # consecutive failures that make the unit unhealthy
     status: int | None = None  # http: this code only; None: any 2xx or 3xx; see also `NO_SERVER_ERROR`
-    address: str = ""  # sql, jmx: the server
-    expect: str = ""  # sql, jmx: the expected result; empty: anything but 0, false or no result
-    headers: dict[str, str] = {}  # http: request headers
+    address: Annotated[str, Since("0.1.0", restarts=False, ignorable=False)] = ""  # sql, jmx: the server
+    # sql, jmx: the expected result; empty: anything but 0, false or no result
+    expect: Annotated[str, Since("0.1.0", restarts=False, ignorable=False)] = ""
+    headers: Annotated[dict[str, str], Since("0.2.0", restarts=False, ignorable=True)] = {}  # http: request headers
 
 
 class Ready(msgspec.Struct, frozen=True):
@@ -133,9 +136,8 @@ class Upgrade(msgspec.Struct, frozen=True):
     files: tuple[str, ...] = ()  # files of the release that the unit uses; none: all
     on_failure: Literal["rollback", "pause"] = "rollback"
     restart: bool = True  # False: the new release takes effect at its next start
-    first: bool = (
-        False  # `sequence: 0` is explicit; otherwise 0 means the default order (`core/releases/upgrade_waves.py`)
-    )
+    # `sequence: 0` is explicit; otherwise 0 means the default order (`core/releases/upgrade_waves.py`)
+    first: Annotated[bool, Since("0.2.0", restarts=False, ignorable=True)] = False
 
 
 class Publish(msgspec.Struct, frozen=True):
@@ -145,9 +147,12 @@ class Publish(msgspec.Struct, frozen=True):
     name: str = ""  # browsers reach it at https://NAME; empty: not served to browsers
     rate_limit: int = 1000  # browser requests per second and client address; 0: unlimited
     # Only in the announcements of nodes (`system/nodes/ports/published_ports.py`):
-    proxy: ServiceProxy | msgspec.UnsetType = msgspec.UNSET  # `port` then stands for the router of this service
-    thumbprint: str | msgspec.UnsetType = msgspec.UNSET  # of the node's ACME account
-    member: bool | msgspec.UnsetType = msgspec.UNSET  # a port of a quorum member
+    # `port` then stands for the router of this service
+    proxy: Annotated[ServiceProxy | msgspec.UnsetType, Since("0.3.0", restarts=False, ignorable=True)] = msgspec.UNSET
+    # of the node's ACME account
+    thumbprint: Annotated[str | msgspec.UnsetType, Since("0.3.0", restarts=False, ignorable=True)] = msgspec.UNSET
+    # a port of a quorum member
+    member: Annotated[bool | msgspec.UnsetType, Since("0.3.0", restarts=False, ignorable=True)] = msgspec.UNSET
 
 
 class SnapshotSpec(msgspec.Struct, frozen=True):
@@ -168,8 +173,9 @@ class DataSpec(msgspec.Struct, frozen=True):
     exclude: tuple[str, ...] = ()
     backup: bool = True
     load_at_start: bool = False  # instead of `load`, the service reads $HEADWORKS_DUMP
-    snapshot: SnapshotSpec | None = None
-    volume: str = ""  # `app/volume`: the data is in this named volume instead of `${data_dir}`
+    snapshot: Annotated[SnapshotSpec | None, Since("0.3.0", restarts=False, ignorable=True)] = None
+    # `app/volume`: the data is in this named volume instead of `${data_dir}`
+    volume: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = ""
 
 
 class UnitSpec(msgspec.Struct, frozen=True):
@@ -178,77 +184,109 @@ class UnitSpec(msgspec.Struct, frozen=True):
     app: str
     name: str
     kind: Kind
-    command: tuple[str, ...]
-    directory: str  # absolute, or with ${…}
-    env: dict[str, str] = {}
-    vars: dict[str, str] = {}  # the unit's own scope for late expansion: platform, class and unit vars merged
+    command: Annotated[tuple[str, ...], RESTARTS]
+    directory: Annotated[str, RESTARTS]  # absolute, or with ${…}
+    env: Annotated[dict[str, str], RESTARTS] = {}
+    # the unit's own scope for late expansion: platform, class and unit vars merged
+    vars: Annotated[dict[str, str], RESTARTS] = {}
     instances: int | None = None  # None: a single, unnumbered instance
     depends_on: dict[str, Condition] = {}  # full unit names
-    follows: dict[str, Follow] = {}  # the dependencies with which a service restarts, stops or ends
+    # the dependencies with which a service restarts, stops or ends
+    follows: Annotated[dict[str, Follow], Since("0.1.0", restarts=False, ignorable=False)] = {}
     triggers: tuple[Trigger, ...] = ()
     ready: Ready = Ready()
     health: Probe | None = None
     restart: Restart = Restart()
     stop: Stop = Stop()
-    user: str | None = None
-    group: str | None = None
-    umask: int | None = None
-    limits: dict[str, tuple[int, int]] = {}  # rlimit name (nofile, core, …): soft, hard; -1 is unlimited
-    nice: int | None = None
-    cpus: tuple[int, ...] = ()
-    stdin: Literal["null", "fifo"] = "null"
-    stderr: Literal["own", "merge"] = "own"
+    user: Annotated[str | None, RESTARTS] = None
+    group: Annotated[str | None, RESTARTS] = None
+    umask: Annotated[int | None, RESTARTS] = None
+    # rlimit name (nofile, core, …): soft, hard; -1 is unlimited
+    limits: Annotated[dict[str, tuple[int, int]], RESTARTS] = {}
+    nice: Annotated[int | None, RESTARTS] = None
+    cpus: Annotated[tuple[int, ...], RESTARTS] = ()
+    stdin: Annotated[Literal["null", "fifo"], RESTARTS] = "null"
+    stderr: Annotated[Literal["own", "merge"], RESTARTS] = "own"
     success_exit: tuple[int, ...] = ()
     timeout_s: float | None = None  # a task's run is stopped after this long, and fails
-    finish_by: FinishBy | None = None
+    finish_by: Annotated[FinishBy | None, Since("0.1.0", restarts=False, ignorable=False)] = None
     retries: int = 0  # how often a task's failed run is retried
     rerun_safe: bool = False
-    listen: dict[str, str] = {}  # name: address; boot holds the sockets and passes them as LISTEN_FDS
-    watchdog_s: float | None = None
-    watch: Watch | None = None
+    # name: address; boot holds the sockets and passes them as LISTEN_FDS
+    listen: Annotated[dict[str, str], RESTARTS] = {}
+    watchdog_s: Annotated[float | None, RESTARTS] = None
+    watch: Annotated[Watch | None, Since("0.1.0", restarts=False, ignorable=False)] = None
     reload_signal: str | None = None  # `hw reload` sends it; None: reload means restart
     labels: dict[str, str] = {}
     logs: Logs = Logs()
-    version: str = "0"
+    version: Annotated[str, RESTARTS] = "0"
     origin: str = ""  # file:line of the unit's declaration
     concurrency: int | None = None  # a task's concurrent runs: this many instances, of which a firing takes a free one
-    zone: str = "UTC"  # IANA name; determines TZ, `${run_date}` and `${run_time}`
-    streams: str = "embedded"  # the platform's `engines: {streams: …}`; determines HEADWORKS_BOOTSTRAP
-    release: str = ""  # the target of the platform's directory if that is a symbolic link such as `current`
-    description: str = ""  # one line, for display
-    env_file: tuple[EnvFile, ...] = ()  # `env` overrides them, and later files override earlier ones
-    upgrade: Upgrade | None = None  # on a task, makes it a release task
-    stage: StageSpec | None = None  # for a service that `stages:` declares
-    content: str = ""  # digest of the release files that the unit uses; `version` is the release. Empty if not deployed
-    node: NodeChoice | None = None  # where it may run; None: only where it was applied
-    needs: Needs | None = None
-    exclusive: bool = False  # a singleton: at most one run in the cluster …
-    lease_s: float = 0.0  # … under a lease of this length
-    publish: Publish | None = None  # for a service
-    proxy: ServiceProxy | None = None
-    leased: bool = False  # it can move between nodes, and only the lease holder may start it
-    awaited: tuple[str, ...] = ()  # by units on other nodes: `DEPENDS`, and the conditions of their `after` triggers
-    here: Here = None  # the instance numbers on this node; without `instances`, any number selects the unit
-    pool: str = ""  # each run of a task needs a slot of this pool
-    skip: bool = False  # a task's triggers start no process, and each start counts as a successful run
-    tty: bool = False  # its standard streams are a pseudoterminal
-    bypass: bool = False  # for display only; `stage` then has no query, program or plugin
-    data: DataSpec | None = None
-    on_apply: bool = False  # the task's `OnStart` trigger also fires when its run digest changes
-    provides: Provision | None = None  # on the main unit of a recipe
-    bindings: tuple[Binding, ...] = ()
-    program_dirs: tuple[str, ...] = ()  # the front of PATH; entries may start with `${home}`
-    replica_of: str = ""  # the replicated service that defines it, instead of a file or release
-    uses_topics: bool = True  # False: `streams` keeps its default, and runs get no broker address
-    more_ports: tuple[int, ...] = ()  # published in addition to `publish`
-    peer_ports: tuple[int, ...] = ()  # published even while the service is not ready
-    volumes: tuple[VolumeSpec, ...] = ()  # referenced by its settings; a new size needs no restart
-    container: Container | None = None  # with it, `command` starts with `containers.ENTRYPOINT`
-    resources: ResourceLimits | None = None  # the cgroup part of `limits:`
-    access: UnitAccess | None = None
-    max_delay_s: float = 0.0  # how long the records of a stage may wait before that is a condition; 0: the defaults
-    incident_log: str = ""  # a regular expression; a matching line of output is an incident
-    own_process: bool = False  # a stage that must not share a worker
+    zone: Annotated[str, RESTARTS] = "UTC"  # IANA name; determines TZ, `${run_date}` and `${run_time}`
+    # the platform's `engines: {streams: …}`; determines HEADWORKS_BOOTSTRAP
+    streams: Annotated[str, RESTARTS] = "embedded"
+    # the target of the platform's directory if that is a symbolic link such as `current`
+    release: Annotated[str, Since("0.1.0", restarts=True, ignorable=False)] = ""
+    description: Annotated[str, Since("0.1.0", restarts=False, ignorable=False)] = ""  # one line, for display
+    # `env` overrides them, and later files override earlier ones
+    env_file: Annotated[tuple[EnvFile, ...], Since("0.1.0", restarts=True, ignorable=False)] = ()
+    # on a task, makes it a release task
+    upgrade: Annotated[Upgrade | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    # for a service that `stages:` declares
+    stage: Annotated[StageSpec | None, Since("0.1.0", restarts=True, ignorable=False)] = None
+    # digest of the release files that the unit uses; `version` is the release. Empty if not deployed
+    content: Annotated[str, Since("0.1.0", restarts=True, ignorable=False)] = ""
+    # where it may run; None: only where it was applied
+    node: Annotated[NodeChoice | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    needs: Annotated[Needs | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    # a singleton: at most one run in the cluster
+    exclusive: Annotated[bool, Since("0.1.0", restarts=False, ignorable=False)] = False
+    lease_s: Annotated[float, Since("0.1.0", restarts=False, ignorable=False)] = 0.0  # the lease of a singleton
+    publish: Annotated[Publish | None, Since("0.1.0", restarts=False, ignorable=False)] = None  # for a service
+    proxy: Annotated[ServiceProxy | None, Since("0.2.0", restarts=True, ignorable=False)] = None
+    # it can move between nodes, and only the lease holder may start it
+    leased: Annotated[bool, Since("0.1.0", restarts=True, ignorable=False)] = False
+    # by units on other nodes: `DEPENDS`, and the conditions of their `after` triggers
+    awaited: Annotated[tuple[str, ...], Since("0.1.0", restarts=False, ignorable=False)] = ()
+    # the instance numbers on this node; without `instances`, any number selects the unit
+    here: Annotated[Here, Since("0.1.0", restarts=False, ignorable=False)] = None
+    # each run of a task needs a slot of this pool
+    pool: Annotated[str, Since("0.1.0", restarts=False, ignorable=False)] = ""
+    # a task's triggers start no process, and each start counts as a successful run
+    skip: Annotated[bool, Since("0.1.0", restarts=False, ignorable=False)] = False
+    # its standard streams are a pseudoterminal
+    tty: Annotated[bool, Since("0.1.0", restarts=True, ignorable=False)] = False
+    # for display only; `stage` then has no query, program or plugin
+    bypass: Annotated[bool, Since("0.1.0", restarts=False, ignorable=False)] = False
+    data: Annotated[DataSpec | None, Since("0.2.0", restarts=False, ignorable=False)] = None
+    # the task's `OnStart` trigger also fires when its run digest changes
+    on_apply: Annotated[bool, Since("0.2.0", restarts=False, ignorable=False)] = False
+    # on the main unit of a recipe
+    provides: Annotated[Provision | None, Since("0.2.0", restarts=False, ignorable=False)] = None
+    bindings: Annotated[tuple[Binding, ...], Since("0.2.0", restarts=False, ignorable=False)] = ()
+    # the front of PATH; entries may start with `${home}`
+    program_dirs: Annotated[tuple[str, ...], Since("0.2.0", restarts=True, ignorable=False)] = ()
+    # the replicated service that defines it, instead of a file or release
+    replica_of: Annotated[str, Since("0.2.0", restarts=False, ignorable=False)] = ""
+    # False: `streams` keeps its default, and runs get no broker address
+    uses_topics: Annotated[bool, Since("0.2.0", restarts=True, ignorable=True)] = True
+    # published in addition to `publish`
+    more_ports: Annotated[tuple[int, ...], Since("0.2.0", restarts=False, ignorable=False)] = ()
+    # published even while the service is not ready
+    peer_ports: Annotated[tuple[int, ...], Since("0.2.0", restarts=False, ignorable=False)] = ()
+    # referenced by its settings; a new size needs no restart
+    volumes: Annotated[tuple[VolumeSpec, ...], Since("0.2.0", restarts=False, ignorable=False)] = ()
+    # with it, `command` starts with `containers.ENTRYPOINT`
+    container: Annotated[Container | None, Since("0.2.0", restarts=True, ignorable=False)] = None
+    # the cgroup part of `limits:`
+    resources: Annotated[ResourceLimits | None, Since("0.2.0", restarts=True, ignorable=False)] = None
+    access: Annotated[UnitAccess | None, Since("0.2.0", restarts=False, ignorable=False)] = None
+    # how long the records of a stage may wait before that is a condition; 0: the defaults
+    max_delay_s: Annotated[float, Since("0.3.0", restarts=False, ignorable=True)] = 0.0
+    # a regular expression; a matching line of output is an incident
+    incident_log: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = ""
+    # a stage that must not share a worker
+    own_process: Annotated[bool, Since("0.3.0", restarts=True, ignorable=True)] = False
 
     @property
     def capabilities(self) -> frozenset[str]:
@@ -299,44 +337,6 @@ class UnitSpec(msgspec.Struct, frozen=True):
 
 
 DEPENDS = "depends_on"  # in `UnitSpec.awaited`
-RUN_FIELDS = (  # changing one of these restarts a service; all other fields apply in place
-    "proxy", "container",
-    "command", "directory", "env", "vars", "user", "group", "umask", "limits", "nice", "cpus", "stdin", "stderr",
-    "listen", "watchdog_s", "version", "zone", "streams", "release", "env_file",
-    "content", "stage", "leased", "tty", "program_dirs", "resources", "uses_topics", "own_process",
-)  # fmt: skip
-
-
-def run_digest(spec: UnitSpec) -> str:
-    """A digest of the settings that a run receives. While it is unchanged, a running process needs no restart."""
-    fields = {name: getattr(spec, name) for name in RUN_FIELDS}
-    if spec.streams == "embedded":  # runs from before these fields existed keep their digests
-        del fields["streams"]
-    if spec.container is None:
-        del fields["container"]
-    elif not spec.container.has_newer_settings:  # omit the fields from `port` on
-        encoded = msgspec.json.encode(spec.container, order="deterministic")
-        fields["container"] = msgspec.Raw(encoded.rpartition(b',"port":')[0] + b"}")
-    if spec.proxy is None:
-        del fields["proxy"]
-    elif spec.proxy.hold_s:  # applies in place
-        fields["proxy"] = msgspec.structs.replace(spec.proxy, hold_s=0.0)
-    if not spec.own_process:
-        del fields["own_process"]
-    if spec.uses_topics:
-        del fields["uses_topics"]
-    if spec.stage is not None:  # changes to other stages must not restart this one
-        fields["stage"] = msgspec.structs.replace(spec.stage, wiring={})
-        if not spec.stage.has_newer_settings:  # omit the fields from `lookups` on
-            encoded = msgspec.json.encode(fields["stage"], order="deterministic")
-            fields["stage"] = msgspec.Raw(encoded.rpartition(b',"lookups":')[0] + b"}")
-    fields["leased"] = spec.leased and spec.exclusive  # a run that started without a lease cannot acquire one
-    for name in ("release", "env_file", "content", "stage", "leased", "tty", "program_dirs", "resources"):
-        if not fields[name]:
-            del fields[name]
-    if spec.content:  # the next release restarts only units whose files or settings have changed
-        del fields["version"]
-    return hashlib.blake2b(msgspec.json.encode(fields, order="deterministic"), digest_size=8).hexdigest()
 
 
 class TopicSchema(msgspec.Struct, frozen=True):
@@ -346,7 +346,8 @@ class TopicSchema(msgspec.Struct, frozen=True):
     version: str = "1.0"  # major.minor; the `hw-version` of records written with it
     compatibility: Literal["backward", "forward", "full", "none"] = "backward"
     violation: Literal["refuse", "dead-letter"] = "refuse"
-    convert: dict[str, str] = {}  # by older version: SQL that converts its records to the next version
+    # by older version: SQL that converts its records to the next version
+    convert: Annotated[dict[str, str], Since("0.1.0", restarts=False, ignorable=False)] = {}
 
 
 DEFAULT_RETENTION_S = 7 * 86400.0
@@ -366,9 +367,12 @@ class TopicSpec(msgspec.Struct, frozen=True):
     attempts: int = 5  # before a consumer dead-letters a record
     backoff_s: float = 1.0  # before the second attempt; doubled for each further one
     origin: str = ""  # file:line of its declaration
-    replicas: int | None = None  # in a cluster; None: 3, or the number of nodes if lower
-    settings: dict[str, str] = {}  # further settings, by their Kafka names
-    fixed_retention: bool = False  # `retention` is explicit, although it equals the default
+    # in a cluster; None: 3, or the number of nodes if lower
+    replicas: Annotated[int | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    # further settings, by their Kafka names
+    settings: Annotated[dict[str, str], Since("0.1.0", restarts=False, ignorable=False)] = {}
+    # `retention` is explicit, although it equals the default
+    fixed_retention: Annotated[bool, Since("0.3.0", restarts=False, ignorable=True)] = False
 
     @property
     def has_default_retention(self) -> bool:
@@ -444,9 +448,10 @@ class AlertSettings(msgspec.Struct, frozen=True):
     after_s: float = 30.0
     remind_s: float = 7200.0  # 0: never
     failed_after_s: float = 0.0  # replaces `after_s` for a unit that is not retried
-    to: tuple[str, ...] = ()  # URLs, which may hold `${secret:…}`
-    heartbeat: str = ""
-    heartbeat_every_s: float = 60.0
+    # URLs, which may hold `${secret:…}`
+    to: Annotated[tuple[str, ...], Since("0.3.0", restarts=False, ignorable=True)] = ()
+    heartbeat: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = ""
+    heartbeat_every_s: Annotated[float, Since("0.3.0", restarts=False, ignorable=True)] = 60.0
 
 
 class PlatformSpec(msgspec.Struct, frozen=True):
@@ -459,15 +464,21 @@ class PlatformSpec(msgspec.Struct, frozen=True):
     root: str = ""  # the directory of platform.yaml
     digest: str = ""
     topics: dict[str, TopicSpec] = {}
-    shared_topics: tuple[str, ...] = ("*",)  # topics that other users may use
-    console: ConsoleSpec | None = None  # None: only `hw console` starts it
-    health: HealthSettings = HealthSettings()
-    alerts: AlertSettings = AlertSettings()
-    disk_limit_bytes: int | None = None  # for the home and the apps directory together
-    apps_directory: str = ""  # where deployed apps are; empty: in the home
-    broker: BrokerSpec | None = None
-    pools: dict[str, int] = {}  # name: slots, the maximum number of concurrent runs of its tasks
-    zone: str = "UTC"  # also of times without an offset in CSV files and charts
+    # topics that other users may use
+    shared_topics: Annotated[tuple[str, ...], Since("0.1.0", restarts=False, ignorable=False)] = ("*",)
+    # None: only `hw console` starts it
+    console: Annotated[ConsoleSpec | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    health: Annotated[HealthSettings, Since("0.1.0", restarts=False, ignorable=False)] = HealthSettings()
+    alerts: Annotated[AlertSettings, Since("0.1.0", restarts=False, ignorable=False)] = AlertSettings()
+    # for the home and the apps directory together
+    disk_limit_bytes: Annotated[int | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    # where deployed apps are; empty: in the home
+    apps_directory: Annotated[str, Since("0.1.0", restarts=False, ignorable=False)] = ""
+    broker: Annotated[BrokerSpec | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    # name: slots, the maximum number of concurrent runs of its tasks
+    pools: Annotated[dict[str, int], Since("0.1.0", restarts=False, ignorable=False)] = {}
+    # also of times without an offset in CSV files and charts
+    zone: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = "UTC"
 
 
 @lru_cache(maxsize=32)

@@ -13,13 +13,14 @@ Read next: `headworks/connectors/`, which parses addresses; `headworks/stage/`, 
 from __future__ import annotations
 
 import re
-from typing import Literal, NamedTuple
+from typing import Annotated, Literal, NamedTuple
 from urllib.parse import quote
 
 import msgspec
 
 from headworks.foundation.addresses import strip_credentials
 from headworks.model.alert_rules import Alarms, RuleSpec
+from headworks.model.compatibility import Since
 
 Start = Literal["oldest", "newest"]
 PayloadFormat = Literal["json", "text", "form", "influx"]
@@ -27,7 +28,7 @@ SHARED = "shared"  # in place of a cluster
 READS_HERE = "stage"  # the first word of the offset metadata that marks a stage's position
 HANDOVER_STATES = ("leaving", "paused", "joining")  # likewise, while its chain is being changed
 READS_NO_MORE = ("left", "closed", "retired")  # likewise, after its chain was changed: `stage/kafka/notes.py`
-FORMAT_FIELD = "$format"  # a new attribute of `StageSpec` would change the digest of every stage
+FORMAT_FIELD = "$format"  # the entry of `StageSpec.fields` that stores the key `format`
 _TO = ".to."  # between stage and target
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}", re.ASCII)
 _LIKE_SHARED = re.compile(rf"\s*{SHARED}\s*[:/][\s:/]*(.*)", re.IGNORECASE | re.DOTALL)
@@ -56,15 +57,13 @@ class StageSpec(msgspec.Struct, frozen=True):
     formerly: str = ""  # the name under which its positions are stored, if not its own
     plugin: str = ""  # the name of its entry point
     options: dict[str, str] = {}  # for the plugin
-    fields: tuple[tuple[str, str], ...] = ()  # names and definitions; the key `format` is stored as `FORMAT_FIELD`
-    lookups: dict[str, str] = {}  # addresses, by table name
-    state: StateSpec | None = None  # None: the defaults, if the query has state
-    rule: RuleSpec | None = None  # for the stage that an alert rule expands to
-
-    @property
-    def has_newer_settings(self) -> bool:
-        """Whether it uses a field that version 0.2.0 lacks."""
-        return bool(self.lookups or self.state or self.rule)
+    # names and definitions; the key `format` is stored as `FORMAT_FIELD`
+    fields: Annotated[tuple[tuple[str, str], ...], Since("0.2.0", restarts=True, ignorable=False)] = ()
+    lookups: Annotated[dict[str, str], Since("0.3.0", restarts=True, ignorable=False)] = {}  # addresses, by table name
+    # None: the defaults, if the query has state
+    state: Annotated[StateSpec | None, Since("0.3.0", restarts=True, ignorable=False)] = None
+    # for the stage that an alert rule expands to
+    rule: Annotated[RuleSpec | None, Since("0.3.0", restarts=True, ignorable=False)] = None
 
     @property
     def addresses(self) -> tuple[str, ...]:

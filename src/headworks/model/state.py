@@ -102,7 +102,7 @@ class Run(msgspec.Struct, frozen=True):
     id: str
     number: int
     cause: str  # why it was started, for display
-    digest: str  # `specs.run_digest` of its spec
+    digest: str  # `digests.run_digest` of its spec
     platform_start: int
     intended_at: float
     nominal_at: float | None = None  # the scheduled time, wall clock
@@ -275,7 +275,7 @@ class Dependents(msgspec.Struct, frozen=True):
     followers: dict[str, tuple[str, ...]] = {}
     restarted_with: dict[str, tuple[str, ...]] = {}  # units that `follow` this one
     ranks: dict[str, int] = {}  # full unit name: higher ones stop first
-    digests: dict[str, str] = {}  # full unit name: `specs.run_digest` of its spec
+    digests: dict[str, str] = {}  # full unit name: `digests.run_digest` of its spec
     with_platform: frozenset[str] = frozenset()  # units that start with the platform, also `after` others that do
 
 
@@ -314,7 +314,7 @@ class State(msgspec.Struct):
     index: Dependents = Dependents()
     retired: dict[str, int] = {}  # removed instance: its last run number, so that run IDs are never reused
     rolling: set[str] = set()  # units whose instances may wait for each other's update or restart
-    previous: dict[str, dict[str, PreviousSpec]] = {}  # full unit name → `specs.run_digest` → earlier configuration
+    previous: dict[str, dict[str, PreviousSpec]] = {}  # full unit name → `digests.run_digest` → earlier configuration
     incomplete_targets: dict[str, int] = {}  # open request → position of an incomplete target
     deployments: dict[str, Deployment] = {}  # apps that were deployed; all others come from platform.yaml
     releases: dict[str, Release] = {}  # by `Release.id`

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from headworks.client import Client
-from headworks.config.planning import digest
+from headworks.model.digests import config_digest
 from headworks.model.specs import PlatformSpec
 from support.cli import site
 from support.older_homes import unpack, use_free_port
@@ -33,7 +33,7 @@ def here(request):
 def test_configuration_store_and_output_are_unchanged(here):
     here.until("keeper", "ready")
     spec = msgspec.convert(Client(here.home).config()["spec"], PlatformSpec)
-    assert digest(spec) == spec.digest
+    assert config_digest(spec) == spec.digest
     assert here.hw("store", "get", "/user/colour").good().out.strip() == "blue"
     assert here.hw("logs", "report", "--raw").good().out.startswith("reported\n")
 

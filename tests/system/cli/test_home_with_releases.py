@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from headworks.client import Client
-from headworks.config.planning import digest
+from headworks.model.digests import config_digest
 from headworks.model.specs import PlatformSpec
 from support.cli import site
 from support.older_homes import unpack, use_free_port
@@ -36,7 +36,7 @@ def here(request):
 def test_configuration_store_output_and_tokens_are_unchanged(here):
     here.until("keeper", "ready")
     spec = msgspec.convert(Client(here.home).config()["spec"], PlatformSpec)
-    assert digest(spec) == spec.digest
+    assert config_digest(spec) == spec.digest
     assert here.hw("store", "get", "/user/colour").good().out.strip() == "blue"
     assert here.hw("logs", "report", "--raw").good().out == "reported\n"
     assert "wall" in here.hw("console", "tokens").good().out

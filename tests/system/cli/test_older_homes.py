@@ -15,7 +15,7 @@ import msgspec
 import pytest
 
 from headworks.client import Client
-from headworks.config.planning import digest
+from headworks.model.digests import config_digest
 from headworks.model.specs import PlatformSpec
 from support.cli import Site, site
 from support.older_homes import HOMES, unpack
@@ -46,7 +46,7 @@ def test_units_are_as_they_were_left(opened: tuple[Site, dict[str, Any]]) -> Non
 def test_its_configuration_does_not_count_as_changed(opened: tuple[Site, dict[str, Any]]) -> None:
     """`hw plan` and `hw doctor` compare digests. Fields that are new since then must not change them."""
     spec = msgspec.convert(Client(opened[0].home).config()["spec"], PlatformSpec)
-    assert digest(spec) == spec.digest
+    assert config_digest(spec) == spec.digest
 
 
 def test_history_output_and_entries_are_there(opened: tuple[Site, dict[str, Any]]) -> None:

@@ -11,7 +11,8 @@ from headworks.config.deployed_app import LoadedApp, PlatformContext, load_app
 from headworks.config.reading.diagnostics import ConfigError
 from headworks.errors import Refused
 from headworks.host.data_directories import DataDirectory, prepare_data_dir
-from headworks.model.specs import PlatformSpec, UnitSpec, run_digest
+from headworks.model.digests import run_digest
+from headworks.model.specs import PlatformSpec, UnitSpec
 from support.config import loaded_from
 
 HOOKS = "ready: {tcp: 5432}, data: {directory: db, dump: [dump], load: [load]}"

@@ -11,7 +11,7 @@ from headworks.config.deployed_app import PlatformContext, load_app
 from headworks.config.reading.diagnostics import ConfigError
 from headworks.config.run_environment import RunFacts, expand_unit
 from headworks.errors import Refused
-from headworks.model.home_format import EXTENDED_FORMAT, required_format
+from headworks.model.home_format import FORMATS, required_format
 from headworks.model.specs import PlatformSpec, UnitSpec
 
 
@@ -35,6 +35,6 @@ def test_a_malformed_selector_is_rejected(tmp_path: Path, node: str) -> None:
 def test_a_missing_label_needs_a_default(tmp_path: Path) -> None:
     facts = RunFacts(str(tmp_path), "a/s#1", 0.0)
     unit = load(tmp_path, argument="${label:site:-none}")
-    assert expand_unit(unit, facts).argv[1] == "none" and required_format([unit])[0] == EXTENDED_FORMAT
+    assert expand_unit(unit, facts).argv[1] == "none" and required_format([unit])[0] == FORMATS["0.2.0"]
     with pytest.raises(Refused, match="label `site` does not exist"):
         expand_unit(load(tmp_path, argument="${label:site}"), facts)

@@ -8,7 +8,8 @@ import msgspec
 import pytest
 
 from headworks.config import plan
-from headworks.config.planning import Change, digest
+from headworks.config.planning import Change
+from headworks.model.digests import config_digest
 from headworks.model.placement import Needs, NodeChoice
 from headworks.model.specs import PlatformSpec, Probe, TopicSchema, TopicSpec, UnitSpec, Upgrade
 from support.config import loaded_from
@@ -238,7 +239,7 @@ def test_where_a_unit_runs_is_told_as_people_write_it() -> None:
 def test_the_share_of_a_node_has_a_digest_of_its_own_and_changes_no_unit() -> None:
     unit = UnitSpec("shop", "api", "service", ("x",), "/", instances=2)
     shares = [PlatformSpec("", {"shop/api": msgspec.structs.replace(unit, here=here)}) for here in (None, (), (2,))]
-    assert len({digest(share) for share in shares}) == 3
+    assert len({config_digest(share) for share in shares}) == 3
     assert [plan(shares[0], share).changes[0].step for share in shares] == ["none"] * 3
 
 
@@ -246,6 +247,6 @@ def test_a_changed_converter_is_planned_and_topics_without_one_keep_their_digest
     schema = TopicSchema('{"type":"object"}', "1.1")
     converts = msgspec.structs.replace(schema, convert={"1.0": "select 1 as a from records"})
     before, after = (PlatformSpec("p", {}, topics={"a": TopicSpec("a", schema=one)}) for one in (schema, converts))
-    assert digest(before) == "870a1e35908e10f2e79208c829939be7", "as versions that knew no converters named it"
+    assert config_digest(before) == "870a1e35908e10f2e79208c829939be7", "as versions that knew no converters named it"
     (change,) = plan(before, after).topics
     assert change.why == ("convert.1.0: (none) → select 1 as a from records",)

@@ -10,7 +10,8 @@ from headworks.config.building.host_checks import Checks
 from headworks.config.deployed_app import PlatformContext, load_app
 from headworks.config.reading.diagnostics import ConfigError, errors_of
 from headworks.host.data_directories import abandoned_data
-from headworks.model.specs import PlatformSpec, run_digest
+from headworks.model.digests import run_digest
+from headworks.model.specs import PlatformSpec
 from headworks.model.volumes import VolumeSpec
 from support.config import loaded_from
 

@@ -10,12 +10,14 @@ import msgspec
 
 from headworks.model.alerts import Alert
 from headworks.model.codec import AppliedConfig
+from headworks.model.compatibility import spec_fields
 from headworks.model.events import ConfigApplied
 from headworks.model.home_format import FORMAT, NEW_VALUES, needs_newer
 from headworks.model.releases import Deployment, Release
 from headworks.model.specs import PlatformSpec, Probe, UnitSpec
 from headworks.model.state import Instance, PreviousSpec, Request, TriggerState
 from headworks.system.loop.state_store import Part
+from support.spec_fields import field_paths
 
 KNOWN = Path(__file__).parents[2] / "support" / "stored_words.txt"
 STORED = (
@@ -40,14 +42,17 @@ def words_of(schema: Any, field: str) -> Iterator[str]:
 def test_each_new_word_of_a_known_field_raises_the_format() -> None:
     """Older versions refuse the whole state for one word that they do not know. New fields they pass over.
 
-    New words belong into NEW_VALUES of model/home_format.py, those of new fields into support/stored_words.txt.
+    Declare new values of a spec field with `NewValues`, and list those of new fields in support/stored_words.txt.
     """
     known = set(KNOWN.read_text().splitlines())
     _, schemas = msgspec.json.schema_components(STORED)
     found = {word for name, schema in schemas.items() for word in words_of(schema, name)}
     explained = {word for number, words in NEW_VALUES.items() if number > 2 for word in words}
+    for _, (*_, (struct, name)) in field_paths():
+        if field := spec_fields(struct).get(name):
+            explained |= {f"{struct.__name__}.{name} {value}" for added in field.new_values for value in added.values}
     fields = {word.partition(" ")[0] for word in known}
-    assert {word for word in found - known - explained if word.partition(" ")[0] in fields} == set(), "see NEW_VALUES"
+    assert {word for word in found - known - explained if word.partition(" ")[0] in fields} == set(), "see NewValues"
     assert found - known - explained == set(), f"new fields: add these lines to {KNOWN.name}"
     assert known - found == set(), "older homes have these words"
     assert max(NEW_VALUES) <= FORMAT

@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 
 from headworks.config import plan
-from headworks.config.planning import digest
+from headworks.model.digests import config_digest, run_digest
 from headworks.model.placement import NodeChoice
-from headworks.model.specs import PlatformSpec, UnitSpec, run_digest
+from headworks.model.specs import PlatformSpec, UnitSpec
 
 
 def test_the_digest_of_a_run_that_began_under_an_older_version_stays() -> None:
@@ -22,7 +22,7 @@ def test_the_digest_of_a_run_that_began_under_an_older_version_stays() -> None:
 def test_the_digest_of_a_configuration_without_newer_settings_stays() -> None:
     """Else an update would report a changed file."""
     unit = UnitSpec("main", "web", "service", ("sleep", "86400"), "/srv/web", env={"A": "1"})
-    assert digest(_platform(unit)) == "3ec3e81fe94bd5646bd8b77b3259ecba"
+    assert config_digest(_platform(unit)) == "3ec3e81fe94bd5646bd8b77b3259ecba"
 
 
 def test_a_release_restarts_only_what_it_has_changed() -> None:

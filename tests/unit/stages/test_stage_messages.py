@@ -10,7 +10,8 @@ from headworks.config.building.host_checks import Checks
 from headworks.config.loading import load
 from headworks.config.planning import plan
 from headworks.errors import Refused
-from headworks.model.specs import PlatformSpec, run_digest
+from headworks.model.digests import run_digest
+from headworks.model.specs import PlatformSpec
 from headworks.streams.client.connect import connect
 from headworks.streams.kafka.connection import ClusterConnection
 from support.ports import free_port

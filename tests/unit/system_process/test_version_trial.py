@@ -16,7 +16,7 @@ from headworks.host import launcher
 from headworks.host.boot_process import install_boot
 from headworks.host.platform_versions import Version, Versions, changed, create, needed, prove, switch
 from headworks.model.events import ConfigApplied, Requested
-from headworks.model.home_format import EXTENDED_FORMAT, FORMAT, LATEST_FORMAT
+from headworks.model.home_format import FORMAT, FORMATS
 from headworks.model.provisions import Binding, Client
 from headworks.model.releases import Upgrade
 from headworks.model.resource_limits import ResourceLimits
@@ -80,7 +80,7 @@ async def test_a_version_that_has_proved_itself_brings_its_format(tmp_path: Path
 @asynchronous
 async def test_the_format_is_extended_only_while_a_unit_needs_it(tmp_path: Path) -> None:
     reader = replace(SMOKE, bindings=(Binding(Client("main/db", "main/a", "main", read_only=True)),))
-    for unit, expected in ((SMOKE, FORMAT), (reader, LATEST_FORMAT), (LIMITED, EXTENDED_FORMAT), (SMOKE, FORMAT)):
+    for unit, expected in ((SMOKE, FORMAT), (reader, FORMATS["0.3.0"]), (LIMITED, FORMATS["0.2.0"]), (SMOKE, FORMAT)):
         async with AsyncExitStack() as parts:
             context = await assemble(tmp_path, parts)
             event = ConfigApplied(PlatformSpec("p", {"main/a": unit}))

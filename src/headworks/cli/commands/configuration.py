@@ -130,7 +130,7 @@ def _read_app(cli: CliContext, directory: str) -> Loaded:
 
     from headworks.config import Checks, Loaded
     from headworks.config.deployed_app import PlatformContext
-    from headworks.config.planning import digest
+    from headworks.model.digests import config_digest
     from headworks.model.specs import PlatformSpec
     from headworks.operations.releases.deployment import platform_context
     from headworks.operations.releases.preparation import load_shown
@@ -142,7 +142,7 @@ def _read_app(cli: CliContext, directory: str) -> Loaded:
         context = PlatformContext(PlatformSpec("platform", {}), os.path.abspath(directory))
     checks = Checks(environment=dict(os.environ), home=context.home)
     app = load_shown(Path(directory).resolve(), directory, context, checks)
-    spec = msgspec.structs.replace(app.spec, digest=digest(app.spec))
+    spec = msgspec.structs.replace(app.spec, digest=config_digest(app.spec))
     paths = tuple(os.path.join(directory, file) for file in app.files)
     return Loaded(spec, paths, app.warnings, deprecations=app.deprecations)
 

@@ -7,9 +7,11 @@ from typing import Annotated
 from pydantic import Field
 
 from headworks.config.schema.field_types import Constant, Duration, Text
+from headworks.config.schema.history import StoredIn
 from headworks.config.schema.placement import Nodes
 from headworks.config.schema.section import Section, one_or_many
-from headworks.deprecations import Added
+from headworks.model.specs import AlertSettings
+from headworks.model.stages import StageSpec
 
 
 class AlertRule(Section):
@@ -35,7 +37,7 @@ class AlertRule(Section):
 class AppAlerts(Section):
     """The alert rules of an app."""
 
-    rules: Annotated[dict[str, AlertRule], Added("0.3.0")] = Field(
+    rules: Annotated[dict[str, AlertRule], StoredIn(StageSpec, "rule")] = Field(
         default={}, description="Alerts on the data in topics, by name. Each runs as the stage `alert-NAME`."
     )
 
@@ -43,17 +45,19 @@ class AppAlerts(Section):
 class Alerts(AppAlerts):
     """Controls when a condition raises an alert, and who is notified. Alerts are also recorded as events."""
 
-    to: Annotated[list[Text], one_or_many, Added("0.3.0")] = Field(
+    to: Annotated[list[Text], one_or_many, StoredIn(AlertSettings, "to")] = Field(
         default=[],
         description="A URL or a list of URLs that receive every alert, reminder and recovery: `https://HOST/PATH` for "
         "a webhook, or `smtp://USER:${secret:NAME}@HOST?to=ADDRESS` for mail. `${secret:NAME}` can hold a whole URL.",
     )
-    heartbeat: Annotated[Text | None, Added("0.3.0")] = Field(
+    heartbeat: Annotated[Text | None, StoredIn(AlertSettings, "heartbeat")] = Field(
         default=None,
         description="A URL that is requested periodically while the platform can do its work, so that an external "
         "monitor notices when the requests stop.",
     )
-    heartbeat_every: Duration = Field(default=60.0, description="Interval between heartbeats.")
+    heartbeat_every: Annotated[Duration, StoredIn(AlertSettings, "heartbeat_every_s")] = Field(
+        default=60.0, description="Interval between heartbeats."
+    )
     after: Duration = Field(
         default=30.0,
         description="How long a problem must last to raise an alert, so that planned restarts and brief failures raise "

@@ -43,6 +43,7 @@ from headworks.config.schema.field_lookup import (
     union_members,
 )
 from headworks.config.schema.field_types import Duration, Lifetime, Percentage, Size
+from headworks.config.schema.history import history_of
 from headworks.config.schema.limits import UnitLimits
 from headworks.config.schema.placement import ONLY_DEPLOYED, Access, Needs
 from headworks.config.schema.platform import Application, Engines, MachineHealth, Platform
@@ -69,7 +70,6 @@ from headworks.config.schema.units import (
 )
 from headworks.config.schema.upgrade import SmokeTest, Upgrade
 from headworks.config.schema.volumes import Volume
-from headworks.deprecations import Added
 from headworks.errors import NotFound
 from headworks.foundation.durations import duration_text
 
@@ -328,8 +328,9 @@ def description(field: FieldInfo) -> str:
     """A field's description, with the version that added or deprecated it."""
     if replaced := replacement(field):
         return f"Replaced by `{replaced.by}` in {replaced.version}. {field.description}"
-    added = "".join(f" Since {note.version}." for note in field.metadata if isinstance(note, Added))
-    return f"{field.description}{added}"
+    if history := history_of(field):
+        return f"{field.description} Since {history.version}."
+    return f"{field.description}"
 
 
 def _explain_field(path: str, annotation: Any, field: FieldInfo | None) -> str:

@@ -34,6 +34,7 @@ from headworks.config.schema.field_types import (
     one_of,
     typed,
 )
+from headworks.config.schema.history import Added
 from headworks.config.schema.section import Section, one_or_many
 from headworks.config.schema.stages import Stage
 from headworks.config.schema.streams import AnyStreams, Streams
@@ -42,7 +43,6 @@ from headworks.config.schema.triggers import Blackouts, Calendars
 from headworks.config.schema.units import Class, EnvFiles, Service, Task
 from headworks.config.schema.upgrade import ReleaseSettings
 from headworks.config.schema.volumes import Volume
-from headworks.deprecations import Added
 from headworks.model.limits import POOL_SLOTS_MAX
 
 MISPLACED_KEYS = {  # hints for valid keys in the wrong file
@@ -150,7 +150,9 @@ class ConfigFile(Section):
     )
     topics: dict[str, Topic] = Field(default={}, description="Topics that the platform creates and manages.")
     volumes: dict[str, Volume] = Field(default={}, description="Named storage, used as `${volume:NAME}`.")
-    alerts: AppAlerts = Field(default=AppAlerts.defaults(), description="Alert rules on data.")
+    alerts: Annotated[AppAlerts, Added("0.3.0")] = Field(
+        default=AppAlerts.defaults(), description="Alert rules on data."
+    )
 
 
 class Application(ConfigFile, ReleaseSettings):
@@ -204,7 +206,7 @@ class Platform(ConfigFile):
         description="Directory for the releases and data of deployed apps, such as `/srv/apps`. Default: `modules` in "
         "the platform's home.",
     )
-    commit_interval: Duration | None = Field(
+    commit_interval: Annotated[Duration | None, Added("0.3.0")] = Field(
         default=None,
         description="Time between the commits of stages that read MQTT, Modbus or OPC UA or poll a URL, unless their "
         "target has `every`. Use `10s` on flash storage. Above `1s`, their records are also stored compressed. Does "

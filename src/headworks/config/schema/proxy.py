@@ -7,8 +7,9 @@ from typing import Annotated, Any
 from pydantic import BeforeValidator, Field, WithJsonSchema
 
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Size
+from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.section import Section
-from headworks.model.proxy import BODY_BYTES_MAX
+from headworks.model.proxy import BODY_BYTES_MAX, ServiceProxy
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 
@@ -36,8 +37,10 @@ class HttpProxy(Section):
     name: Annotated[list[Constant], BeforeValidator(_as_list, json_schema_input_type=str | float | list[str])] = Field(
         default=[], description="Host names, such as `shop.example.com` or `*.example.com`."
     )
-    path: Constant = Field(default="", description="Serve only this path prefix, such as `/api`. It is not stripped.")
-    strict: Boolean | None = Field(
+    path: Annotated[Constant, StoredIn(ServiceProxy, "path")] = Field(
+        default="", description="Serve only this path prefix, such as `/api`. It is not stripped."
+    )
+    strict: Annotated[Boolean | None, StoredIn(ServiceProxy, "strict")] = Field(
         default=None, description="Return status 404 for unknown host names. Default: true if `listen` is omitted."
     )
     tls: Annotated[
@@ -49,10 +52,10 @@ class HttpProxy(Section):
         description="`auto` obtains and renews certificates by ACME. `true` uses the chain and key in the secret "
         "`NAME.pem`.",
     )
-    acme: AcmeSettings | None = Field(
+    acme: Annotated[AcmeSettings | None, StoredIn(ServiceProxy, "acme")] = Field(
         default=None, description="The authority for `tls: auto`. Default: Let's Encrypt."
     )
-    redirect: Integer | None = Field(
+    redirect: Annotated[Integer | None, StoredIn(ServiceProxy, "redirect_port")] = Field(
         default=None,
         ge=0,
         le=65535,
@@ -60,17 +63,21 @@ class HttpProxy(Section):
         "`tls: auto`.",
     )
     max_body: Size = Field(default=BODY_BYTES_MAX, description="Largest request body; larger ones get status 413.")
-    rate_limit: Integer = Field(
+    rate_limit: Annotated[Integer, StoredIn(ServiceProxy, "rate_limit")] = Field(
         default=0, ge=0, le=1_000_000, description="Requests per second from one client address. `0` means unlimited."
     )
-    log: Boolean = Field(default=True, description="Log each request, for `hw logs NAME-requests`.")
+    log: Annotated[Boolean, StoredIn(ServiceProxy, "log")] = Field(
+        default=True, description="Log each request, for `hw logs NAME-requests`."
+    )
     drain: Duration | None = Field(
         default=None,
         description="Time that an instance gets to finish its open requests before it is stopped. Default: 30s, or 5s "
         "with `data`, `exclusive` or `overlap: false`.",
     )
-    overlap: Boolean | None = Field(
+    overlap: Annotated[Boolean | None, Added("0.3.0")] = Field(
         default=None,
         description="Whether a new run starts before the old one stops. Default: false for a service that keeps files.",
     )
-    hold: Duration = Field(default=60.0, description="How long requests wait for the next run if runs do not overlap.")
+    hold: Annotated[Duration, StoredIn(ServiceProxy, "hold_s")] = Field(
+        default=60.0, description="How long requests wait for the next run if runs do not overlap."
+    )

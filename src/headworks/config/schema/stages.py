@@ -10,10 +10,11 @@ from typing import Annotated
 from pydantic import Field
 
 from headworks.config.schema.field_types import Boolean, Command, Constant, Duration, Size, Text, one_of
+from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.section import Section, one_or_many
 from headworks.config.schema.units import Service
-from headworks.deprecations import Added
-from headworks.model.stages import PayloadFormat, Start, StateSpec
+from headworks.model.specs import UnitSpec
+from headworks.model.stages import PayloadFormat, StageSpec, Start, StateSpec
 
 
 class StageState(Section):
@@ -54,7 +55,7 @@ class Stage(Service):
         "`room: $topic.1` or `time: Time zone=Europe/Berlin`. A value that does not fit its type becomes null and is "
         "reported. For Modbus they are registers, such as `level: holding 0 int16 * 0.01`, and for OPC UA nodes.",
     )
-    format: Annotated[PayloadFormat | None, one_of] = Field(
+    format: Annotated[PayloadFormat | None, one_of, Added("0.3.0")] = Field(
         default=None,
         description="The format of the source's payloads: `json`, which includes plain values and is the default with "
         "`fields`; `text`; `form` for `a=1&b=2`; or `influx` for InfluxDB line protocol.",
@@ -64,12 +65,12 @@ class Stage(Service):
         description="A SQLite SELECT statement that transforms each record, such as `select * from records where "
         "quality = 'good'`. The columns are `key`, `time`, `headers` and the fields of the value.",
     )
-    lookup: Annotated[dict[str, Text], Added("0.3.0")] = Field(
+    lookup: Annotated[dict[str, Text], StoredIn(StageSpec, "lookups")] = Field(
         default={},
         description="Further tables for `sql`, by name: a database table such as `service:db?table=sites`, a file such "
         "as `csv:sites.csv`, or a compacted topic. They are refreshed while the stage runs.",
     )
-    state: Annotated[StageState | None, Added("0.3.0")] = Field(
+    state: Annotated[StageState | None, StoredIn(StageSpec, "state")] = Field(
         default=None, description="Expiry and size of the state behind `previous.NAME` and `last_output.NAME` in `sql`."
     )
     command: Command | None = Field(
@@ -88,7 +89,7 @@ class Stage(Service):
         "per-minute averages. Default: one record at a time.",
     )
     late: Duration = Field(default=0.0, description="How long a window waits for late records.")
-    max_delay: Duration | None = Field(
+    max_delay: Annotated[Duration | None, StoredIn(UnitSpec, "max_delay_s")] = Field(
         default=None,
         description="How long records may wait before the stage counts as unhealthy and raises an alert, for example "
         "`12h` for an uplink that is offline at night. By default, an unavailable source or target counts at once, "
@@ -97,7 +98,7 @@ class Stage(Service):
     bypass: Boolean = Field(
         default=False, description="Pass records through without applying `sql`, `command` or `plugin`."
     )
-    own_process: Boolean = Field(
+    own_process: Annotated[Boolean, StoredIn(UnitSpec, "own_process")] = Field(
         default=False,
         description="Run the stage in its own process instead of the shared worker, so that it can use another CPU "
         "core. This takes at least 17 MB.",

@@ -31,14 +31,16 @@ from headworks.config.schema.field_types import (
     Umask,
     one_of,
 )
+from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.limits import UnitLimits
 from headworks.config.schema.placement import Access, Needs, Nodes
 from headworks.config.schema.proxy import HttpProxy
 from headworks.config.schema.section import Section, names_as_conditions, one_or_many, scalar_as, scalar_as_flag
 from headworks.config.schema.triggers import Condition, Hours, Texts, Trigger, as_triggers
 from headworks.config.schema.upgrade import Upgrade
-from headworks.deprecations import UNIT_KEYS, Added
-from headworks.model.specs import Follow, RestartPolicy
+from headworks.deprecations import UNIT_KEYS
+from headworks.model.containers import Container
+from headworks.model.specs import Follow, RestartPolicy, UnitSpec
 from headworks.model.triggers import Condition as AnyCondition
 
 OneTrigger = Literal["on-start", "on-apply", "manual"] | Trigger
@@ -260,15 +262,17 @@ class Unit(Section):
     mounts: Mounts = Field(
         default={}, description='With `image`: up to 64 host paths by mount point, such as `{/data: "${data_dir}"}`.'
     )
-    port: Constant | None = Field(
+    port: Annotated[Constant | None, StoredIn(Container, "port")] = Field(
         default=None,
         description="With `image`: the port that the container listens on, in a private network. `proxy` and `publish` "
         'forward to it; without them, `"8080:80"` forwards 127.0.0.1:8080 to port 80.',
     )
-    devices: list[Constant] = Field(
+    devices: Annotated[list[Constant], StoredIn(Container, "devices")] = Field(
         default=[], description="With `image`: up to 64 host devices, as `/dev/ttyUSB0` or `HOST_PATH:CONTAINER_PATH`."
     )
-    shm_size: Size | None = Field(default=None, description="With `image`: the size of /dev/shm. Default: 64 MB.")
+    shm_size: Annotated[Size | None, StoredIn(Container, "shm_bytes")] = Field(
+        default=None, description="With `image`: the size of /dev/shm. Default: 64 MB."
+    )
     use: Constant | None = Field(
         default=None,
         description="A [recipe](recipes.md) that defines this unit: a name such as `postgresql`, or a directory such "
@@ -279,16 +283,16 @@ class Unit(Section):
         description="With `use`: the nodes that each run a member of this "
         "[replicated service](replicated-services.md).",
     )
-    version: Constant | None = Field(
+    version: Annotated[Constant | None, Added("0.3.0")] = Field(
         default=None, description="With `use`: the server's major version. Default: the machine's, or the recipe's."
     )
-    extensions: Annotated[list[Constant], one_or_many] = Field(
+    extensions: Annotated[list[Constant], one_or_many, Added("0.3.0")] = Field(
         default=[], description="With `use: postgresql`: extensions to create in each app's database: `[vector]`."
     )
-    settings: dict[str, Constant] = Field(
+    settings: Annotated[dict[str, Constant], Added("0.3.0")] = Field(
         default={}, description="With `use: postgresql`: server parameters, such as `{timezone: Europe/Berlin}`."
     )
-    locale: Constant | None = Field(
+    locale: Annotated[Constant | None, Added("0.3.0")] = Field(
         default=None,
         description="With `use: postgresql`: the ICU locale by which new databases sort, such as `de-DE`. Default: by "
         "code point.",
@@ -368,7 +372,7 @@ class Unit(Section):
         description="`fifo` connects stdin to the named pipe `runtime/units/APP/UNIT/NUMBER/stdio/stdin` in the home, "
         "so that other programs can write to it.",
     )
-    incident_log: Text | None = Field(
+    incident_log: Annotated[Text | None, StoredIn(UnitSpec, "incident_log")] = Field(
         default=None,
         description="A regular expression. A matching line of output is recorded as an incident, which raises an alert "
         "and lasts until it is acknowledged. Use it for programs that report lost data only in their log.",

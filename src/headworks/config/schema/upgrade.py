@@ -12,6 +12,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from headworks.config.schema.field_types import Boolean, Command, Commands, Constant, Duration, Integer, Text, one_of
+from headworks.config.schema.history import Added
 from headworks.config.schema.section import Section, one_or_many
 
 
@@ -114,7 +115,7 @@ class ReleaseSettings(Section):
         description="Files and directories (`uploads/`) that persist across releases. Each is a symlink into "
         "`${data_dir}`; the source's own content at that path is omitted.",
     )
-    skip_ignored: Boolean | None = Field(
+    skip_ignored: Annotated[Boolean | None, Added("0.3.0")] = Field(
         default=None,
         description="Whether `hw deploy DIRECTORY` omits the files that Git ignores, such as `.env`. Default: they are "
         "deployed, with a warning. Only in app.yaml itself.",

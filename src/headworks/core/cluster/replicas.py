@@ -14,10 +14,11 @@ from headworks.core.supervision import dependencies
 from headworks.core.supervision.rollout import HEALTHY
 from headworks.model import bindings
 from headworks.model.assignments import ClusterApp
+from headworks.model.digests import run_digest
 from headworks.model.events import ReplicaChanged
 from headworks.model.provisions import Client
 from headworks.model.releases import Deployment
-from headworks.model.specs import PlatformSpec, UnitSpec, run_digest
+from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Now, State, Status
 
 

@@ -9,8 +9,9 @@ Used by `core/supervision/dependencies.py`. Their order in a rollout: `upgrade_w
 from __future__ import annotations
 
 from headworks.core.releases.deployed_apps import release_of, releases_of, units_of
+from headworks.model.digests import run_digest
 from headworks.model.releases import Deployment, Rollout, is_release_task
-from headworks.model.specs import UnitSpec, run_digest
+from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, State
 
 

@@ -32,7 +32,8 @@ import msgspec
 from headworks.core.draft import Draft, instances_of, keep_previous, put_instance
 from headworks.core.releases import smoke_tests
 from headworks.core.supervision import dependencies, restart, standby
-from headworks.model.specs import PlatformSpec, UnitSpec, run_digest
+from headworks.model.digests import run_digest
+from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Instance, Now, PreviousSpec, Start, State, Status
 
 FIRST_S = 5.0  # run time of the first updated or restarted instance before the next one follows

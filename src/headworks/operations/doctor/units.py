@@ -59,8 +59,9 @@ def restarts(platform: CheckedPlatform) -> Iterator[Problem]:
 
 def configuration(platform: CheckedPlatform) -> Iterator[Problem]:
     """The configuration file is valid and applied"""
-    from headworks.config import Checks, digest, load
+    from headworks.config import Checks, load
     from headworks.config.planning import with_current_defaults
+    from headworks.model.digests import config_digest
 
     if platform.spec is None or not platform.spec.root:
         return
@@ -76,7 +77,8 @@ def configuration(platform: CheckedPlatform) -> Iterator[Problem]:
     except Error as error:
         yield Problem(f"{error.message}; the next `hw apply` would fail", f"hw validate {' -f '.join(layers)}")
     else:
-        if loaded.spec.digest not in (platform.spec.digest, digest(with_current_defaults(platform.spec, loaded.spec))):
+        recomputed = config_digest(with_current_defaults(platform.spec, loaded.spec))
+        if loaded.spec.digest not in (platform.spec.digest, recomputed):
             file_args = " -f ".join(layers)
             yield Problem(f"{file} has unapplied changes", f"hw plan {file_args}; hw apply {file_args}")
 

@@ -44,6 +44,7 @@ from headworks.operations.releases.build_account import check_owner
 from headworks.operations.self_update.environment import UpdateOptions, VersionSource, make
 from headworks.operations.self_update.packages import inspect_python, installed
 from headworks.operations.self_update.rehearsal import READY_TIMEOUT_S, rehearse, rejected_settings
+from headworks.operations.self_update.unsupported_settings import rollback_warnings
 from headworks.store.sqlite.backup import format_of
 from headworks.streams.log.recovery import redo_replay
 
@@ -107,6 +108,8 @@ def roll_back(report: Reporter, home: Path, name: str | None, options: UpdateOpt
         known = ", ".join(version.name for version in older)
         hint = f"installed versions: {known}" if known else "install another version with `hw self-update`"
         raise NotFound(f"cannot roll Headworks back to {name or 'an earlier version'}: it is not installed", hint=hint)
+    for warning in rollback_warnings(home, chosen.name):
+        report(warning, "yellow")
     plan = _plan(home, running, chosen.name, _test_start(home, _python(home, chosen), chosen.name, options))
     if errors := rejected_settings(home, _python(home, chosen)):
         heading = f"Headworks {chosen.name} rejects these settings. It may ignore them, or fail to restart their units."

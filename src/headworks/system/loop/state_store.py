@@ -28,8 +28,8 @@ from headworks.foundation.sizes import batches
 from headworks.host.process_log import log
 from headworks.model import codec
 from headworks.model.events import HistoryEvent
-from headworks.model.home_format import FORMAT, required_format, stored_units
-from headworks.model.keys import OUTBOX, RESERVED_PREFIXES, names_in, outbox_key, request_in, turn_in
+from headworks.model.home_format import FORMAT, required_format, stored_specs
+from headworks.model.keys import OUTBOX, PLATFORM_KEY, RESERVED_PREFIXES, names_in, outbox_key, request_in, turn_in
 from headworks.model.state import Request, State
 from headworks.store import Op, Put, Store
 from headworks.store.errors import NotSent
@@ -97,8 +97,8 @@ class StateStore:
             self._outbox.append(_batch(self._turn, parts))
         changes += [self._chunks.write(key, codec.encode_entry(turn.state, key)) for key in sorted(turn.writes)]
         needed = self._format
-        if not self.commits or names_in(turn.writes, "specs", "previous", "releases"):
-            needed, _ = required_format(stored_units(turn.state))
+        if not self.commits or PLATFORM_KEY in turn.writes or names_in(turn.writes, "specs", "previous", "releases"):
+            needed, _ = required_format(stored_specs(turn.state))
         await self._set_format(max(needed, self._format))  # raise the format before the write, lower it afterwards
         for ops in self._transactions(changes):
             await self._commit(partial(self._store.txn, (), ops, timeout_s=COMMIT_TIMEOUT_S))

@@ -168,14 +168,17 @@ def check_format(event: Event, limits: Limits, home: str) -> None:
         problem = f"entries of more than {limits.value_bytes_max // 1024} KiB"
     if problem:
         raise _trial_conflict(problem)
-    check_extended(_new_units(event), home)
+    if isinstance(event, ConfigApplied):
+        check_settings(event.spec, home)
+    elif isinstance(event, UpgradeRequested) and event.release is not None:
+        check_settings(event.release.spec, home, event.release.elsewhere.values())
 
 
-def check_extended(units: Iterable[UnitSpec], home: str) -> None:
-    """Raise Conflict if storing these units would prevent the rollback of a version on trial."""
-    needed, unit = required_format(units)
+def check_settings(spec: PlatformSpec, home: str, elsewhere: Iterable[UnitSpec] = ()) -> None:
+    """Raise Conflict if storing a spec, with its units on other nodes, would prevent a rollback during a trial."""
+    needed, owner = required_format([spec, *elsewhere])
     if needed > FORMAT and _is_on_trial(home) and format_of(Path(home, Layout.STORE_FILE)) < needed:
-        raise _trial_conflict(f"the settings of {unit}")
+        raise _trial_conflict(f"the settings of {owner}")
 
 
 def _trial_conflict(feature: str) -> Conflict:
@@ -184,12 +187,6 @@ def _trial_conflict(feature: str) -> Conflict:
     )
     hint = "try again after the trial period of the new Headworks version; see `hw versions`"
     return Conflict(message, hint=hint, code="version_on_trial")
-
-
-def _new_units(event: Event) -> list[UnitSpec]:
-    if isinstance(event, UpgradeRequested) and event.release is not None:
-        return [*event.release.spec.units.values(), *event.release.elsewhere.values()]
-    return list(event.spec.units.values()) if isinstance(event, ConfigApplied) else []
 
 
 def _is_on_trial(home: str) -> bool:

@@ -47,7 +47,7 @@ from headworks.system.nodes.apps.orphaned_apps import OrphanedApps, running_assi
 from headworks.system.nodes.apps.release_fetch import ReleaseFetch
 from headworks.system.nodes.mirror import Mirror, decode, encode
 from headworks.system.requests import validate_release
-from headworks.system.requests.validate import check_extended
+from headworks.system.requests.validate import check_settings
 
 COMMIT_S = 60.0
 BATCH_DELAY_S = 0.1  # batches changes into one report
@@ -255,7 +255,7 @@ class OwnAssignment:
             release, old = restricted(release, event.units), 0
         name = state.spec.name if state.spec is not None else ""
         new = release or Release(event.app, "", "", PlatformSpec(name, {}))
-        check_extended([*new.spec.units.values(), *new.elsewhere.values()], self._home)
+        check_settings(new.spec, self._home, new.elsewhere.values())
         validate_release.check_transition(state, old, new, now, self._store.limits.value_bytes_max)
 
     # --- reporting
