@@ -23,6 +23,7 @@ from headworks.config.recipes.architecture import SUBDIRS, architecture
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
 from headworks.foundation.sizes import size
+from headworks.operations.services.tested_versions import with_tested_versions
 
 SOURCE_VARIABLE = "HEADWORKS_PACKAGES"
 DEFAULT_CHANNEL = "https://conda.anaconda.org/conda-forge"
@@ -37,6 +38,7 @@ MICROMAMBA_TIMEOUT_S = 1800
 PROGRESS_INTERVAL_S = 2.0
 CHUNK_BYTES = 1 << 16
 EXCERPT_CHARACTERS_MAX = 600
+_NO_MATCH = "no matching version is available"
 _PACKAGE_PATH = re.compile(r"[\w-]+/\w[\w.+!-]*")
 
 Progress = Callable[[str], None]
@@ -80,9 +82,23 @@ class CondaChannel:
             raise Unavailable(_explanation(output, ""), hint="check the package names") from None
         return records
 
-    def unpack(self, packages: Sequence[str], staging: Path, prefix: Path) -> None:
+    def resolve_tested(
+        self, packages: Sequence[str], subdir: str = "", *, has_data: bool = False
+    ) -> list[PackageRecord]:
+        """Like `resolve`, but prefer the tested versions, which an offline directory or an architecture may lack."""
+        preferred = with_tested_versions(packages, has_data=has_data)
+        try:
+            return self.resolve(preferred, subdir)
+        except Unavailable as error:
+            if preferred == list(packages) or not error.message.startswith(_NO_MATCH):
+                raise
+        records = self.resolve(packages, subdir)
+        tested = " ".join(package for package in preferred if package not in packages)
+        self._progress(f"warning: the tested version {tested} is unavailable; using the newest matching version")
+        return records
+
+    def unpack(self, records: list[PackageRecord], staging: Path, prefix: Path) -> None:
         """Create an environment in `staging` that works once it is renamed to `prefix`."""
-        records = self.resolve(packages)
         self._download(records, self._downloads)
         self._progress(f"unpacking {len(records)} packages")
         explicit = self._scratch / "explicit.txt"
@@ -92,7 +108,7 @@ class CondaChannel:
 
     def export(self, packages: Sequence[str], subdir: str, directory: Path) -> list[PackageRecord]:
         """Add packages and micromamba to an offline package directory. Its index lists only complete files."""
-        records = self.resolve(packages, subdir)
+        records = self.resolve_tested(packages, subdir)
         self._download([_micromamba_record(subdir), *records], directory)
         for name in ("noarch", subdir):
             _extend_index(directory / name, [record for record in records if record["subdir"] == name])
@@ -215,7 +231,7 @@ def _explanation(stdout: str, stderr: str) -> str:
     try:
         report = json.loads(stdout)
         if problems := report.get("solver_problems"):
-            return f"no matching version is available ({problems[0]})"
+            return f"{_NO_MATCH} ({problems[0]})"
         text = "; ".join(entry["message"] for entry in report["log_history"])
     except (ValueError, KeyError):
         text = ""

@@ -49,8 +49,13 @@ def install_programs(report: Reporter, home: Path, loaded: Loaded) -> None:
         pull_images(str(home.absolute()), loaded.spec.units.values(), report)
     if uses_proxy(loaded.spec.units.values()):
         ensure_nginx(home, report)
-    for programs in _missing_programs(home, loaded).values():
-        _install(report, home, programs)
+    if missing := _missing_programs(home, loaded):
+        from headworks.config.recipes.pins import read_pins
+
+        existing = read_pins(home)
+        # Services may share an environment, whose version must suit those that already have data.
+        for name in sorted(missing, key=lambda name: name not in existing):
+            _install(report, home, missing[name], is_new=name not in existing)
 
 
 def reinstall_nginx(report: Reporter, home: Path) -> None:
@@ -91,7 +96,7 @@ def _missing_programs(home: Path, loaded: Loaded) -> dict[str, PinnedPrograms]:
     return {name: pin.programs for name, (_, pin) in services if not pin.programs.is_installed(home)}
 
 
-def _install(report: Reporter, home: Path, programs: PinnedPrograms) -> None:
+def _install(report: Reporter, home: Path, programs: PinnedPrograms, *, is_new: bool = False) -> None:
     from headworks.operations.services.packages import install_pinned
 
-    install_pinned(home, programs, report)
+    install_pinned(home, programs, report, is_new=is_new)

@@ -22,10 +22,10 @@ from headworks.operations.services import maven
 from headworks.operations.services.conda import SOURCE_VARIABLE, CondaChannel, Progress, configured_source
 
 
-def install_pinned(home: Path, programs: PinnedPrograms, progress: Progress) -> None:
-    """Install the missing packages and jars of a service. Raises Unavailable or Refused."""
+def install_pinned(home: Path, programs: PinnedPrograms, progress: Progress, *, is_new: bool = False) -> None:
+    """Install the missing packages and jars of a service; a new one has no data. Raises Unavailable or Refused."""
     if programs.packages:
-        install(home, programs.packages, progress, programs.apt)
+        install(home, programs.packages, progress, programs.apt, has_data=not is_new)
     if programs.has_jars(home):
         return
     target = programs.jar_directory(home)
@@ -42,7 +42,7 @@ def install_pinned(home: Path, programs: PinnedPrograms, progress: Progress) -> 
         raise Unavailable(f"cannot install {target.name}: {error}", hint="check for a full disk") from None
 
 
-def install(home: Path, packages: Sequence[str], progress: Progress, apt: str = "") -> Path:
+def install(home: Path, packages: Sequence[str], progress: Progress, apt: str = "", *, has_data: bool = False) -> Path:
     """Install packages unless they are present, and return their `bin` directory. Raises Unavailable or Refused."""
     programs = PinnedPrograms.from_packages(packages, apt)
     prefix = programs.prefix(home)
@@ -51,7 +51,7 @@ def install(home: Path, packages: Sequence[str], progress: Progress, apt: str = 
             if not programs.is_installed(home):  # a concurrent command may have installed them
                 progress(f"installing {' '.join(packages)} from {configured_source()}")
                 staging = scratch / "environment"
-                channel.unpack(packages, staging, prefix)
+                channel.unpack(channel.resolve_tested(packages, has_data=has_data), staging, prefix)
                 files.replace(staging / PREFIX_FILE, os.fsencode(prefix), durable=False, mode=0o644)
                 files.sync_tree(staging)
                 if prefix.exists():  # the home was moved
