@@ -82,15 +82,25 @@ def _pack(package: Distribution, folder: Path) -> None:
 
 def plugin_wheel(folder: Path, package: str, version: str, code: str, plugin: str = "level") -> Path:
     """A package with one module."""
-    about = f"{package}-{version}.dist-info"
+    entry_points = f"[headworks.transforms]\n{plugin} = {package}:level\n" if plugin else ""
     files = {
         f"{package}.py": code.replace("VERSION", version),
-        f"{about}/METADATA": f"Metadata-Version: 2.1\nName: {package}\nVersion: {version}\nRequires-Dist: headworks\n",
-        f"{about}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
-        f"{about}/entry_points.txt": f"[headworks.transforms]\n{plugin} = {package}:level\n" if plugin else "",
+        f"{package}-{version}.dist-info/entry_points.txt": entry_points,
     }
-    path = folder / f"{package}-{version}-py3-none-any.whl"
+    return tiny_wheel(folder, package, version, files, ["headworks"])
+
+
+def tiny_wheel(
+    directory: Path, package: str, version: str, files: dict[str, str], requires: Iterable[str] = ()
+) -> Path:
+    """Write a wheel with these files and dependencies."""
+    dist_info = f"{package}-{version}.dist-info"
+    metadata = f"Metadata-Version: 2.1\nName: {package}\nVersion: {version}\n"
+    metadata += "".join(f"Requires-Dist: {requirement}\n" for requirement in requires)
+    files = {**files, f"{dist_info}/METADATA": metadata, f"{dist_info}/WHEEL": PURE_WHEEL, f"{dist_info}/RECORD": ""}
+    files[f"{dist_info}/RECORD"] = "".join(f"{name},,\n" for name in files)
+    path = directory / f"{package}-{version}-py3-none-any.whl"
     with zipfile.ZipFile(path, "w") as archive:
-        for name, text in {**files, f"{about}/RECORD": "".join(f"{name},,\n" for name in files)}.items():
+        for name, text in files.items():
             archive.writestr(name, text)
     return path

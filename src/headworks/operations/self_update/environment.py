@@ -1,7 +1,8 @@
 """Builds a virtual environment with another version of Headworks in the platform's home.
 
 It is installed by pip, with the machine's and the user's pip settings, or by uv if there is no pip. Wheels next to a
-given wheel are used, so a directory with all of them needs no network.
+given wheel are used, so a directory with all of them needs no network. Dependencies get the versions in the new
+version's lock. A node that cannot get those must still be updatable, so it falls back to the declared ranges.
 
 The directory gets its final name once the version is known. Until then it is locked, like that of a release
 (`host/releases/folders.py`). Called by `upgrade.py`.
@@ -12,7 +13,8 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from headworks.errors import Error, NotFound, Refused
@@ -31,6 +33,7 @@ from headworks.operations.self_update.packages import (
 )
 
 LAST_LINES = 6
+LOCK_FILE = "headworks/constraints.txt"  # in site-packages; released versions look for it in their successors
 VERSION = re.compile(r"[0-9][A-Za-z0-9._+!-]*")
 FILES = (".whl", ".tar.gz", ".zip")
 
@@ -72,6 +75,11 @@ class VersionSource:
             )
         return cls(text, name, extras=extras)
 
+    @property
+    def wheel_directory(self) -> Path | None:
+        """The directory of a wheel, which may also hold its dependencies."""
+        return self.path.parent if self.path and self.path.suffix == ".whl" else None
+
     def requirement(self, extras: Collection[str]) -> str:
         """The requirement specifier for pip."""
         extras_text = f"[{','.join(sorted({*extras, *self.extras}))}]" if extras or self.extras else ""
@@ -88,6 +96,7 @@ class Environment:
     folder: ReleaseFolder
     name: str = ""
     log: str = field(default="", repr=False)
+    warning: str = ""
 
     @property
     def python(self) -> str:
@@ -131,20 +140,49 @@ def _install(environment: Environment, source: VersionSource, running: str, log:
     link_packages(known, prefix, packages)
     if (settings := Path(old.prefix, "pip.conf")).exists() and old.prefix != old.base_prefix:
         shutil.copy(settings, prefix)
-    find_links = ["--find-links", str(source.path.parent)] if source.path and source.path.suffix == ".whl" else []
-    arguments = [*find_links, source.requirement(extras_of(known))]
-    if not (packages / "pip").exists() and (uv := shutil.which("uv")):
-        run(uv, "pip", "install", "--python", environment.python, *arguments)
-    else:
-        if not (packages / "pip").exists():
-            run(environment.python, "-I", "-m", "ensurepip")
-        run(environment.python, "-I", "-m", "pip", "install", "--no-input", *arguments)
+    installer = _installer(run, environment.python, packages)
+    if source.wheel_directory:
+        installer += ["--find-links", str(source.wheel_directory)]
+    run(*installer, "--no-deps", source.requirement(()))  # first, because the package contains its lock
     package = installed([str(packages)]).get(OF_PLATFORM)
     if package is None:
         raise Refused(f"cannot use {source.text}: not a Headworks package")
     environment.name = package.version
+    command = [*installer, replace(source, version=package.version).requirement(extras_of(known))]
+    lock = packages / LOCK_FILE
+    if not lock.exists():  # 0.3.0 and earlier
+        run(*command)
+    elif not _install_locked(run, command, lock.relative_to(prefix), try_offline=bool(source.wheel_directory)):
+        run(*command)
+        environment.warning = (
+            f"cannot install the tested dependencies of Headworks {package.version}, "
+            f"so other compatible versions are used; see {log}"
+        )
     relocate_scripts(prefix)
     (prefix / MADE_BY_UPGRADE).write_text(f"{source.text}\n")
+
+
+def _installer(run: _Commands, python: str, packages: Path) -> list[str]:
+    """The command that installs into the new environment. Adds pip if neither pip nor uv is available."""
+    if not (packages / "pip").exists():
+        if uv := shutil.which("uv"):
+            return [uv, "pip", "install", "--python", python]
+        run(python, "-I", "-m", "ensurepip")
+    return [python, "-I", "-m", "pip", "install", "--no-input"]
+
+
+def _install_locked(run: _Commands, command: list[str], lock: Path, *, try_offline: bool) -> bool:
+    """Return whether the locked versions were installed. `lock` is relative, because uv splits it at spaces.
+
+    Even if it has the wheels, pip would wait for an unreachable index once per package. `try_offline` avoids that.
+    """
+    locked = [*command, "--constraint", str(lock)]
+    attempts = [[*locked, "--no-index"], locked] if try_offline else [locked]
+    for attempt in attempts:
+        with suppress(Error):
+            run(*attempt)
+            return True
+    return False
 
 
 class _Commands:

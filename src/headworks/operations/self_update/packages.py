@@ -1,7 +1,7 @@
 """Seeds the environment of the next version with the packages of the running one.
 
-The packages are hard-linked, so an upgrade needs the network only for new ones, and the platform's extras stay
-installed.
+The packages are hard-linked, so an upgrade needs the network only for new or changed ones, and the platform's extras
+stay installed.
 
 Only Headworks' own dependencies are taken, because it may share a project's environment with many other packages.
 """

@@ -63,6 +63,8 @@ def upgrade(report: Reporter, home: Path, text: str, options: UpdateOptions, *, 
     template = sys.executable if defect(home, running) else _python(home, running)
     environment = make(home, source, template, lambda: [version.name for version in _versions(home)[0].versions])
     try:
+        if environment.warning:
+            report(f"warning: {environment.warning}", "yellow")
         report(f"Headworks {environment.name} installed in {span(time.monotonic() - started_at)}")
         format = _test_start(home, environment.python, environment.name, options)
         plan = _plan(home, running, environment.name, format)
