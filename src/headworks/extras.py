@@ -9,6 +9,7 @@ from importlib.util import find_spec
 
 MODULES = {
     "acme": ("acme",),
+    "avro": ("fastavro",),
     "kafka": ("confluent_kafka",),
     "modbus": ("pymodbus",),
     "mqtt": ("paho",),
@@ -17,8 +18,10 @@ MODULES = {
     "patroni": ("patroni", "etcd", "psycopg"),
     "postgresql": ("psycopg",),
     "query": ("duckdb", "pyarrow"),
+    "redis": ("redis",),
     "s3": ("obstore", "pyarrow"),
     "serial": ("serial",),
+    "zookeeper": ("kazoo", "puresasl"),
 }
 
 

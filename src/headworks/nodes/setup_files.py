@@ -10,6 +10,7 @@ from pathlib import Path
 from headworks.errors import NotFound, Refused
 
 SCRIPT = "boot.sh"
+WHEELS_COMMAND = "pip wheel --use-pep517 -c CLONE/constraints.txt --wheel-dir wheels CLONE"
 CHUNK_BYTES = 1 << 20  # connections without a node certificate are closed after 30 s
 
 
@@ -23,7 +24,7 @@ def setup_files(directory: Path) -> list[Path]:
     """List the files, beginning with boot.sh. Raises Refused if the directory is incomplete."""
     wheels = sorted(directory.glob("wheels/*.whl"))
     if not (directory / SCRIPT).is_file() or not wheels:
-        hint = f"add {SCRIPT} and the output of `pip wheel --wheel-dir wheels CLONE` to the directory"
+        hint = f"add {SCRIPT} and the output of `{WHEELS_COMMAND}` to the directory"
         raise Refused(f"cannot set up a machine from {directory}", hint=hint)
     return [directory / SCRIPT, *wheels, *sorted(directory.glob("debs/*.deb"))]
 

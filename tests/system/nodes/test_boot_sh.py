@@ -29,7 +29,7 @@ from support.sizes import FIRST_SEED, size
 from support.systemd import PURGE_SERVERS, systemd
 from support.tidy import ROOT
 from support.waiting import wait_for
-from support.wheels import package_index, wheels
+from support.wheels import package_index, tiny_wheel, wheels
 
 MACHINES = size("BOOT_SH_MACHINES", 1)
 WHOLE_S = 30.0  # longer than a run takes
@@ -310,6 +310,11 @@ def test_the_first_machine_installs_from_a_clone_and_equips_the_next(tmp_path: P
         shutil.copy(ROOT / "boot.sh", clone)
         shutil.copytree(kit / "debs", clone / "debs")
         package_index(tmp_path / "index", set(EXTRAS) - {"kafka"})
+        tiny_wheel(tmp_path / "index", "click", "999", {})  # unusable, and not in the lock
+        next(tmp_path.glob("index/python_etcd-*.whl")).unlink()  # it is published only as a source archive
+        download = ["download", "-q", "--no-deps", "--use-pep517", "-c", "constraints.txt", "-d", tmp_path / "index"]
+        packages = ["--no-binary=python-etcd", "python-etcd", "setuptools", "wheel"]
+        subprocess.run([sys.executable, "-m", "pip", *download, *packages], cwd=ROOT, check=True)
         shutil.copytree(tmp_path / "index", first.root / "opt/index")
         command = "cd /opt/clone && PIP_NO_INDEX=1 PIP_FIND_LINKS=/opt/index ./boot.sh 2>/dev/null"
         assert "missing clients: kafka\n" in first.run(command)
@@ -317,7 +322,9 @@ def test_the_first_machine_installs_from_a_clone_and_equips_the_next(tmp_path: P
         assert "installing" not in again
         unneeded = shutil.ignore_patterns("env", "installed")
         shutil.copytree(first.root / "opt/headworks", second.root / "opt/kit", ignore=unneeded)
-        second.run(f"cd /opt/kit && {again.splitlines()[-1].strip().removeprefix('sudo ')}")
+        second.run("rm /opt/kit/wheels/python_etcd-*")
+        output = second.run(f"cd /opt/kit && {again.splitlines()[-1].strip().removeprefix('sudo ')}")
+        assert "missing clients: kafka patroni\n" in output
         wait_for(lambda: nodes(first) == {"node1": "up", "node2": "up"}, "both nodes")
 
 
@@ -483,6 +490,7 @@ def test_a_machine_of_another_kind_fetches_what_does_not_fit(tmp_path: Path, kit
         package(own / "debs", "nginx", Depends="libc6 (>= 99)")
         machine.run(REPOSITORY)
         index.mkdir()
+        tiny_wheel(index, "msgspec", "999", {})  # unusable, and not in the lock
         foreign = {"msgspec": "cp399-cp399-linux_x86_64", "fastavro": "cp311-abi3-linux_m68k", "kazoo": "py2-none-any"}
         for name, tag in foreign.items():
             wheel = next(own.glob(f"wheels/{name}-*"))

@@ -18,7 +18,7 @@ from headworks.errors import Refused
 from headworks.home import Layout
 from headworks.nodes import bootstrap, invitation
 from headworks.nodes.identity import host_and_port, server_name
-from headworks.nodes.setup_files import manifest, own_setup
+from headworks.nodes.setup_files import WHEELS_COMMAND, manifest, own_setup
 
 USER_DATA = """\
 #cloud-config
@@ -41,7 +41,7 @@ def invite_with_user_data(client: Client, settings: dict[str, Any], setup: Path 
     if (setup := setup or own_setup()) is None:
         raise Refused(
             "cannot generate user data: this installation has no setup files for the new machine",
-            hint="pass --setup DIRECTORY with boot.sh and the output of `pip wheel --wheel-dir wheels CLONE`; "
+            hint=f"pass --setup DIRECTORY with boot.sh and the output of `{WHEELS_COMMAND}`; "
             "on a server set up by boot.sh, that is /opt/headworks",
         )
     digest = hashlib.sha256(manifest(setup)).hexdigest()
