@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from support.wheels import tiny_wheel
+
 ROOT = Path(__file__).resolve().parents[3]
 TIMEOUT_S = 240
 
@@ -39,7 +41,7 @@ def build_editable(folder, settings=None, metadata=None):
     name, info = "small-1-py3-none-any.whl", "small-1.dist-info/"
     with zipfile.ZipFile(folder + "/" + name, "w") as wheel:
         wheel.writestr("small.py", "import sys\\ndef run(): print('small', *sys.argv[1:])\\n")
-        about = ["Metadata-Version: 2.1", "Name: small", "Version: 1"]
+        about = ["Metadata-Version: 2.1", "Name: small", "Version: 1", "Requires-Dist: library"]
         about += ["Provides-Extra: modbus", "Provides-Extra: kafka", ""]
         wheel.writestr(info + "METADATA", "\\n".join(about))
         wheel.writestr(info + "WHEEL", "Wheel-Version: 1.0\\nRoot-Is-Purelib: true\\nTag: py3-none-any\\n")
@@ -56,13 +58,16 @@ def clone(tmp_path: Path) -> Path:
     shutil.copy(ROOT / "hw", root)
     shutil.copy(ROOT / "scripts" / "environment", root / "scripts")
     (root / "pyproject.toml").write_text(PROJECT)
-    (root / "constraints.txt").touch()
+    (root / "constraints.txt").write_text("library==1\n")
+    for version in ("1", "2", "3"):
+        tiny_wheel(tmp_path, "library", version, {})
     (root / "backend.py").write_text(textwrap.dedent(BACKEND))
     return root
 
 
 def start(clone: Path, *arguments: str, path: str | None = None) -> subprocess.Popen[str]:
     env = {"PATH": path or os.environ["PATH"], "HOME": str(clone), "PIP_NO_INDEX": "1"}
+    env["PIP_FIND_LINKS"] = str(clone.parent)
     return subprocess.Popen(
         [clone / "hw", *arguments], env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     )
@@ -83,9 +88,11 @@ def test_an_environment_is_made_once_and_again_when_something_is_wrong(clone: Pa
     assert "".join(err for _, err in ends).count("creating .venv") == 1
     assert run(clone, "ps") == (0, "small ps\n", "")
 
-    with (clone / "pyproject.toml").open("a") as file:
-        file.write("# changed\n")
-    assert "installing" in run(clone)[2]
+    assert list(clone.glob(".venv/lib/*/site-packages/library-1.dist-info"))
+    (clone / "constraints.txt").write_text("library==2\n")
+    (clone / ".venv/installed-mqtt").touch()
+    assert "installing into .venv (modbus,kafka,mqtt)" in run(clone)[2]
+    assert list(clone.glob(".venv/lib/*/site-packages/library-2.dist-info"))
     assert run(clone)[2] == ""
 
     backend = (clone / "backend.py").read_text()  # now the client for clusters cannot be installed, as on Alpine
@@ -94,7 +101,7 @@ def test_an_environment_is_made_once_and_again_when_something_is_wrong(clone: Pa
         backend.replace('"Provides-Extra: kafka", ""', f'"Provides-Extra: kafka", "{needs}", ""')
     )
     with (clone / "pyproject.toml").open("a") as file:
-        file.write("# changed again\n")
+        file.write("# changed\n")
     assert "retrying without the client library for external Kafka" in run(clone)[2]
     assert run(clone, "ps") == (0, "small ps\n", "")
 
