@@ -46,7 +46,7 @@ class AdministrationHandler:
         return error_codes.NONE
 
     @handles(AlterReplicaLogDirs)
-    def move_to_folders(self, pending: PendingRequest) -> AlterReplicaLogDirs.Response:
+    def alter_replica_log_dirs(self, pending: PendingRequest) -> AlterReplicaLogDirs.Response:
         request: AlterReplicaLogDirs.Request = pending.request
         log_dir, topics = str(self._log.home / Layout.TOPICS), []
         for directory in request.folders:
@@ -60,7 +60,7 @@ class AdministrationHandler:
         return AlterReplicaLogDirs.Response(topics=topics)
 
     @handles(AlterPartitionReassignments)
-    def move_to_nodes(self, pending: PendingRequest) -> AlterPartitionReassignments.Response:
+    def alter_partition_reassignments(self, pending: PendingRequest) -> AlterPartitionReassignments.Response:
         request: AlterPartitionReassignments.Request = pending.request
         return AlterPartitionReassignments.Response(
             topics=[
@@ -87,7 +87,7 @@ class AdministrationHandler:
         return Reassigned.Partition(number=number)
 
     @handles(AlterClientQuotas)
-    def change_quotas(self, pending: PendingRequest) -> AlterClientQuotas.Response:
+    def alter_client_quotas(self, pending: PendingRequest) -> AlterClientQuotas.Response:
         request: AlterClientQuotas.Request = pending.request
         refused = error_codes.POLICY_VIOLATION
         return AlterClientQuotas.Response(
@@ -98,7 +98,7 @@ class AdministrationHandler:
         )
 
     @handles(AlterUserScramCredentials)
-    def change_passwords(self, pending: PendingRequest) -> AlterUserScramCredentials.Response:
+    def alter_user_scram_credentials(self, pending: PendingRequest) -> AlterUserScramCredentials.Response:
         request: AlterUserScramCredentials.Request = pending.request
         users = [change.user for change in request.deletions] + [change.user for change in request.upsertions]
         refused = error_codes.POLICY_VIOLATION
@@ -110,17 +110,17 @@ class AdministrationHandler:
         )
 
     @handles(CreateDelegationToken)
-    def create_token(self, _: PendingRequest) -> CreateDelegationToken.Response:
+    def create_delegation_token(self, _: PendingRequest) -> CreateDelegationToken.Response:
         return CreateDelegationToken.Response(error=error_codes.DELEGATION_TOKENS_DISABLED)
 
     @handles(RenewDelegationToken)
-    def renew_token(self, _: PendingRequest) -> TokenExpiry:
+    def renew_delegation_token(self, _: PendingRequest) -> TokenExpiry:
         return TokenExpiry(error=error_codes.DELEGATION_TOKENS_DISABLED)
 
     @handles(ExpireDelegationToken)
-    def expire_token(self, _: PendingRequest) -> TokenExpiry:
+    def expire_delegation_token(self, _: PendingRequest) -> TokenExpiry:
         return TokenExpiry(error=error_codes.DELEGATION_TOKENS_DISABLED)
 
     @handles(DescribeDelegationToken)
-    def describe_tokens(self, _: PendingRequest) -> DescribeDelegationToken.Response:
+    def describe_delegation_token(self, _: PendingRequest) -> DescribeDelegationToken.Response:
         return DescribeDelegationToken.Response(error=error_codes.DELEGATION_TOKENS_DISABLED)

@@ -116,7 +116,7 @@ class Broker:
             self._logins.expect(connection)
 
     @handles(ApiVersions)
-    def versions(self, _: PendingRequest) -> ApiVersions.Response:
+    def api_versions(self, _: PendingRequest) -> ApiVersions.Response:
         return ApiVersions.Response(APIS.values())
 
     @handles(FindCoordinator)

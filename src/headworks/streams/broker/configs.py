@@ -86,7 +86,7 @@ class ConfigHandler:
         self._log = log
 
     @handles(DescribeConfigs)
-    def describe(self, pending: PendingRequest) -> DescribeConfigs.Response:
+    def describe_configs(self, pending: PendingRequest) -> DescribeConfigs.Response:
         request: DescribeConfigs.Request = pending.request
         return DescribeConfigs.Response(resources=[self._describe(resource, request) for resource in request.resources])
 
@@ -115,7 +115,7 @@ class ConfigHandler:
             yield ShownSetting(name, current, value, FROM_BROKER, kind, doc, True)
 
     @handles(AlterConfigs)
-    def alter(self, pending: PendingRequest) -> AlterConfigs.Response:
+    def alter_configs(self, pending: PendingRequest) -> AlterConfigs.Response:
         request: AlterConfigs.Request = pending.request
         return AlterConfigs.Response(
             resources=[
@@ -124,7 +124,7 @@ class ConfigHandler:
         )
 
     @handles(IncrementalAlterConfigs)
-    def alter_some(self, pending: PendingRequest) -> AlterConfigs.Response:
+    def incremental_alter_configs(self, pending: PendingRequest) -> AlterConfigs.Response:
         request: IncrementalAlterConfigs.Request = pending.request
         return AlterConfigs.Response(
             resources=[self._alter(resource, None, request.validate_only) for resource in request.resources]

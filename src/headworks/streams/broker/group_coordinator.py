@@ -147,7 +147,7 @@ class GroupCoordinator:
     # --- members ----------------------------------------------------------------------------------------------------
 
     @handles(JoinGroup)
-    def join(self, pending: PendingRequest) -> JoinGroup.Response | None:
+    def join_group(self, pending: PendingRequest) -> JoinGroup.Response | None:
         request: JoinGroup.Request = pending.request
         if not request.group:
             return JoinGroup.Response(error=error_codes.INVALID_GROUP, member=request.member)
@@ -184,14 +184,14 @@ class GroupCoordinator:
                 self._persist_and_respond(group)
 
     @handles(ConsumerGroupHeartbeat)
-    def refuse_new_protocol(self, _: PendingRequest) -> ConsumerGroupHeartbeat.Response:
+    def consumer_group_heartbeat(self, _: PendingRequest) -> ConsumerGroupHeartbeat.Response:
         return ConsumerGroupHeartbeat.Response(
             error=error_codes.UNSUPPORTED_VERSION,
             message="cannot use the new consumer group protocol with this broker: set group.protocol to classic",
         )
 
     @handles(SyncGroup)
-    def sync(self, pending: PendingRequest) -> SyncGroup.Response | None:
+    def sync_group(self, pending: PendingRequest) -> SyncGroup.Response | None:
         request: SyncGroup.Request = pending.request
         group = self._group(request.group)
         group.sync(request, pending, self._loop.now_ms())
@@ -199,14 +199,14 @@ class GroupCoordinator:
         return None
 
     @handles(Heartbeat)
-    def beat(self, pending: PendingRequest) -> Heartbeat.Response:
+    def heartbeat(self, pending: PendingRequest) -> Heartbeat.Response:
         request: Heartbeat.Request = pending.request
         group = self._group(request.group)
         error = group.heartbeat(request.member, request.instance, request.generation, self._loop.now_ms())
         return Heartbeat.Response(error=error)
 
     @handles(LeaveGroup)
-    def leave(self, pending: PendingRequest) -> LeaveGroup.Response:
+    def leave_group(self, pending: PendingRequest) -> LeaveGroup.Response:
         request: LeaveGroup.Request = pending.request
         group = self._group(request.group)
         leaving = request.members if pending.version >= 3 else [LeaveGroup.Request.Member(member=request.member)]
@@ -260,7 +260,7 @@ class GroupCoordinator:
     # --- offsets ------------------------------------------------------------------------------------------------------
 
     @handles(OffsetCommit)
-    def commit(self, pending: PendingRequest) -> OffsetCommit.Response | None:
+    def offset_commit(self, pending: PendingRequest) -> OffsetCommit.Response | None:
         request: OffsetCommit.Request = pending.request
         group = self._group(request.group)
         error = group.may_commit(request.member, request.instance, request.generation, self._loop.now_ms())
@@ -342,7 +342,7 @@ class GroupCoordinator:
         return self._write(group, [(key_of(*position[:3]), value_of(position)) for position in positions], None)
 
     @handles(OffsetFetch)
-    def positions(self, pending: PendingRequest) -> OffsetFetch.Response:
+    def offset_fetch(self, pending: PendingRequest) -> OffsetFetch.Response:
         request: OffsetFetch.Request = pending.request
         self.load()
         if pending.version >= 8:
@@ -430,7 +430,7 @@ class GroupCoordinator:
         return sorted({*known, *self._groups, *(key[0] for key in self._damaged)})
 
     @handles(ListGroups)
-    def list(self, pending: PendingRequest) -> ListGroups.Response:
+    def list_groups(self, pending: PendingRequest) -> ListGroups.Response:
         request: ListGroups.Request = pending.request
         states = {state.lower() for state in request.states}
         groups, topics = [], set(request.topics)
@@ -447,7 +447,7 @@ class GroupCoordinator:
         return ListGroups.Response(groups=groups)
 
     @handles(DescribeGroups)
-    def describe(self, pending: PendingRequest) -> DescribeGroups.Response:
+    def describe_groups(self, pending: PendingRequest) -> DescribeGroups.Response:
         request: DescribeGroups.Request = pending.request
         known = set(self._names())
         response = DescribeGroups.Response(
@@ -464,7 +464,7 @@ class GroupCoordinator:
         return response
 
     @handles(DeleteGroups)
-    def delete(self, pending: PendingRequest) -> DeleteGroups.Response:
+    def delete_groups(self, pending: PendingRequest) -> DeleteGroups.Response:
         request: DeleteGroups.Request = pending.request
         errors = [(name, self._refusal(name) or self._delete(name)) for name in request.groups]
         return DeleteGroups.Response(
@@ -493,7 +493,7 @@ class GroupCoordinator:
         return error
 
     @handles(OffsetDelete)
-    def delete_positions(self, pending: PendingRequest) -> OffsetDelete.Response:
+    def offset_delete(self, pending: PendingRequest) -> OffsetDelete.Response:
         request: OffsetDelete.Request = pending.request
         if request.group not in self._names():
             return OffsetDelete.Response(error=error_codes.GROUP_NOT_FOUND)

@@ -46,7 +46,7 @@ class InspectionHandler:
         self._log, self._loop, self._transactions, self._access = log, loop, transactions, access
 
     @handles(DescribeProducers)
-    def producers(self, pending: PendingRequest) -> DescribeProducers.Response:
+    def describe_producers(self, pending: PendingRequest) -> DescribeProducers.Response:
         request: DescribeProducers.Request = pending.request
         return DescribeProducers.Response(
             topics=[
@@ -79,7 +79,7 @@ class InspectionHandler:
         return DescribeProducers.Response.Topic.Partition(number=number, producers=producers)
 
     @handles(ListTransactions)
-    def list(self, pending: PendingRequest) -> ListTransactions.Response:
+    def list_transactions(self, pending: PendingRequest) -> ListTransactions.Response:
         request: ListTransactions.Request = pending.request
         now_ms = self._loop.wall_ms()
         return ListTransactions.Response(
@@ -96,7 +96,7 @@ class InspectionHandler:
         )
 
     @handles(DescribeTransactions)
-    def describe(self, pending: PendingRequest) -> DescribeTransactions.Response:
+    def describe_transactions(self, pending: PendingRequest) -> DescribeTransactions.Response:
         request: DescribeTransactions.Request = pending.request
         return DescribeTransactions.Response(
             transactions=[self._describe_transaction(name) for name in request.transactions]
@@ -120,7 +120,7 @@ class InspectionHandler:
         )
 
     @handles(ElectLeaders)
-    def elect(self, pending: PendingRequest) -> ElectLeaders.Response:
+    def elect_leaders(self, pending: PendingRequest) -> ElectLeaders.Response:
         """The only node already leads all partitions."""
         request: ElectLeaders.Request = pending.request
         return ElectLeaders.Response(
@@ -141,7 +141,7 @@ class InspectionHandler:
         )
 
     @handles(ListPartitionReassignments)
-    def reassignments(self, _: PendingRequest) -> ListPartitionReassignments.Response:
+    def list_partition_reassignments(self, _: PendingRequest) -> ListPartitionReassignments.Response:
         return ListPartitionReassignments.Response()
 
     # --- ACLs, quotas, passwords --------------------------------------------------------------------------------------
@@ -163,7 +163,7 @@ class InspectionHandler:
         return DeleteAcls.Response(results=[refused] * len(request.filters))
 
     @handles(DescribeClientQuotas)
-    def quotas(self, pending: PendingRequest) -> DescribeClientQuotas.Response:
+    def describe_client_quotas(self, pending: PendingRequest) -> DescribeClientQuotas.Response:
         """Report user quotas. A logged-in user sees only its own."""
         filters, login = pending.request.components, pending.connection.login
         entry = DescribeClientQuotas.Response.Entry
@@ -180,7 +180,7 @@ class InspectionHandler:
         return DescribeClientQuotas.Response(entries=entries)
 
     @handles(DescribeUserScramCredentials)
-    def passwords(self, pending: PendingRequest) -> DescribeUserScramCredentials.Response:
+    def describe_user_scram_credentials(self, pending: PendingRequest) -> DescribeUserScramCredentials.Response:
         """Users with passwords, which `broker:` in platform.yaml declares."""
         request: DescribeUserScramCredentials.Request = pending.request
         names = [user.name for user in request.users] if request.users else sorted(self._access.now.users)

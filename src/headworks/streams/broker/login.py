@@ -57,7 +57,7 @@ class LoginHandler:
             connection.close()
 
     @handles(SaslHandshake)
-    def choose(self, pending: PendingRequest) -> SaslHandshake.Response:
+    def sasl_handshake(self, pending: PendingRequest) -> SaslHandshake.Response:
         request: SaslHandshake.Request = pending.request
         connection, access = pending.connection, self._access.now
         if not access.users or connection.login is not None:
@@ -73,7 +73,7 @@ class LoginHandler:
         return SaslHandshake.Response(mechanisms=offered)
 
     @handles(SaslAuthenticate)
-    def authenticate(self, pending: PendingRequest) -> SaslAuthenticate.Response | None:
+    def sasl_authenticate(self, pending: PendingRequest) -> SaslAuthenticate.Response | None:
         request: SaslAuthenticate.Request = pending.request
         exchange = pending.connection.exchange
         if exchange is None:

@@ -108,7 +108,7 @@ class OnePhaseCommits:
     # --- before the decision ----------------------------------------------------------------------------------------
 
     @handles(OnePhaseCommit)
-    def commit(self, pending: PendingRequest) -> OnePhaseCommit.Response | None:
+    def one_phase_commit(self, pending: PendingRequest) -> OnePhaseCommit.Response | None:
         request: OnePhaseCommit.Request = pending.request
         transaction = self._stored.known.get(request.transaction) or Transaction(request.transaction)
         errors = (self._groups.check(offset.topic, offset.number, offset.metadata) for offset in request.offsets)

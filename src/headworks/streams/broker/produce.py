@@ -66,7 +66,7 @@ class ProduceHandler:
         self._size_bytes = 0
 
     @handles(produce.Produce)
-    def append(self, pending: PendingRequest) -> produce.ProduceResponse | None:
+    def produce_records(self, pending: PendingRequest) -> produce.ProduceResponse | None:
         request: produce.ProduceRequest = pending.request
         if pending.version < produce.FIRST_USABLE or request.acks not in {-1, 0, 1}:
             error = (

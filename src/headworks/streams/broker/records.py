@@ -18,7 +18,7 @@ class RecordHandler:
         self._log = log
 
     @handles(ListOffsets)
-    def find_offsets(self, pending: PendingRequest) -> ListOffsets.Response:
+    def list_offsets(self, pending: PendingRequest) -> ListOffsets.Response:
         request: ListOffsets.Request = pending.request
         return ListOffsets.Response(
             topics=[
@@ -57,7 +57,7 @@ class RecordHandler:
         return response
 
     @handles(DeleteRecords)
-    def forget_records(self, pending: PendingRequest) -> DeleteRecords.Response:
+    def delete_records(self, pending: PendingRequest) -> DeleteRecords.Response:
         request: DeleteRecords.Request = pending.request
         return DeleteRecords.Response(
             topics=[
@@ -82,7 +82,7 @@ class RecordHandler:
             return DeleteRecords.Response.Topic.Partition(number=request.number, error=code_of(error))
 
     @handles(OffsetForLeaderEpoch)
-    def end_of_epoch(self, pending: PendingRequest) -> OffsetForLeaderEpoch.Response:
+    def offset_for_leader_epoch(self, pending: PendingRequest) -> OffsetForLeaderEpoch.Response:
         request: OffsetForLeaderEpoch.Request = pending.request
         return OffsetForLeaderEpoch.Response(
             topics=[

@@ -50,7 +50,7 @@ class TopicHandler:
     # --- metadata -----------------------------------------------------------------------------------------------------
 
     @handles(Metadata)
-    def describe(self, pending: PendingRequest) -> Metadata.Response:
+    def metadata(self, pending: PendingRequest) -> Metadata.Response:
         request: Metadata.Request = pending.request
         if request.topics is None or (pending.version == 0 and not request.topics):
             topics = [_topic_metadata(topic) for topic in self._log.topics.values()]
@@ -88,7 +88,7 @@ class TopicHandler:
             return Metadata.Response.Topic(error=code_of(error), name=request.name)
 
     @handles(DescribeCluster)
-    def describe_nodes(self, pending: PendingRequest) -> DescribeCluster.Response:
+    def describe_cluster(self, pending: PendingRequest) -> DescribeCluster.Response:
         request: DescribeCluster.Request = pending.request
         if request.endpoints != BROKERS:
             return DescribeCluster.Response(error=error_codes.MISMATCHED_ENDPOINT, endpoints=request.endpoints)
@@ -100,7 +100,7 @@ class TopicHandler:
         return response
 
     @handles(DescribeLogDirs)
-    def describe_sizes(self, pending: PendingRequest) -> DescribeLogDirs.Response:
+    def describe_log_dirs(self, pending: PendingRequest) -> DescribeLogDirs.Response:
         request: DescribeLogDirs.Request = pending.request
         if request.topics is None:
             requested = {name: list(range(topic.partitions)) for name, topic in self._log.topics.items()}
@@ -138,7 +138,7 @@ class TopicHandler:
         return self._log.create(name, partitions=partitions, configs=configs, now_ms=self._loop.wall_ms())
 
     @handles(CreateTopics)
-    def create(self, pending: PendingRequest) -> CreateTopics.Response:
+    def create_topics(self, pending: PendingRequest) -> CreateTopics.Response:
         request: CreateTopics.Request = pending.request
         counts = Counter(topic.name for topic in request.topics)
         topics = []
@@ -166,7 +166,7 @@ class TopicHandler:
         return response
 
     @handles(DeleteTopics)
-    def delete(self, pending: PendingRequest) -> DeleteTopics.Response:
+    def delete_topics(self, pending: PendingRequest) -> DeleteTopics.Response:
         request: DeleteTopics.Request = pending.request
         requested = request.topics or [DeleteTopics.Request.Topic(name=name) for name in request.names]
         return DeleteTopics.Response(topics=[self._delete_one(topic) for topic in requested])
@@ -190,7 +190,7 @@ class TopicHandler:
         return DeleteTopics.Response.Topic(name=name, id=topic.id)
 
     @handles(CreatePartitions)
-    def grow(self, pending: PendingRequest) -> CreatePartitions.Response:
+    def create_partitions(self, pending: PendingRequest) -> CreatePartitions.Response:
         request: CreatePartitions.Request = pending.request
         return CreatePartitions.Response(
             topics=[self._grow_one(topic, request.validate_only) for topic in request.topics]

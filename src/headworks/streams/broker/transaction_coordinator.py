@@ -72,7 +72,7 @@ class TransactionCoordinator:
     # --- producer ids -------------------------------------------------------------------------------------------------
 
     @handles(InitProducerId)
-    def init(self, pending: PendingRequest) -> InitProducerId.Response | None:
+    def init_producer_id(self, pending: PendingRequest) -> InitProducerId.Response | None:
         request: InitProducerId.Request = pending.request
         if request.transaction is None:
             try:
@@ -113,7 +113,7 @@ class TransactionCoordinator:
     # --- adding to a transaction --------------------------------------------------------------------------------------
 
     @handles(AddPartitionsToTxn)
-    def add_partitions(self, pending: PendingRequest) -> AddPartitionsToTxn.Response | None:
+    def add_partitions_to_txn(self, pending: PendingRequest) -> AddPartitionsToTxn.Response | None:
         request: AddPartitionsToTxn.Request = pending.request
         transaction, error = self._find(request.transaction, request.producer_id, request.producer_epoch)
         keys = [(topic.name, number) for topic in request.topics for number in topic.partitions]
@@ -146,7 +146,7 @@ class TransactionCoordinator:
         return error_codes.NONE if is_writable else error_codes.UNKNOWN_TOPIC
 
     @handles(AddOffsetsToTxn)
-    def add_offsets(self, pending: PendingRequest) -> AddOffsetsToTxn.Response | None:
+    def add_offsets_to_txn(self, pending: PendingRequest) -> AddOffsetsToTxn.Response | None:
         request: AddOffsetsToTxn.Request = pending.request
         transaction, error = self._find(request.transaction, request.producer_id, request.producer_epoch)
         if not error and transaction.stage is TransactionState.ONGOING:  # groups are stored with their offsets
@@ -172,7 +172,7 @@ class TransactionCoordinator:
         return error_codes.NONE
 
     @handles(TxnOffsetCommit)
-    def commit_positions(self, pending: PendingRequest) -> TxnOffsetCommit.Response | None:
+    def txn_offset_commit(self, pending: PendingRequest) -> TxnOffsetCommit.Response | None:
         request: TxnOffsetCommit.Request = pending.request
         transaction, error = self._find(request.transaction, request.producer_id, request.producer_epoch)
         if not error and transaction.stage is not TransactionState.ONGOING:
@@ -219,7 +219,7 @@ class TransactionCoordinator:
     # --- commit and abort ---------------------------------------------------------------------------------------------
 
     @handles(EndTxn)
-    def end(self, pending: PendingRequest) -> EndTxn.Response | None:
+    def end_txn(self, pending: PendingRequest) -> EndTxn.Response | None:
         request: EndTxn.Request = pending.request
         transaction = self.known.get(request.transaction) or Transaction(request.transaction)
         error, must_end = transaction.end(request.producer_id, request.producer_epoch, commit=request.commit)
@@ -321,7 +321,7 @@ class TransactionCoordinator:
                 partition.end_transaction(producer_id, epoch, commit=commit, now_ms=self._loop.wall_ms())
 
     @handles(WriteTxnMarkers)
-    def write_markers(self, pending: PendingRequest) -> None:
+    def write_txn_markers(self, pending: PendingRequest) -> None:
         """End transactions in specific partitions, so that an operator need not wait for the timeout."""
         request: WriteTxnMarkers.Request = pending.request
         response = WriteTxnMarkers.Response(markers=[])

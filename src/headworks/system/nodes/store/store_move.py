@@ -221,6 +221,6 @@ async def store_of_invitation(invitation: Invitation, response: dict[str, Any]) 
                 engine = await open_server(invitation.platform, notice.place.address, lambda: notice.secrets)
                 await engine.close()
         except Error as error:
-            encoded = f"cannot join {invitation.platform}: this machine cannot use the cluster store ({error.message})"
-            raise Refused(encoded, hint=error.hint or "nothing was changed") from error
+            message = f"cannot join {invitation.platform}: this machine cannot use the cluster store ({error.message})"
+            raise Refused(message, hint=error.hint or "nothing was changed") from error
     return notice
