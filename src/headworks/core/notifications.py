@@ -71,7 +71,8 @@ def next_batch(outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float, lis
         remaining.append(notice)
         # A recovery waits for the other servers, unless the alert is open here again and a notice is queued behind it.
         is_early = notice.kind == "AlertSolved" and notice.id in open_elsewhere - outbox.announced.keys()
-        if is_first and len(batch) < BATCH_MAX and not (is_shared and (is_contended or is_early)):
+        awaits_peers = is_shared and (is_contended or is_early)
+        if is_first and len(batch) < BATCH_MAX and not awaits_peers:
             batch.append(notice)
     outbox.queue = remaining
     return batch
@@ -80,19 +81,42 @@ def next_batch(outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float, lis
 def _is_delivered(
     notice: Notice, outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float, listed: Container[str]
 ) -> bool:
-    receipt, id = outbox.receipts.get(notice.id), notice.id
+    """Whether the last delivery for the alert, by any server, makes this notice redundant."""
+    receipt = outbox.receipts.get(notice.id)
     if receipt is None:
         return False
+    if not receipt.is_open:
+        return _is_covered_by_recovery(notice, receipt, listed)
     if notice.kind == "AlertSolved":
-        return not receipt.is_open or (id in outbox.announced and any(id in peer.open for peer in peers))
+        return _has_reopened(notice, outbox, peers)
     if notice.kind == "AlertRepeated":
         is_recent = 0 <= notice.at - receipt.at + SKEW_S < remind_s / 2 + SKEW_S
-        is_acknowledged = any(id in peer.acknowledged for peer in peers)
-        return (is_recent or is_acknowledged) if receipt.is_open else id not in listed
-    if receipt.is_open:  # it may be left over from a server that failed before it could report the recovery
-        is_current = any(id in peer.open or id in peer.resolving for peer in peers)
-        return is_current or abs(receipt.at - notice.at) <= notice.at - notice.alert.since_at + SKEW_S
-    return id not in listed and receipt.at >= notice.at
+        is_acknowledged = any(notice.id in peer.acknowledged for peer in peers)
+        return is_recent or is_acknowledged
+    return _is_same_episode(notice, receipt, peers)
+
+
+def _is_covered_by_recovery(notice: Notice, recovery: Receipt, listed: Container[str]) -> bool:
+    if notice.kind == "AlertSolved":
+        return True
+    has_ended = notice.id not in listed
+    if notice.kind == "AlertRepeated":
+        return has_ended
+    return has_ended and recovery.at >= notice.at
+
+
+def _has_reopened(notice: Notice, outbox: Outbox, peers: Sequence[PeerOutbox]) -> bool:
+    is_open_here = notice.id in outbox.announced
+    is_open_elsewhere = any(notice.id in peer.open for peer in peers)
+    return is_open_here and is_open_elsewhere
+
+
+def _is_same_episode(notice: Notice, receipt: Receipt, peers: Sequence[PeerOutbox]) -> bool:
+    """An open receipt may be left over from a server that failed before it could report the recovery."""
+    is_tracked_by_peer = any(notice.id in peer.open or notice.id in peer.resolving for peer in peers)
+    episode_s = notice.at - notice.alert.since_at
+    was_sent_during_episode = abs(receipt.at - notice.at) <= episode_s + SKEW_S
+    return is_tracked_by_peer or was_sent_during_episode
 
 
 def record_delivery(outbox: Outbox, batch: Sequence[Notice], now: float) -> None:

@@ -79,22 +79,26 @@ class Catalog(NamedTuple):
         self, keep_s: float, age_s: Callable[[float], float], lineage: str, in_use: Collection[str]
     ) -> list[str]:
         """The snapshots to delete, cuts first. The unused parts of a younger lineage may belong to a running backup."""
+        kept = self._retained(keep_s, age_s)
+        needed = {*in_use, *(part for cut in kept for part in cut.parts)}
+        referenced = {part for cut in self.cuts for part in cut.parts}
+        expired = [cut.id for cut in self.cuts if cut not in kept]
+        for part, owner in self.parts.items():
+            if part in needed:
+                continue
+            may_await_its_cut = part not in referenced and first_sequence(owner) > first_sequence(lineage)
+            if not may_await_its_cut:
+                expired.append(part)
+        return expired
+
+    def _retained(self, keep_s: float, age_s: Callable[[float], float]) -> set[Cut]:
         complete = [cut for cut in self.cuts if cut.complete]
-        kept = {*self.cuts[:ALWAYS_KEPT], *complete[:ALWAYS_KEPT]}
         intervals: dict[tuple[int, float], Cut] = {}
         for cut in (*complete, *self.cuts):  # an incomplete backup never displaces a complete one
             if (age := age_s(cut.at)) <= keep_s:
                 interval = next(interval for until_s, interval in THINNING if age <= until_s)
                 intervals.setdefault((interval, cut.at // interval), cut)
-        kept.update(intervals.values())
-        used = {*in_use, *(part for cut in kept for part in cut.parts)}
-        was_used = {part for cut in self.cuts for part in cut.parts}
-        parts = [
-            part
-            for part, owner in self.parts.items()
-            if part not in used and (part in was_used or first_sequence(owner) <= first_sequence(lineage))
-        ]
-        return [*(cut.id for cut in self.cuts if cut not in kept), *parts]
+        return {*self.cuts[:ALWAYS_KEPT], *complete[:ALWAYS_KEPT], *intervals.values()}
 
 
 def first_sequence(lineage: str) -> int:

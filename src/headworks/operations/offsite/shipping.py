@@ -92,16 +92,16 @@ class _Shipment:
 
     def run(self, *, force: bool) -> dict[str, Any]:
         status = self._status
-        is_young = not status.lineage or 1 < first_sequence(status.lineage) > status.sequence - YOUNG_BACKUPS
         is_due = self._is_older(status.surveyed_at, SURVEY_S)
-        catalog = self._survey(force=force) if is_due or is_young or status.error else None
+        catalog = None
+        if is_due or has_young_lineage(status) or status.error:
+            catalog = self._survey(force=force)
         self._restic.tags = (f"lineage={status.lineage}",)
         if self._is_scheduled:  # a backup that was missed during an outage starts together with the members
             patience_s = min(self._settings.every_s / 2, CATCH_UP_S_MAX)
             await_local_members(Client(self._home), self._progress.announce, patience_s)
         written, cut = self._write()
-        status.error, status.last_at, status.gap = "", cut.at, _first_gap(written.report)
-        status.complete_at = cut.at if cut.complete else status.complete_at
+        record_cut(status, cut, _first_gap(written.report))
         write_status(self._home, status)
         for data_dir in written.covered:
             record_backup(data_dir, cut.at, durable=False)
@@ -114,7 +114,9 @@ class _Shipment:
         """Compare the local status with the repository. This also fails early if the repository is unreachable."""
         status, restic = self._status, self._restic
         origin = "".join(files.lines_of(self._home / ORIGIN))
-        if not (force or status.lineage) and origin not in ("", str(self._home)) and pid_of(Path(origin), "boot"):
+        is_restored_copy = origin not in ("", str(self._home))
+        may_write = force or bool(status.lineage)
+        if is_restored_copy and not may_write and pid_of(Path(origin), "boot"):
             raise Conflict(f"this is a restored copy, and its original runs in {origin}", hint=FORCE_HINT)
         if not restic.exists():
             if status.lineage:
@@ -189,7 +191,8 @@ class _Shipment:
                 if status.pruned_at is not None and self._is_older(status.pruned_at, PRUNE_S):
                     self._restic.prune()
                     status.pruned_at = None
-            status.pruned_at, status.maintenance_error = status.pruned_at or time.time(), ""
+            status.pruned_at = status.pruned_at or time.time()
+            status.maintenance_error = ""
         except Error as error:
             status.maintenance_error = error.message
             self._progress.announce(f"warning: expired backups were not deleted: {error.message}")
@@ -198,13 +201,33 @@ class _Shipment:
         return at is None or not 0 <= self._now.age_s(at) < age_s
 
 
+def has_young_lineage(status: BackupStatus) -> bool:
+    """Whether this home may be a recently restored copy, whose original could still write to the repository."""
+    if not status.lineage:
+        return True
+    first = first_sequence(status.lineage)
+    continues_older_history = first > 1
+    return continues_older_history and status.sequence - first < YOUNG_BACKUPS
+
+
+def record_cut(status: BackupStatus, cut: Cut, gap: str) -> None:
+    """Update the status after an upload. Only a complete backup resets the overdue timer."""
+    status.error = ""
+    status.last_at = cut.at
+    status.gap = gap
+    if cut.complete:
+        status.complete_at = cut.at
+
+
 def may_continue(last_at: float, every_s: float, now: Moment) -> bool:
     """Whether the writer of a backup has yet to miss its turn.
 
     The wall clock counts too, because trusted time omits the period before a power cut until it is confirmed.
     """
     age_s = now.age_s(last_at)
-    return age_s >= 0 and max(age_s, now.wall - last_at) < min(2 * every_s + 10, HOLD_S_MAX)
+    wall_age_s = now.wall - last_at
+    turn_s = min(2 * every_s + 10, HOLD_S_MAX)
+    return 0 <= age_s < turn_s and wall_age_s < turn_s
 
 
 def _first_gap(report: Report) -> str:

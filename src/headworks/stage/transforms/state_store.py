@@ -45,7 +45,8 @@ class StateStore:
     """Changes are visible at once, and are undone unless `commit` follows. Not thread-safe."""
 
     def __init__(self, kind: str) -> None:
-        self.kind, self.size_bytes = kind, 0
+        self.kind = kind
+        self.size_bytes = 0
         self.entries = dict[bytes, bytes]()  # read-only for callers
         self._undo = dict[bytes, bytes | None]()
 
@@ -55,10 +56,12 @@ class StateStore:
         if value == old:
             return
         self._undo.setdefault(key, old)
+        if old is not None:
+            self.size_bytes -= ENTRY_BYTES + len(key) + len(old)
         if value is None:
-            self.size_bytes -= ENTRY_BYTES + len(key) + len(self.entries.pop(key))
+            del self.entries[key]
         else:
-            self.size_bytes += len(value) + (ENTRY_BYTES + len(key) if old is None else -len(old))
+            self.size_bytes += ENTRY_BYTES + len(key) + len(value)
             self.entries[key] = value
 
     def clear(self) -> None:
@@ -96,7 +99,9 @@ class StateStore:
 
     def load(self, client: KafkaClient, topic: str, report: Callable[[str], None]) -> Checkpoint | None:
         """Read the changelog, after its previous writer was fenced. Reports an incident if it is incomplete."""
-        self.entries, self.size_bytes, checkpoint = {}, 0, None
+        self.entries = {}
+        self.size_bytes = 0
+        checkpoint = None
         for record in _changelog_records(client, topic):
             if record.key == _CHECKPOINT:
                 with suppress(msgspec.DecodeError):
@@ -105,14 +110,23 @@ class StateStore:
                 self.put(record.key[1:], record.value)
                 self.commit()
         self.commit()
-        if len(self.entries) != checkpoint.keys if checkpoint else memory.recall(_fact(topic)):
+        if self._is_incomplete(checkpoint, topic):
             report(f"the state in {topic} was deleted or changed, so the next result of some keys may be wrong")
         return checkpoint
+
+    def _is_incomplete(self, checkpoint: Checkpoint | None, topic: str) -> bool:
+        if checkpoint is None:
+            return _had_checkpoint(topic)
+        return len(self.entries) != checkpoint.keys
 
 
 def remember_changelog(topic: str) -> None:
     """Record in the home that the topic has a checkpoint, so that its loss is noticed."""
     memory.remember(_fact(topic), "written")
+
+
+def _had_checkpoint(topic: str) -> bool:
+    return bool(memory.recall(_fact(topic)))
 
 
 def _fact(topic: str) -> str:

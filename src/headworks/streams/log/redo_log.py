@@ -63,7 +63,9 @@ class RedoLog:
         size_bytes = min(SIZE_BYTES_MAX, space.total_bytes // DISK_DIVISOR // BLOCK_BYTES * BLOCK_BYTES)
         is_wanted = size_bytes >= SIZE_BYTES_MIN and not space.is_low and not os.path.exists(self._off_path)
         is_usable = self._size_bytes >= size_bytes and self._path.exists()
-        if (is_wanted and self.is_on and is_usable) or not (is_wanted or self.is_on or self._logged):
+        stays_on = is_wanted and self.is_on and is_usable
+        stays_off = not is_wanted and not self.is_on and not self._logged
+        if stays_on or stays_off:
             return
         with self.lock:
             self.is_on = False

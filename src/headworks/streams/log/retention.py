@@ -35,17 +35,17 @@ NO_READERS = Readers()
 
 def apply_retention(partition: Partition, now_ms: int, now: Moment | None = None, readers: Readers = NO_READERS) -> int:
     """Delete segments beyond the time and size limits, and return their number. `now` adds the clock's history."""
-    segments, settings, now = partition.segments, partition.settings, now or Moment.at(now_ms / 1000)
+    now = now or Moment.at(now_ms / 1000)
+    segments = partition.segments
     partition.state.producers.forget(log_start=partition.log_start, now_ms=now_ms, now=now)
     if partition.cleaning:
         return 0
-    if (
-        len(segments.bases) > 1 and segments.bases[1] <= partition.log_start
-    ):  # segments that `delete_records` could not delete at once
+    has_unused_segments = len(segments.bases) > 1 and segments.bases[1] <= partition.log_start
+    if has_unused_segments:  # `delete_records` could not delete them at once
         partition.drop_unused_segments()
-    if not settings.delete:
+    if not partition.settings.delete:
         return 0
-    keep_ms = settings.retention_ms
+    keep_ms = partition.settings.retention_ms
     grace_ms = min(keep_ms, GRACE_MS)
 
     def is_expired(base: int) -> bool:
@@ -55,18 +55,22 @@ def apply_retention(partition: Partition, now_ms: int, now: Moment | None = None
         needed_from = readers.needed_from(partition)
         return needed_from is not None and needed_from < end
 
-    if partition.is_old(now_ms) or (
-        segments.active.size
-        and is_expired(segments.active.base_offset)
-        and now_ms - partition.began_ms >= grace_ms
-        and not is_needed(partition.end)
-    ):
+    def is_in_grace_period(base: int) -> bool:
+        written_ms = segments.written_ms(base)
+        unchanged_ms = now.age_s(written_ms / 1000) * 1000
+        is_from_future = written_ms > now_ms and unchanged_ms <= 0
+        return unchanged_ms < grace_ms and not is_from_future
+
+    def can_active_segment_expire() -> bool:
+        if not segments.active.size or not is_expired(segments.active.base_offset):
+            return False
+        return now_ms - partition.began_ms >= grace_ms and not is_needed(partition.end)
+
+    if partition.is_old(now_ms) or can_active_segment_expire():
         partition.roll()
     removed = apply_size_limit(partition, readers)
     while (oldest := segments.oldest) < partition.safe_base and is_expired(oldest):
-        written_ms = segments.written_ms(oldest)
-        unchanged_ms = now.age_s(written_ms / 1000) * 1000
-        if (unchanged_ms < grace_ms and (written_ms <= now_ms or unchanged_ms > 0)) or is_needed(segments.bases[1]):
+        if is_in_grace_period(oldest) or is_needed(segments.bases[1]):
             break
         _drop_first(partition, readers)
         removed += 1
@@ -78,8 +82,10 @@ def segment_age_ms(partition: Partition, base: int, now: Moment) -> float:
 
     If its timestamp lies in the future or comes from an unset clock, the segment's last write counts instead.
     """
-    newest_s, written_s = partition.segments.newest_ms(base) / 1000, partition.segments.written_ms(base) / 1000
-    return now.age_s(newest_s if CLOCK_UNSET_BEFORE <= newest_s < written_s else written_s) * 1000
+    newest_s = partition.segments.newest_ms(base) / 1000
+    written_s = partition.segments.written_ms(base) / 1000
+    is_plausible = CLOCK_UNSET_BEFORE <= newest_s < written_s
+    return now.age_s(newest_s if is_plausible else written_s) * 1000
 
 
 def apply_size_limit(partition: Partition, readers: Readers = NO_READERS) -> int:
@@ -104,9 +110,12 @@ def _drop_first(partition: Partition, readers: Readers) -> None:
 
 def count_records(partition: Partition, first: int, end: int, batches_max: int = COUNTED_BATCHES_MAX) -> int:
     """The records in a range of offsets, without transaction markers and aborted records."""
-    segments, count = partition.segments, 0
+    if first >= end:
+        return 0
+    segments = partition.segments
+    count = 0
     aborted = [txn for txn in partition.state.producers.aborted if txn.last_offset >= first and txn.first_offset < end]
-    for _, header in islice(segments.headers(segments.locate(first, ANY)), batches_max) if first < end else ():
+    for _, header in islice(segments.headers(segments.locate(first, ANY)), batches_max):
         if header.base_offset >= end:
             return count
         is_aborted = header.attributes & TRANSACTIONAL and any(

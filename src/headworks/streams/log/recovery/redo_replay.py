@@ -60,7 +60,10 @@ def needs_replay(home: Path) -> bool:
     except FileNotFoundError:
         return False
     header = decode_header(data)
-    return header is not None and header.boot_id != boot_id() and data[FRAMES_START:] == header.generation
+    if header is None:
+        return False
+    has_frames = data[FRAMES_START:] == header.generation
+    return has_frames and header.boot_id != boot_id()
 
 
 def recover(home: Path) -> None:
@@ -137,8 +140,10 @@ def _restore(directory: Path, extents: Sequence[Extent]) -> None:
     The recovery point then covers all extents. So if a damaged frame has left a gap, the partition reports the missing
     offsets as corrupt and does not assign them again.
     """
-    last, point = extents[-1], Inventory(directory).point
-    base, synced = last.base_offset, (point.base_offset, point.synced) if point else (-1, 0)
+    last = extents[-1]
+    base = last.base_offset
+    point = Inventory(directory).point
+    synced = (point.base_offset, point.synced) if point else (-1, 0)
     missing = [extent for extent in extents if extent.base_offset == base and (base, extent.end_position) > synced]
     if not missing:
         return
