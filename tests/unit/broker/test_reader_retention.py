@@ -205,3 +205,13 @@ def test_only_dead_letters_without_a_time_limit_are_lost_without_a_reader(
     partition = rig.topic(topic, {"retention.ms": str(retention_ms), "retention.bytes": "0"})
     rig.after(0)
     assert (partition.log_start, rig.losses()) == (4, losses)
+
+
+def test_an_unread_transaction_marker_does_not_hide_the_risk_in_the_next_segment(rig: Rig) -> None:
+    partition = rig.topic("raw", {"retention.ms": str(DAY_MS)})
+    partition.end_transaction(1, 0, commit=True, now_ms=rig.now_ms)
+    partition.roll()
+    partition.write([Record(None, b"unread", (), rig.now_ms)], now_ms=rig.now_ms)
+    rig.commit("main.job", "raw", 4)
+    rig.retention.assess(Moment.at((rig.now_ms + DAY_MS) / 1000))
+    assert rig.retention.report.risks == [Risk("main.job", "raw", "time")]

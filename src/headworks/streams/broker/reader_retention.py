@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import pairwise
 
 import msgspec
 from msgspec.structs import replace
@@ -85,23 +86,21 @@ class ReaderRetention(Readers):
         self.report = replace(self.report, risks=sorted(risks))
 
     def _risks_in(self, partition: Partition, now: Moment) -> Iterator[Risk]:
-        topic, settings = self._log.topic(topic_of(partition)), partition.settings
-        is_limited = settings.delete and not topic.has_default_retention
+        topic = self._log.topic(topic_of(partition))
+        is_limited = partition.settings.delete and not topic.has_default_retention
         if topic.internal or not (is_limited or partition.log_start):
             return
         for group, offset in self._positions.declared_in(partition).items():
             if stage_of_group(group) and offset < partition.log_start:
                 yield Risk(group, topic.name, "passed")
                 continue
-            first, end = max(offset, partition.log_start), partition.last_stable_offset
-            if not is_limited or first >= end:
+            first = max(offset, partition.log_start)
+            if not is_limited or first >= partition.last_stable_offset:
                 continue
             with suppress(Error, OSError):  # damage is reported elsewhere
-                oldest, *newer = segments_from(partition, first)
-                if 0 <= settings.retention_ms * RISK_FRACTION < segment_age_ms(partition, oldest, now):
-                    if count_records(partition, first, newer[0] if newer else end, RISK_BATCHES_MAX):
-                        yield Risk(group, topic.name, "time")
-                elif 0 <= settings.retention_bytes * RISK_FRACTION < sum(map(partition.segments.size_of, newer)):
+                if _is_near_time_limit(partition, first, now):
+                    yield Risk(group, topic.name, "time")
+                elif _is_near_size_limit(partition, first):
                     yield Risk(group, topic.name, "size")
 
     def store(self) -> None:
@@ -112,3 +111,24 @@ class ReaderRetention(Readers):
                 path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 files.replace(path, msgspec.json.encode(self.report), durable=bool(self.report.losses))
                 self._stored = self.report
+
+
+def _is_near_time_limit(partition: Partition, first: int, now: Moment) -> bool:
+    """Whether a record from `first` on is at risk. The first segments may have only markers or aborted records left."""
+    keep_ms = partition.settings.retention_ms
+    if keep_ms < 0:
+        return False
+    for base, end in pairwise([*segments_from(partition, first), partition.end]):
+        if segment_age_ms(partition, base, now) <= keep_ms * RISK_FRACTION:
+            return False
+        if count_records(partition, max(first, base), min(end, partition.last_stable_offset), RISK_BATCHES_MAX):
+            return True
+    return False
+
+
+def _is_near_size_limit(partition: Partition, first: int) -> bool:
+    keep_bytes = partition.settings.retention_bytes
+    if keep_bytes < 0:
+        return False
+    newer = segments_from(partition, first)[1:]
+    return sum(map(partition.segments.size_of, newer)) > keep_bytes * RISK_FRACTION
