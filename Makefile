@@ -1,7 +1,7 @@
 # For developers: see CONTRIBUTING.md.
 python := .venv/bin/python
 
-.PHONY: help environment check test fix bench sim endurance nightly coverage release-check docs lock jmx clean
+.PHONY: help environment check test fix bench sim endurance nightly coverage mutate release-check docs lock jmx clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/'
@@ -44,6 +44,10 @@ coverage: environment  ## measure the branch coverage of TESTS (default: the uni
 	$(python) -m coverage combine --quiet && \
 	$(python) -m coverage html $(if $(ONLY),--include='$(ONLY)') && \
 	$(python) -m coverage report $(if $(ONLY),--include='$(ONLY)') && exit $$status
+
+mutate:  ## run mutation tests on a copy of FILES, with the nearest unit tests or TESTS; ONLY selects functions
+	@scripts/environment modbus test mutate
+	@$(python) scripts/mutate.py $(FILES) $(if $(TESTS),--tests $(TESTS)) $(if $(ONLY),--only $(ONLY)) $(if $(WORKERS),--workers $(WORKERS))
 
 release-check: environment  ## run the checks for a release, or only PARTS: wheel git suite endurance vm nightly
 	@$(python) scripts/release_check.py $(if $(SMALL),--small) $(PARTS)

@@ -142,4 +142,5 @@ nav:
       - CONTRIBUTING.md
       - ARCHITECTURE.md
       - contributors/making-changes.md
+      - contributors/mutation-tests.md
       - SECURITY.md
