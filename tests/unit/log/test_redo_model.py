@@ -267,3 +267,49 @@ def test_recovery_does_not_replay_while_a_broker_holds_the_lock(
     monkeypatch.setattr(redo_replay, "BROKER_WAIT_S", redo_replay.POLL_S)
     with pytest.raises(Unavailable, match="the broker is still recovering"):
         recover(home)
+
+
+@pytest.mark.parametrize("lost_batch", [1, 3, 4])
+def test_replay_fills_a_hole_between_intact_batches(scenario: Scenario, lost_batch: int) -> None:
+    """The kernel writes pages back in any order."""
+    scenario.write("a")
+    scenario.write("a")
+    scenario.produce("a")
+    scenario.produce("a")
+    home = scenario.cut_power()
+    content = bytearray(path_of(scenario.partition("a").folder, 0).read_bytes())
+    batch_bytes = len(content) // 5
+    content[lost_batch * batch_bytes : (lost_batch + 1) * batch_bytes] = bytes(batch_bytes)
+    path_of(home / Layout.TOPICS / "a-0", 0).write_bytes(content)
+    scenario.restart_and_check(home)
+
+
+def test_frames_of_a_rolled_segment_do_not_reach_its_successor(scenario: Scenario) -> None:
+    scenario.produce("a", 9000)
+    scenario.partition("a").roll()
+    scenario.produce("a", 500)
+    scenario.produce("a")
+    scenario.restart_and_check(scenario.cut_power())
+
+
+def test_replay_does_not_move_the_recovery_point_back(scenario: Scenario) -> None:
+    scenario.produce("a")
+    scenario.produce("a", TAIL_BYTES_MAX)
+    home = scenario.cut_power()
+    replay(home)
+    point = Inventory(home / Layout.TOPICS / "a-0").point
+    assert point and point.end_offset == 3
+
+
+def test_replay_makes_the_last_frame_of_a_killed_broker_durable(scenario: Scenario) -> None:
+    with skipped_syncs():
+        scenario.produce("ab")
+    replay(scenario.log.home)
+    path = scenario.log.home / Layout.REDO_LOG
+    assert scenario.disk.synced_content(path) == path.read_bytes()
+
+
+def test_a_commit_turns_a_suspended_log_off(scenario: Scenario) -> None:
+    suspend(scenario.log.home)
+    scenario.produce("a")
+    assert not scenario.log.redo.is_on
