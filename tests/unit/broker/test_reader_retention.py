@@ -23,6 +23,7 @@ from headworks.streams.log.log import Log
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.record_batch import Record
 from headworks.streams.retention_report import Risk, read_report
+from support.volatile_disk import volatile_disk
 
 DAY_MS = 24 * 3600 * 1000
 READERS = DeclaredReaders(
@@ -215,3 +216,13 @@ def test_an_unread_transaction_marker_does_not_hide_the_risk_in_the_next_segment
     rig.commit("main.job", "raw", 4)
     rig.retention.assess(Moment.at((rig.now_ms + DAY_MS) / 1000))
     assert rig.retention.report.risks == [Risk("main.job", "raw", "time")]
+
+
+def test_a_loss_is_durable_before_its_records_are_deleted(rig: Rig) -> None:
+    partition = rig.topic("raw", {"retention.ms": str(DAY_MS)})
+    rig.commit("main.job", "raw", 1)
+    path = rig.log.home / Layout.BROKER_RETENTION
+    with volatile_disk() as disk:
+        rig.retention.before_deletion(partition, 3)
+        assert disk.synced_content(path) == path.read_bytes()
+    assert rig.losses() == {"main.job": 2}

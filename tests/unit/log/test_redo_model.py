@@ -313,3 +313,8 @@ def test_a_commit_turns_a_suspended_log_off(scenario: Scenario) -> None:
     suspend(scenario.log.home)
     scenario.produce("a")
     assert not scenario.log.redo.is_on
+
+
+def test_a_home_that_was_never_restored_has_the_checksum_zero(tmp_path: Path) -> None:
+    """With another value, replay would ignore the logs of released versions."""
+    assert redo_replay.new_header(tmp_path).restore == 0

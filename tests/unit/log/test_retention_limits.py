@@ -107,3 +107,17 @@ def test_only_committed_records_count_as_lost(log: Log) -> None:
     log.flush()
     assert [count_records(partition, first, 7) for first in range(8)] == [3, 3, 2, 1, 1, 1, 0, 0]
     assert count_records(partition, 0, 7, batches_max=2) == 6, "unexamined offsets count as records"
+
+
+def test_the_grace_period_is_five_minutes_at_most(log: Log) -> None:
+    partition = partition_of(log, {"retention.ms": "3600000"}, segments=1)
+    written_ms = NOW_MS + 7_200_000
+    for path in partition.folder.glob("*.log"):
+        os.utime(path, (written_ms / 1000, written_ms / 1000))
+    assert [apply_retention(partition, written_ms + age_ms) for age_ms in (0, 299_999, 300_000)] == [0, 0, 1]
+
+
+def test_nothing_is_deleted_during_a_compaction(log: Log) -> None:
+    partition = partition_of(log, {"retention.ms": "0", "retention.bytes": "0"}, segments=2)
+    partition.cleaning = True
+    assert (apply_size_limit(partition), apply_retention(partition, NOW_MS + 1000), partition.log_start) == (0, 0, 0)
