@@ -318,3 +318,31 @@ def test_a_commit_turns_a_suspended_log_off(scenario: Scenario) -> None:
 def test_a_home_that_was_never_restored_has_the_checksum_zero(tmp_path: Path) -> None:
     """With another value, replay would ignore the logs of released versions."""
     assert redo_replay.new_header(tmp_path).restore == 0
+
+
+def test_the_name_of_a_new_log_is_durable(scenario: Scenario) -> None:
+    path = scenario.log.home / Layout.REDO_LOG
+    path.unlink()
+    synced_inodes = set[int]()
+    with skipped_syncs(lambda fd: synced_inodes.add(os.fstat(fd).st_ino)):
+        scenario.log.redo.refresh()
+    assert path.parent.stat().st_ino in synced_inodes
+
+
+def test_segments_are_synced_directly_if_the_log_cannot_be_created(scenario: Scenario) -> None:
+    (scenario.log.home / Layout.REDO_LOG).unlink()
+    with skipped_syncs(fail):
+        scenario.log.redo.refresh()
+    assert not scenario.log.redo.is_on
+    scenario.produce("a")
+    scenario.restart_and_check(scenario.cut_power())
+
+
+def test_a_refresh_makes_a_checkpoint_only_after_a_suspension(scenario: Scenario) -> None:
+    scenario.produce("a")
+    scenario.log.redo.refresh()
+    assert scenario.partition("a").segments_end == 1
+    suspend(scenario.log.home)
+    scenario.log.redo.refresh()
+    assert scenario.partition("a").segments_end == 2
+    assert not scenario.log.redo.is_on
