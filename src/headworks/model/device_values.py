@@ -13,9 +13,11 @@ from headworks.schedules.zones import zone_info
 
 PLACEHOLDERS = frozenset({"nan", "-nan", "n/a", "#n/a", "null", "err", "unknown", "unavailable", "undefined"})
 NUMERIC = re.compile(r"\s*[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?\s*", re.ASCII)  # including codes such as 01067
+DECIMAL = re.compile(r"\s*[-+]?\d+(\.\d+([eE][-+]?\d{1,3})?|[eE][-+]\d{1,3})?\s*", re.ASCII)  # 08, but not 12E3
 SECONDS_MAX = 10**11  # the year 5138; a larger time is in milliseconds, microseconds or nanoseconds
 UNSET_BEFORE_MS = 365 * 86_400_000  # a clock that was never set counts from 1970
 UNITS_PER_S = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
+NUMBER_CHARS_MAX = 40
 EXAMPLE_CHARS_MAX = 40
 _NUMBER = re.compile(r"\s*-?(0|[1-9]\d*)(\.\d+([eE][-+]?\d{1,3})?|[eE][-+]\d{1,3})?\s*", re.ASCII)
 
@@ -32,11 +34,20 @@ def parse_number(text: str) -> Decimal | None:
 
 def number_or_text(text: str) -> int | Decimal | str:
     """`parse_number` for values without a type. More digits than a machine number holds also suggest a code."""
-    if len(text) > 40 or (number := parse_number(text)) is None:
+    if len(text) > NUMBER_CHARS_MAX or (number := parse_number(text)) is None:
         return text
     if text.strip().lstrip("-").isdecimal():
         return int(number) if abs(number) < 2**63 else text
     return number if abs(number.adjusted()) < 300 else text
+
+
+def compared_number(text: str) -> int | float | str:
+    """`number_or_text` for a comparison with a number, which shows that "08" and "+5" are not codes."""
+    if len(text) > NUMBER_CHARS_MAX or (match := DECIMAL.fullmatch(text)) is None:
+        return text
+    if match[1]:
+        return float(text)
+    return int(text) if abs(int(text)) < 2**63 else text
 
 
 def example(value: Any) -> str:

@@ -34,14 +34,15 @@ from headworks.model.field_types import FieldTypes
 from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_aggregates import original_name
+from headworks.streams.sql_comparisons import UNCONVERTED, Comparisons, register_conversions
 from headworks.streams.sql_earlier_rows import EarlierRows
 from headworks.streams.sql_expressions import Origin, result_origins
 from headworks.streams.sql_functions import connect
 from headworks.streams.sql_lookups import LookupTables
 from headworks.streams.sql_results import ResultPlan
-from headworks.streams.sql_rows import SHAPES_MAX, Layout, RowReader
+from headworks.streams.sql_rows import SHAPES_MAX, Batch, Layout, RowReader, original_of
 from headworks.streams.sql_state import LAST_OUTPUT, PREVIOUS, STATE_TABLES
-from headworks.streams.sql_statements import missing_columns, state_references, statement_for
+from headworks.streams.sql_statements import compiles, missing_columns, state_references, statement_for
 from headworks.streams.truncation import is_marker
 from headworks.streams.typed_records import NO_TYPES, raw_types
 
@@ -58,6 +59,7 @@ class _Prepared:
 
     statement: str
     absent: list[str]
+    originals: Sequence[str] = ()  # the columns whose original strings are its last parameters
     plan: ResultPlan | None = None
 
 
@@ -72,7 +74,10 @@ class RecordQuery:
         self.state = state_references(sql, lookups.columns if lookups else ())
         self.sql, self._types, self._joined = self.state.sql, types, lookups.types if lookups else {}
         self._database = lookups.database if lookups else connect()
-        self._reader = RowReader(self.sql, per_record=True, state=self.state, lookups=self._database)
+        self._prepared: dict[Layout, _Prepared] = {}
+        self._reader = RowReader(
+            self.sql, per_record=True, state=self.state, lookups=self._database, on_strings=self._prepared.clear
+        )
         self._earlier = {table: EarlierRows(self.state.columns_of(table)) for table in STATE_TABLES}
         self._sets_key = result_origins(self.sql, {"key": _KEY}).get("key", _KEY) != _KEY
         self._unknown: set[str] = set()
@@ -81,8 +86,8 @@ class RecordQuery:
         self._database.set_progress_handler(self._is_late, _STEPS)
         self._aggregates = self._reader.aggregates
         self._aggregates.register(self._database.create_function)
+        register_conversions(self._database.create_function, self._reader.warn)
         self._cursor, self._deadline = self._database.cursor(), 0.0
-        self._prepared: dict[Layout, _Prepared] = {}
         self._batches_to_skip = 0
 
     @property
@@ -98,6 +103,9 @@ class RecordQuery:
         prepared = self._prepared.get(layout) or self._prepare(layout)
         try:
             parameters = values + [None] * len(prepared.absent) if prepared.absent else values
+            for name in prepared.originals:
+                owner = {PREVIOUS: previous, LAST_OUTPUT: last_output}.get(name.partition(".")[0], record)
+                parameters = [*parameters, original_of(name, layout, fields, owner)]
             if self._aggregates.operands:
                 rows = self._aggregates.run(
                     lambda: self._cursor.execute(prepared.statement, parameters).fetchall(),
@@ -150,7 +158,8 @@ class RecordQuery:
         if has_schema_id or (batch := self._reader.read_columns(records, state)) is None:
             return None
         prepared = self._prepared.get(batch.layout) or self._prepare(batch.layout)
-        rows = zip(*batch.bound, *(repeat(None) for _ in prepared.absent), strict=False)
+        originals = [_originals(name, batch) for name in prepared.originals]
+        rows = zip(*batch.bound, *(repeat(None) for _ in prepared.absent), *originals, strict=False)
         self._deadline = 0.0
         executions = map(sqlite3.Cursor.fetchall, map(self._cursor.execute, repeat(prepared.statement), rows))
         results = self._aggregates.run(lambda: list(executions), self._reader.warn, batch.layout.types)
@@ -159,7 +168,9 @@ class RecordQuery:
         return (prepared.plan or self._plan(prepared, batch.layout)).records(results, batch)
 
     def _plan(self, prepared: _Prepared, layout: Layout) -> ResultPlan:
-        """Build the result plan from the cursor, so the statement must already have run."""
+        """Build the result plan from the query without its rewritten comparisons, which would rename columns."""
+        inputs = (*layout.columns, *prepared.absent)
+        self._cursor.execute(f"{statement_for(self._aggregates.sql, inputs, self.state)} limit 0", [None] * len(inputs))
         columns = [original_name(column[0]) for column in self._cursor.description]
         if self.state.names:  # a column without an alias is named after its expression, which has parameters
             names = {f"?{layout.columns.index(name) + 1}": name for name in self.state.names}
@@ -171,17 +182,34 @@ class RecordQuery:
         absent = missing_columns(self.state.stateless_sql, layout.columns, self._database)
         if len(self._prepared) >= SHAPES_MAX:
             self._prepared.clear()
-        prepared = self._prepared[layout] = _Prepared(
-            statement_for(self._aggregates.sql, (*layout.columns, *absent), self.state), absent
-        )
+        prepared = self._prepared[layout] = self._statement(layout, absent)
         self._seen |= self._reader.names.intersection(map(str.casefold, layout.columns))
         self._unknown = {name for name in {*self._unknown, *absent} if name.casefold() not in self._seen}
         return prepared
+
+    def _statement(self, layout: Layout, absent: list[str]) -> _Prepared:
+        sql = self._aggregates.sql
+        inputs = (*layout.columns, *absent)
+        undeclared = [column.casefold() for column in layout.columns if column not in layout.types]
+        strings = self._reader.strings.among(undeclared)
+        comparisons = Comparisons(sql, strings, lambda _, index: f"?{len(inputs) + index + 1}", self._joined)
+        if comparisons.sql != sql:
+            statement = statement_for(comparisons.sql, inputs, self.state)
+            if compiles(self._database, statement, len(inputs) + len(comparisons.originals)):
+                return _Prepared(statement, absent, comparisons.originals)
+            self._reader.warn(UNCONVERTED)
+        return _Prepared(statement_for(sql, inputs, self.state), absent)
 
     def _is_late(self) -> bool:
         """The timeout starts at the first call, so a quick query never reads the clock."""
         self._deadline = self._deadline or time.monotonic() + QUERY_S_MAX
         return time.monotonic() > self._deadline and not self._database.in_transaction  # which loads a lookup
+
+
+def _originals(name: str, batch: Batch) -> list[str | None]:
+    """`original_of` for each record of a batch."""
+    index = [column.casefold() for column in batch.layout.columns].index(name)
+    return [value if type(value) is str else None for value in batch.decoded[index]]
 
 
 def without_stale_schema_ids(result: Record, source: Record) -> Record:

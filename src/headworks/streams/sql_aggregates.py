@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any, TypeVar
 
-from headworks.model.device_values import NUMERIC, example, is_placeholder, number_or_text
+from headworks.model.device_values import NUMERIC, compared_number, example, is_placeholder, number_or_text
 from headworks.model.field_types import TEXT, FieldTypes
 from headworks.streams.sql_functions import NUMERIC_AGGREGATES
 
@@ -99,7 +99,7 @@ class Aggregates:
         if type(value) is not str:
             operand.has_numbers = operand.has_numbers or value is not None
             return value
-        number = number_or_text(value)
+        number = compared_number(value) if operand.role == "nested" else number_or_text(value)
         if operand.role == "nested" and number is value:
             outcome = "count as null" if is_placeholder(value) else "are not compared or computed as numbers"
             operand.warning = (

@@ -3,7 +3,8 @@
 Only the columns that the query names are bound. Names are resolved once for each set of fields, and conversions are
 chosen once for each combination of value types.
 
-Read next: `sql_results.py`, for the opposite direction.
+Read next: `sql_comparisons.py`, which adjusts these conversions for each comparison, and `sql_results.py`,
+for the opposite direction.
 """
 
 from __future__ import annotations
@@ -18,16 +19,17 @@ from math import inf
 from typing import Any, NamedTuple
 
 from headworks.errors import Refused
-from headworks.model.device_values import NUMERIC, is_placeholder, number_or_text
+from headworks.model.device_values import NUMERIC, compared_number, is_placeholder, number_or_text
 from headworks.model.escaping import encode_json
 from headworks.model.field_types import BOOLEAN, FLOAT64, FRACTIONAL, JSON_NULL, FieldType, FieldTypes, fits
 from headworks.model.wire_format import without_schema_id
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import decoding_fault, text_of
 from headworks.streams.sql_aggregates import Aggregates
+from headworks.streams.sql_comparisons import StringColumns, placeholder_warning
 from headworks.streams.sql_expressions import compared_columns, usage_of
 from headworks.streams.sql_functions import QueryDatabase
-from headworks.streams.sql_state import PREVIOUS, StateReferences
+from headworks.streams.sql_state import PREVIOUS, STATE_TABLES, StateReferences
 from headworks.streams.sql_statements import ALONE, METADATA_COLUMNS, columns_of, missing_columns
 from headworks.streams.sql_text import normalized
 from headworks.streams.sql_timestamps import TimeOperand
@@ -45,6 +47,7 @@ SHAPES_MAX = 500  # cached combinations of fields
 SIGNATURES_MAX = 5000  # cached combinations of value types, over all shapes
 WARNINGS_MAX = 5
 _NON_FINITE = {"NaN": None, "Infinity": inf, "-Infinity": -inf}
+_PAYLOAD_COLUMNS = {ALONE, *(f"{table}.{ALONE}" for table in STATE_TABLES)}
 _Conversion = Callable[[Any], Any]
 
 
@@ -93,6 +96,17 @@ def plain_value(record: Record) -> int | Decimal | str | bytes | None:
     return number_or_text(value) if isinstance(value, str) else value
 
 
+def original_of(name: str, layout: Layout, fields: Mapping[str, Any], record: Record | None) -> str | None:
+    """The string from which a case-folded column was read, if any: a field, or else the bare payload of `record`."""
+    for column, field_name in layout.fields.items():
+        if column.casefold() == name and isinstance(text := fields[field_name], str):
+            return text
+    if name not in _PAYLOAD_COLUMNS or layout.is_object or record is None or record.value is None:
+        return None
+    payload = text_or_bytes(without_schema_id(record.value))
+    return payload if isinstance(payload, str) else None
+
+
 def headers_column(record: Record) -> str | None:
     """The headers as a JSON object, without the declaration of types."""
     headers = record.headers and without_types(record.headers)
@@ -108,7 +122,7 @@ class RowReader:
     """Reads records as the rows that a query needs. Not thread-safe, but other threads may read `warnings`.
 
     `per_record`: the caller keeps each record until its results are built, so unchanged fields stay exact. The values
-    of `state` are passed with each record, and converted like its fields.
+    of `state` are passed with each record, and converted like its fields. `on_strings` is called when `strings` grows.
     """
 
     def __init__(
@@ -118,8 +132,11 @@ class RowReader:
         per_record: bool = False,
         state: StateReferences | None = None,
         lookups: QueryDatabase | None = None,
+        on_strings: Callable[[], None] = lambda: None,
     ) -> None:
         sql = normalized(sql)
+        self.strings = StringColumns()
+        self._on_strings = on_strings
         self._state = {name: name for name in state.names} if state else {}
         self._usage, self._per_record = usage_of(sql), per_record
         self.names, self.is_filter = self._usage.names, per_record and self._usage.is_filter
@@ -226,8 +243,11 @@ class RowReader:
     def _binding(self, shape: _Shape, signature: tuple[type, ...]) -> tuple[Layout, list[tuple[int, _Conversion]]]:
         layout, conversions, booleans = shape.layout, [], []
         for index, (column, kind) in enumerate(zip(layout.columns, signature, strict=True)):
-            if convert := self._conversion(column, kind, layout.types.get(column)):
+            is_payload = not layout.is_object and column in _PAYLOAD_COLUMNS
+            if convert := self._conversion(column, kind, layout.types.get(column), is_payload=is_payload):
                 conversions.append((index, convert))
+            if is_payload or (kind is str and column not in layout.types):
+                self._note_strings(column.casefold(), is_converted=is_payload or convert is not None)
             if kind is bool and column not in layout.types and column.casefold() in self.names:
                 booleans.append(column)
         if booleans:
@@ -239,7 +259,19 @@ class RowReader:
         shape.bindings[signature] = layout, conversions
         return layout, conversions
 
-    def _conversion(self, column: str, kind: type, declared: FieldType | None) -> _Conversion | None:
+    def _note_strings(self, name: str, *, is_converted: bool) -> None:
+        is_metadata = (name.partition(".")[2] if name in self._state else name) in METADATA_COLUMNS
+        is_known = name in (self.strings.converted if is_converted else self.strings.untyped)
+        if is_metadata or is_known or name not in self.names:
+            return
+        self.strings.untyped.add(name)
+        if is_converted:
+            self.strings.converted.add(name)
+        self._on_strings()
+
+    def _conversion(
+        self, column: str, kind: type, declared: FieldType | None, *, is_payload: bool
+    ) -> _Conversion | None:
         """The function that prepares values of one Python type for SQLite, if they need one."""
         name, usage = column.casefold(), self._usage
         is_fractional = declared is not None and declared.kind in FRACTIONAL
@@ -247,14 +279,16 @@ class RowReader:
         if kind is str:
             if is_fractional:
                 return lambda text: _NON_FINITE.get(text, text)
-            if is_compared and (name == "key" or declared is not None or name in usage.compared_with_string):
+            if is_compared and (name == "key" or declared is not None):
                 self.warn(f"`{column}` is a string but is compared with a number; use cast({column} as real)")
-            elif is_compared:
+            elif is_compared and name not in usage.compared_with_string:
                 return partial(self._compared_string, column)
             if operands := usage.compared_with_times.get(name):
                 return partial(self._checked_time, column, operands)
             if name in self._ordered_with and name != "key" and name not in usage.compared_with_string:
                 return partial(self._ordered_string, column, declared is None)
+            if is_compared and name != "key" and declared is None:
+                return partial(self._number_or_word, column)
             return partial(self._checked_string, column) if name in self._unguarded else None
         if kind in (dict, list):
             if is_compared:
@@ -262,7 +296,9 @@ class RowReader:
             return (lambda _: None) if is_compared else field_text
         if kind not in (bool, int, float, Decimal):
             return None
-        if name in usage.compared_with_string and not ("typeof" in self.names or name in usage.in_arithmetic):
+        if name in usage.compared_with_string and not (
+            is_payload or "typeof" in self.names or name in usage.in_arithmetic
+        ):
             self.warn(f"`{column}` is not a string but is compared with one")
         if name in self._divided and declared is None:
             self._divided[name].add(kind)
@@ -295,7 +331,7 @@ class RowReader:
         if NUMERIC.fullmatch(text) or "typeof" in self.names:
             return text
         if is_placeholder(text):
-            self.warn(f"`{column}` has placeholders, which count as null")
+            self.warn(placeholder_warning(column))
             return None
         self.warn(f"`{column}` has non-numeric strings, which arithmetic treats as 0 or truncates")
         return text
@@ -313,8 +349,17 @@ class RowReader:
         if is_placeholder(text):
             return self._checked_string(column, text)
         if isinstance(number := number_or_text(text), str):
-            self.warn(f"`{column}` is a string but is compared with a number; use cast({column} as real)")
+            self._warn_of_word(column, text)
         return float(number) if isinstance(number, Decimal) else number
+
+    def _number_or_word(self, column: str, text: str) -> str | None:
+        """For a column that is compared with both numbers and strings. Each comparison converts it as needed."""
+        self._warn_of_word(column, text)
+        return self._checked_string(column, text) if column.casefold() in self._unguarded else text
+
+    def _warn_of_word(self, column: str, text: str) -> None:
+        if isinstance(compared_number(text), str) and not is_placeholder(text):
+            self.warn(f"`{column}` is a string but is compared with a number; use cast({column} as real)")
 
     def warn(self, warning: str) -> None:
         """Add to `warnings`."""

@@ -116,6 +116,15 @@ def unknown_column(database: sqlite3.Connection, sql: str, names: Sequence[str])
     return None
 
 
+def compiles(database: sqlite3.Connection, statement: str, parameter_count: int) -> bool:
+    """Whether SQLite accepts a statement."""
+    try:
+        database.execute(f"explain {statement}", (None,) * parameter_count).close()
+    except (sqlite3.Error, ValueError):
+        return False
+    return True
+
+
 def missing_columns(sql: str, names: Sequence[str], lookups: sqlite3.Connection | None = None) -> list[str]:
     """The columns that a query needs in addition to these. Other errors are left to its execution."""
     missing: list[str] = []

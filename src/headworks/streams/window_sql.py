@@ -15,13 +15,16 @@ from itertools import islice
 from typing import Any
 
 from headworks.errors import Refused, Unavailable
-from headworks.model.field_types import JSON, JSON_NULL, FieldType
+from headworks.model.field_types import BOOLEAN, JSON, JSON_NULL, FieldType
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_aggregates import original_name
+from headworks.streams.sql_comparisons import UNCONVERTED, Comparisons, StringColumns, register_conversions
+from headworks.streams.sql_expressions import usage_of
 from headworks.streams.sql_functions import connect
 from headworks.streams.sql_results import window_records
-from headworks.streams.sql_rows import FIELDS_MAX, Layout, RowReader
-from headworks.streams.sql_statements import METADATA_COLUMNS, missing_columns
+from headworks.streams.sql_rows import FIELDS_MAX, SHAPES_MAX, Layout, RowReader, original_of
+from headworks.streams.sql_statements import METADATA_COLUMNS, compiles, missing_columns
+from headworks.streams.sql_syntax import Expression
 from headworks.streams.sql_text import normalized
 
 CACHE_KB = 64 * 1024  # a larger window spills to disk
@@ -34,13 +37,25 @@ class WindowQuery:
     """A query over the records of a window. Not thread-safe, but other threads may read `warnings`."""
 
     def __init__(self, sql: str) -> None:
-        self._sql, self._reader = normalized(sql), RowReader(sql)
+        self._sql = normalized(sql)
+        self._statements: dict[tuple[str, ...], str] = {}
+        self._reader = RowReader(sql, on_strings=self._statements.clear)
+        self._originals = self._original_columns()
         self._required = missing_columns(self._sql, METADATA_COLUMNS)
         self._database = connect("")
         self._database.execute(f"pragma cache_size = -{CACHE_KB}")
         self._reader.aggregates.register(self._database.create_function)
+        register_conversions(self._database.create_function, self._reader.warn)
         self._columns: dict[str, str] = {}  # by case-folded name
         self._types: dict[str, set[FieldType]] = {}
+
+    def _original_columns(self) -> dict[str, str]:
+        """The hidden column for each original that a comparison may need. `*` would reveal them."""
+        if usage_of(self._sql).has_star:
+            return {}
+        names = self._reader.names
+        comparisons = Comparisons(self._reader.aggregates.sql, StringColumns(names, names), _respelled)
+        return {name: f"headworks_original_{index}" for index, name in enumerate(comparisons.originals)}
 
     @property
     def warnings(self) -> list[str]:
@@ -57,7 +72,7 @@ class WindowQuery:
         try:
             self._database.execute("begin")
             self._database.execute(
-                f"create table rows({_NUMBER}, {', '.join(METADATA_COLUMNS)}, "
+                f"create table rows({_NUMBER}, {', '.join([*METADATA_COLUMNS, *self._originals.values()])}, "
                 f"primary key(time, {_NUMBER})) without rowid"
             )
             while chunk := list(islice(remaining, INSERT_ROWS_MAX)):
@@ -71,21 +86,28 @@ class WindowQuery:
 
     def _insert(self, records: Sequence[tuple[int, Record]]) -> dict[int, str]:
         rows_by_layout, failed, read = dict[Layout, list[list[Any]]](), dict[int, str](), self._reader.read
+        originals: list[list[Any]] = []
         for number, record in records:
             try:
-                layout, values, _ = read(record)
+                layout, values, fields = read(record)
                 if layout not in rows_by_layout:
                     self._add_layout(layout)
                     rows_by_layout[layout] = []
             except Refused as error:
                 failed[number] = error.message
                 continue
+            if self._originals and not self._reader.strings.converted.isdisjoint(self._originals):
+                texts = [original_of(name, layout, fields, record) for name in self._originals]
+                originals.append([*texts, record.timestamp_ms / 1000, number])
             values.append(number)
             rows_by_layout[layout].append(values)
         for layout, rows in rows_by_layout.items():
             names = ", ".join(_quoted(self._columns[name.casefold()]) for name in layout.columns)
             parameters = "?, " * len(layout.columns)
             self._database.executemany(f"insert into rows({names}, {_NUMBER}) values ({parameters}?)", rows)
+        if originals:
+            assignments = ", ".join(f"{column} = ?" for column in self._originals.values())
+            self._database.executemany(f"update rows set {assignments} where time = ? and {_NUMBER} = ?", originals)
         return failed
 
     def _add_layout(self, layout: Layout) -> None:
@@ -136,7 +158,7 @@ class WindowQuery:
     def _select(self, time_ms: int, between: tuple[int, ...] = ()) -> list[Record]:
         if self._database.execute("select 1 from rows limit 1").fetchone() is None:
             return []
-        table = f"select {', '.join(map(_quoted, self._columns.values()))} from main.rows"
+        table = f"select {', '.join(map(_quoted, [*self._columns.values(), *self._originals.values()]))} from main.rows"
         table += f" where {_NUMBER} between ? and ?" if between else " not indexed"
         types = {
             self._columns.get(name, name): min(candidates)
@@ -144,15 +166,48 @@ class WindowQuery:
             if len(candidates) == 1
         }
         aggregates, cursor = self._reader.aggregates, self._database.cursor()
-        statement = f"with records as ({table}) select * from (\n{aggregates.sql}\n)"
+        statement = self._statement(table, len(between))
         try:
             rows = aggregates.run(lambda: cursor.execute(statement, between).fetchall(), self._reader.warn, types)
+            cursor.execute(f"{_wrapped(table, aggregates.sql)} limit 0", between)  # for the names of the columns
         except sqlite3.Error as error:
             if getattr(error, "sqlite_errorcode", 0) & 0xFF in _STORAGE_ERRORS:
                 raise
             raise Refused(f"cannot run the query: {self._database.reason(error)}", code="sql") from error
         columns = [original_name(column[0]) for column in cursor.description]
         return window_records(self._sql, columns, rows, Layout(tuple(self._columns.values()), {}, types), time_ms)
+
+    def _statement(self, table: str, parameter_count: int) -> str:
+        undeclared = [name for name in self._columns if self._types.get(name, set()) <= {BOOLEAN}]
+        key = (table, *undeclared)
+        if key not in self._statements:
+            if len(self._statements) >= SHAPES_MAX:
+                self._statements.clear()
+            self._statements[key] = self._rewritten(table, parameter_count, self._reader.strings.among(undeclared))
+        return self._statements[key]
+
+    def _rewritten(self, table: str, parameter_count: int, strings: StringColumns) -> str:
+        sql = self._reader.aggregates.sql
+        for original_sql in (self._stored_original, _respelled):  # a subquery does not pass hidden columns on
+            rewritten = Comparisons(sql, strings, original_sql).sql
+            if rewritten == sql or compiles(self._database, _wrapped(table, rewritten), parameter_count):
+                return _wrapped(table, rewritten)
+        self._reader.warn(UNCONVERTED)
+        return _wrapped(table, sql)
+
+    def _stored_original(self, operand: Expression, index: int) -> str:
+        if (column := self._originals.get(operand.column)) is None:
+            return _respelled(operand, index)
+        return f"{operand.table}.{column}" if operand.table else column
+
+
+def _respelled(operand: Expression, _: int) -> str:
+    """Stands in for an original that is out of reach. It differs for spellings such as 21.50."""
+    return f"cast({operand} as text)"
+
+
+def _wrapped(table: str, sql: str) -> str:
+    return f"with records as ({table}) select * from (\n{sql}\n)"
 
 
 def _quoted(name: str) -> str:
