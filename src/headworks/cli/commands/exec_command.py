@@ -60,7 +60,7 @@ def exec_in_unit(
     podman = Podman(str(cli.home.absolute()))
     _enter(settings, user_of(cli.home), keeps_directory=keeps_directory)
     if keeps_directory and not settings.get("container"):
-        command = [_own_file(word, settings["directory"]) for word in command]
+        command = [resolve_unit_file(word, settings["directory"]) for word in command]
     if run := settings.get("container"):
         options = ["--interactive", *(f"--env={name}" for name in variables)]
         options += ["--tty"] if os.isatty(0) and os.isatty(1) else []
@@ -82,10 +82,14 @@ def exec_in_unit(
         raise Error(f"cannot run `{command[0]}`: {str(error.strerror).lower()}", exit_code=NOT_EXECUTABLE) from None
 
 
-def _own_file(word: str, directory: str) -> str:
+def resolve_unit_file(word: str, directory: str) -> str:
     """Let a relative name reach a file of the unit, such as a recipe's script, if the current directory has none."""
-    path = os.path.join(directory, word)
-    return path if os.path.isfile(path) and not os.path.lexists(word) else word
+    name = word.partition("=")[2] if word.startswith("--") else word
+    path = os.path.join(directory, name)
+    is_directory = "/" in name and os.path.isdir(path)  # a bare word could as well be the name of a database
+    if (os.path.isfile(path) or is_directory) and not os.path.lexists(name):
+        return word.removesuffix(name) + path
+    return word
 
 
 def _enter(settings: ExecSettings, owner: pwd.struct_passwd | None, *, keeps_directory: bool) -> None:
