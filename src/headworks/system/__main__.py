@@ -18,6 +18,7 @@ import importlib
 import os
 import resource
 import signal
+import subprocess
 import sys
 from contextlib import AsyncExitStack, suppress
 from functools import partial
@@ -29,7 +30,7 @@ from headworks.errors import Error
 from headworks.foundation.sd_notify import Notify
 from headworks.home import Layout
 from headworks.host import installed_code
-from headworks.host.launcher import REHEARSAL
+from headworks.host.launcher import REHEARSAL, WITHOUT_NOTES
 from headworks.host.process_log import log, log_error
 from headworks.model.state import State
 from headworks.system.assemble import assemble, start
@@ -43,6 +44,7 @@ from headworks.system.triggers.time_zone_updates import watch_rules
 OPEN_FILES_MAX = 65_536
 M_ARENA_MAX = -8  # of glibc's mallopt
 FINAL_COMMIT_S = 3.0  # time to record the last exits during a shutdown
+NOTES_S_MAX = 30.0  # half of the time that `hw self-update` allows for a test start
 BOOT_WAIT_S_MAX = 5.0  # if boot does not respond, the API serves the old state and marks it as such
 FIRST_STARTS_S = 0.03  # head start for the first spawns: a concurrent import costs each of their steps 5 ms for the GIL
 
@@ -123,7 +125,16 @@ async def rehearse(home: Path) -> None:
         context = await assemble(home, closing)
         step(context.controller.state, [], context.clock.now())
         await serve(with_observers(context, closing), closing)
+        if os.environ[REHEARSAL] != WITHOUT_NOTES:
+            await asyncio.to_thread(show_upgrade_notes, home)
         Notify().send("READY=1")
+
+
+def show_upgrade_notes(home: Path) -> None:
+    """Show the notes on behalf of the parent, an older `hw self-update`. A failure must not prevent the update."""
+    argv = [sys.executable, "-m", "headworks.operations.self_update.older_command", str(home), str(os.getppid())]
+    with suppress(OSError, subprocess.TimeoutExpired):
+        subprocess.run(argv, timeout=NOTES_S_MAX, check=False)
 
 
 if __name__ == "__main__":

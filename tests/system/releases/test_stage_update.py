@@ -21,6 +21,7 @@ from support.stages import values
 from support.waiting import wait_for
 
 RELEASE = "bd649225"
+NOTE = "  store: since 0.3.0, a new table"
 STAGES = ("copy", "double", "store")
 UNITS = """
 topics: {numbers: {}}
@@ -58,14 +59,18 @@ def stage_pids(here: Site) -> list[int]:
     return [here.until(name, "ready")["pid"] for name in STAGES]
 
 
-def replace_broker(here: Site, *command: str) -> None:
+def offline() -> dict[str, str]:
+    return {"PIP_INDEX_URL": f"http://127.0.0.1:{free_port()}", "PIP_RETRIES": "0", "PIP_NO_COMPILE": "0"}
+
+
+def replace_broker(here: Site, *command: str) -> str:
     """Run a command that changes the version, and wait for records through the broker of that version."""
     broker, pids = here.pid("broker"), stage_pids(here)
-    offline = {"PIP_INDEX_URL": f"http://127.0.0.1:{free_port()}", "PIP_RETRIES": "0", "PIP_NO_COMPILE": "0"}
-    here.hw(*command, env=offline).good()
+    messages = here.hw(*command, env=offline()).good().err
     wait_for(lambda: here.pid("broker") != broker, "the next broker")
     await_records(here)
     assert stage_pids(here) == pids
+    return messages
 
 
 @pytest.mark.long
@@ -82,7 +87,13 @@ def test_stages_update_and_roll_back_without_a_lost_or_duplicated_record(tmp_pat
         subprocess.run(up, env=here.environment(), cwd=here.folder, check=True)
         await_records(here)
 
-        replace_broker(here, "self-update", str(new_wheel), "--healthy-for", "0")
+        plan = [*up[:3], "self-update", new_wheel, "--plan"]
+        env = here.environment() | offline()
+        output = subprocess.run(plan, env=env, cwd=here.folder, capture_output=True, text=True, check=True)
+        assert output.stderr.count(NOTE) == 1, "the command of 0.2.0 shows the notes of the new version"
+
+        messages = replace_broker(here, "self-update", str(new_wheel), "--healthy-for", "0")
+        assert messages.count(NOTE) == 1 and messages.index(NOTE) < messages.index("0.2.0 → 0.2.99")
         for name in STAGES:  # in between, stages of both versions form the chain
             here.hw("restart", name).good()
             await_records(here)

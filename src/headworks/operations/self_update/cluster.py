@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import partial
+from itertools import dropwhile
 from pathlib import Path
 
 import msgspec
@@ -39,10 +40,12 @@ from headworks.operations.releases import deployment
 from headworks.operations.releases.preparation import Source
 from headworks.operations.releases.rollout import rollout_request, wait_for_rollout
 from headworks.operations.self_update import node_script
+from headworks.operations.self_update.behaviour_changes import HEADING
 from headworks.operations.self_update.environment import UpdateOptions, VersionSource
 
 APP, ORIGIN, SCRIPT = UPDATE_APP, "self-update", "update.py"
 OUTPUT_LINES = 15
+NOTES_LINES = 100
 POLL_S = 2.0
 UNREACHABLE_S_MAX = 600.0  # a node is unreachable while it switches versions or rolls back
 RECONNECT_TIMEOUT_S = 60.0
@@ -276,6 +279,14 @@ class _ClusterUpdate:
                 for line in self._client.fetch(LogLines, "GET", "/v1/logs", name=instance, tail=OUTPUT_LINES)["lines"]:
                     self._procedure.report(f"{node}: {one_line(line['text'])}")
             raise _failure(exit_code)
+        self._relay_notes(node, instance)
+
+    def _relay_notes(self, node: str, instance: str) -> None:
+        """Report the output of a node's update if it has upgrade notes."""
+        with suppress(Error):
+            lines = self._client.fetch(LogLines, "GET", "/v1/logs", name=instance, tail=NOTES_LINES)["lines"]
+            for line in dropwhile(lambda line: HEADING not in line["text"], lines):
+                self._procedure.report(f"{node}: {one_line(line['text'])}")
 
     def _get(self, shape: type[Shape], path: str) -> Shape:
         return retry_unavailable(self._client, partial(self._client.fetch, shape, "GET", path))

@@ -10,17 +10,22 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 
-from headworks.client import Answer, find_home
+from headworks.client import Answer, Client, find_home
 from headworks.client.boot import connect_to_boot
+from headworks.client.responses import Platform
 from headworks.errors import Error, Refused
 from headworks.home import Layout
 from headworks.host import boot_process
 from headworks.operations import platform_start
 from headworks.operations.drift import is_of_another_installation
 from headworks.operations.listener import Reporter
+from headworks.operations.self_update.upgrade_notes import own_notes
 from headworks.operations.system_process import change_system
+
+VERSION_TIMEOUT_S = 10.0
 
 
 def use_installed(report: Reporter, home: Path) -> Answer:
@@ -34,6 +39,7 @@ def use_installed(report: Reporter, home: Path) -> Answer:
         before = boot.call("hello")["system"]["pid"]
     other = _other_installation(home)
     if not other:
+        _report_notes(report, home)
         boot_process.start_system_with(home, platform_start.system_argv(home))
     status = change_system(home, "restart")
     if status["state"] != "up" or status["pid"] == before:
@@ -45,6 +51,13 @@ def use_installed(report: Reporter, home: Path) -> Answer:
     else:
         boot_process.renew_code(home)  # after a reboot, the copy in the home is what runs
     return status
+
+
+def _report_notes(report: Reporter, home: Path) -> None:
+    with suppress(Error):  # this command also replaces a system process that does not respond
+        running = Client(home, read_s=VERSION_TIMEOUT_S).fetch(Platform, "GET", "/v1/platform")
+        if notes := own_notes(home, running["version"]):
+            report(notes, "yellow")
 
 
 def _other_installation(home: Path) -> str:

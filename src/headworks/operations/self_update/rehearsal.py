@@ -21,7 +21,7 @@ from headworks.config.reading.applied_from import applied_from
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.host.boot_process import preserved_environment
-from headworks.host.launcher import REHEARSAL, log_tail
+from headworks.host.launcher import REHEARSAL, WITHOUT_NOTES, log_tail
 from headworks.store.sqlite.backup import SqliteSnapshot, format_of
 
 READY_TIMEOUT_S = 60.0
@@ -45,7 +45,7 @@ def rehearse(home: Path, python: str, scratch_home: Path, ready_s: float = READY
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notified, log.open("wb") as output:
         notified.bind(f"\0{address}")
         notified.settimeout(POLL_INTERVAL_S)
-        env = {**preserved_environment(), "NOTIFY_SOCKET": f"@{address}", REHEARSAL: "1"}
+        env = {**preserved_environment(), "NOTIFY_SOCKET": f"@{address}", REHEARSAL: WITHOUT_NOTES}
         argv = [python, "-X", "utf8", "-m", "headworks.system", str(scratch_home)]
         process = subprocess.Popen(
             argv, env=env, cwd="/", stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True

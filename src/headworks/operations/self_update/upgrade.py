@@ -45,6 +45,7 @@ from headworks.operations.self_update.environment import UpdateOptions, VersionS
 from headworks.operations.self_update.packages import inspect_python, installed
 from headworks.operations.self_update.rehearsal import READY_TIMEOUT_S, rehearse, rejected_settings
 from headworks.operations.self_update.unsupported_settings import rollback_warnings
+from headworks.operations.self_update.upgrade_notes import notes_of
 from headworks.store.sqlite.backup import format_of
 from headworks.streams.log.recovery import redo_replay
 
@@ -68,6 +69,8 @@ def upgrade(report: Reporter, home: Path, text: str, options: UpdateOptions, *, 
         report(f"Headworks {environment.name} installed in {span(time.monotonic() - started_at)}")
         format = _test_start(home, environment.python, environment.name, options)
         plan = _plan(home, running, environment.name, format)
+        if notes := notes_of(environment.python, home, running.name):
+            report(notes, "yellow")
         if options.only_plan:
             environment.folder.discard()
             return plan

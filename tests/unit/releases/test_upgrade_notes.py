@@ -1,0 +1,86 @@
+"""`hw self-update` names the units whose behaviour may change. See also `system/releases/test_stage_update.py`."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from headworks.model.specs import PlatformSpec
+from headworks.operations.self_update.behaviour_changes import CHANGES, notes_for
+from headworks.operations.self_update.older_command import _write_to_stderr
+from support.config import loaded_from
+from support.platform_versions import ROOT
+
+PLATFORM = """
+version: 1
+platform: plant
+topics: {raw: {}, fixed: {retention: 7d}}
+volumes: {frames: {expire: 1d}}
+services:
+  plain: {command: [sleep, "1"]}
+  camera: {command: [ls, "${volume:frames}"]}
+  limited: {command: [sleep, "1"], limits: {pids: 10}}
+tasks:
+  nightly: {command: [date], trigger: {cron: "0 3 * * *"}}
+stages:
+  good: {from: raw, to: good, sql: "select * from records where quality = 'good'"}
+  bare: {from: raw, to: bare, sql: "select value as watts from records"}
+  local: {from: raw, to: local, sql: "select at as time, 2 * v as v from records", zone: Europe/Berlin}
+  store: {from: raw, to: "sqlite:a.db?table=a"}
+  typed: {from: raw, to: "sqlite:a.db?table=b", fields: {time: time}}
+  post: {from: raw, to: "https://example.org/a"}
+  retried: {from: raw, to: "https://example.org/a#retry=303,409"}
+  poll: {from: "https://example.org/a#every=1m", to: polled}
+  first: {from: "https://example.org/a#every=1m&next=none", to: "pages?every=0s"}
+"""
+
+
+@pytest.fixture(scope="module")
+def platform(tmp_path_factory: pytest.TempPathFactory) -> PlatformSpec:
+    return loaded_from(tmp_path_factory.mktemp("notes"), PLATFORM).spec
+
+
+@pytest.mark.parametrize(
+    ("subject", "names"),
+    [
+        ("value_time", "store"),
+        ("21.50", "bare, store"),
+        ("`unknown`", "local, store"),
+        ("without an offset", "local"),
+        ("409", "post"),
+        ("next=none", "poll"),
+        ("every=0s", "poll"),
+        ("`retention`", "topic raw"),
+        ("`expire`", "camera"),
+        ("denied a process", "limited"),
+        ("catch-up", "nightly"),
+    ],
+)
+def test_a_note_names_only_the_affected_units(platform: PlatformSpec, subject: str, names: str) -> None:
+    (line,) = [line for line in notes_for(platform, "0.2.0") if subject in line]
+    assert line.startswith(f"  {names}: since 0.3.0")
+
+
+def test_only_changes_after_the_running_version_are_reported(platform: PlatformSpec) -> None:
+    assert notes_for(platform, "") == notes_for(platform, "0.1.0") == notes_for(platform, "0.2.0+2") != []
+    assert notes_for(platform, "0.3.0") == notes_for(platform, "0.10.0") == []
+    assert notes_for(PlatformSpec("empty", {}), "0.2.0") == []
+
+
+def test_the_manual_lists_the_reported_changes() -> None:
+    page = (ROOT / "docs/reference/compatibility.md").read_text()
+    section = page.partition("### Changes that the update reports")[2].partition("\n#")[0]
+    promised = {line.split("|")[1].strip() for line in section.strip().splitlines()[2:]}
+    reported = {change.area for changes in CHANGES.values() for change in changes}
+    assert promised <= reported
+    assert all(f"\n| {area} |" in page for area in reported)
+
+
+def test_an_older_command_does_not_overwrite_the_notes_in_its_log_file(tmp_path: Path) -> None:
+    log = tmp_path / "log"
+    command = ["sh", "-c", "read line; echo updated >&2"]
+    with log.open("wb") as stderr, subprocess.Popen(command, stdin=subprocess.PIPE, stderr=stderr) as process:
+        _write_to_stderr(process.pid, b"notes\n")
+    assert log.read_text().split() == ["updated", "notes"]
