@@ -27,7 +27,7 @@ _ARITHMETIC = {"+", "-", "*", "/", "%"}
 _LOOSER = {"case", "and", "or", "not", "is", "in", "like", "glob", "between", "<", ">", "=", "&", "|", "~"}
 _NUMBER_TYPES = {"real", "double", "float", "int", "integer", "bigint", "numeric", "decimal"}
 _NUMBER_BEFORE = re.compile(r"(?:^| )(?:[-+*/%]|[\d.]\S* [<>=!](?: [>=])?)$")
-_NUMBER_AFTER = re.compile(r"[-+*/%](?: |$)|(?:[<>=!](?: [>=])?|between) (?:- )?[\d.]")
+_NUMBER_AFTER = re.compile(r"[-+*/%](?: |$)|(?:[<>=!](?: [>=])?|between (?:- )?[\d.]\S* and) (?:- )?[\d.]")
 NESTING_MAX = 100
 _T = TypeVar("_T")
 
@@ -164,7 +164,7 @@ def _nested(nodes: list[_Node]) -> Iterator[list[_Node]]:
         is_call = words[at : at + 2] == ["json_extract", "("]
         is_path = length > 1 and words[at + length - 2].startswith("->>") and words[at] != "("
         length = 2 if is_call else length
-        before, after = " ".join(words[max(0, at - 3) : at]), " ".join(words[at + length : at + length + 4])
+        before, after = " ".join(words[max(0, at - 3) : at]), " ".join(words[at + length : at + length + 6])
         is_whole = not words[at + length].startswith(("->", "|")) and words[at - 1] not in ("|", ".")
         if (is_call or is_path) and is_whole and (_NUMBER_BEFORE.search(before) or _NUMBER_AFTER.match(after)):
             yield nodes[index : index + length]

@@ -22,6 +22,7 @@ from headworks.model.device_values import DECIMAL, NUMERIC, compared_number, is_
 from headworks.streams.sql_syntax import Expression, Relation, aliases_in, with_operands
 from headworks.streams.sql_text import tokens_of
 
+_DATE_PATTERN = "???[0-9]-*"  # times are the most often ordered strings, and need no call into Python
 UNCONVERTED = "the query is too complex to convert strings in its comparisons; declare the types in `fields`"
 
 
@@ -99,7 +100,8 @@ class Comparisons:
         as_text = self._as_text(operand)
         if self._is_untyped(other):
             has_text = f"typeof({operand}) = 'text' or typeof({other}) = 'text'"
-            return f"iif({has_text}, headworks_rank({as_text}, {label}, {self._as_text(other)}), {operand})"
+            may_convert = f"({has_text}) and {operand} not glob '{_DATE_PATTERN}'"
+            return f"iif({may_convert}, headworks_rank({as_text}, {label}, {self._as_text(other)}), {operand})"
         return f"iif(typeof({other}) in ('integer', 'real'), {as_number}, {as_text})"
 
     def _for_equality(self, operand: Expression, other: Expression) -> str:

@@ -1,0 +1,96 @@
+"""The permitted differences between the results of a release and of the working tree.
+
+Each names its row in docs/reference/compatibility.md. A new entry must correct a wrong result.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from support.differential.stages import PLACEHOLDERS, Pair, Stage, is_numeric
+
+
+class Difference(NamedTuple):
+    """The rows that two consecutive versions made of one input."""
+
+    stage: Stage
+    pairs: list[Pair]
+    old: list[Any]
+    new: list[Any]
+
+    @property
+    def strings(self) -> list[str]:
+        return [value for pair in self.pairs for value in pair if isinstance(value, str)]
+
+
+def is_same(old: Any, new: Any) -> bool:
+    """Unlike `==`, this distinguishes 1, 1.0 and true."""
+    return json.dumps(old) == json.dumps(new)
+
+
+def _corrects_comparison(difference: Difference) -> bool:
+    stage, pairs, old, new = difference
+    if stage.reference is None or not difference.strings:
+        return False
+    verdict = stage.reference(*pairs[0])
+    if stage.sql.startswith("select *"):
+        return len(old) != len(new) == bool(verdict)
+    return is_same(new, [{**old[0], "result": verdict}])
+
+
+def _reads_bare_number(difference: Difference) -> bool:
+    is_bare = difference.stage.shape == "bare" and difference.stage.reference is None
+    return is_bare and any(map(is_numeric, difference.strings))
+
+
+def _has_placeholder(difference: Difference) -> bool:
+    return any(text in PLACEHOLDERS for text in difference.strings)
+
+
+def _reads_numeric_strings(difference: Difference) -> bool:
+    is_aggregate = difference.stage.sql.startswith(("select avg(", "select max("))
+    return bool(difference.strings) if is_aggregate else _corrects_comparison(difference)
+
+
+def _moves_time_field(difference: Difference) -> bool:
+    def other_columns(rows: list[Any]) -> list[Any]:
+        return [{name: row[name] for name in row if name not in ("time", "value_time")} for row in rows]
+
+    stage, _, old, new = difference
+    return (stage.shape, stage.settings.get("to")) == ("timed", "sqlite") and other_columns(old) == other_columns(new)
+
+
+def _yields_boolean(difference: Difference) -> bool:
+    return difference.stage.reference is not None and difference.old == difference.new
+
+
+def _keeps_type_of_value(difference: Difference) -> bool:
+    """0.1.0 stored integers as doubles in Parquet, and numeric strings as numbers in SQLite's numeric columns."""
+
+    def with_doubles(rows: list[Any]) -> list[Any]:
+        return [{name: float(value) if is_numeric(value) else value for name, value in row.items()} for row in rows]
+
+    return "to" in difference.stage.settings and with_doubles(difference.old) == with_doubles(difference.new)
+
+
+Changes = dict[tuple[str, str], Callable[[Difference], bool]]  # by the version that made it, and the manual's area
+CORRECTIONS: Changes = {
+    ("0.4.0", "comparisons"): _corrects_comparison,
+    ("0.3.0", "numeric strings"): _reads_numeric_strings,
+}
+# Changes of design that were released, so that reverting them would break newer programs. This list must not grow.
+RELEASED_BREAKS: Changes = {
+    ("0.3.0", "bare numbers"): _reads_bare_number,
+    ("0.3.0", "placeholders"): _has_placeholder,
+    ("0.3.0", "table targets"): _moves_time_field,
+    ("0.2.0", "stage SQL"): _yields_boolean,
+    ("0.2.0", "column types"): _keeps_type_of_value,
+}
+
+
+def is_listed(version: str, difference: Difference) -> bool:
+    """Whether a listed change of this version explains a difference."""
+    changes = CORRECTIONS | RELEASED_BREAKS
+    return any(explains(difference) for (made_in, _), explains in changes.items() if made_in == version)

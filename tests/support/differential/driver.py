@@ -1,0 +1,104 @@
+"""Runs stages with the version of Headworks that PYTHONPATH selects, in the current directory.
+
+Reads a JSON list of jobs from stdin, and prints the outcome of each job's inputs. An input is a list of payloads, and
+an outcome a list of rows. It uses the real transforms and targets without a broker, and must work with every release.
+"""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+import sys
+import threading
+from contextlib import closing
+from importlib import import_module
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+import headworks
+from headworks.errors import Refused
+from headworks.model import stages
+from headworks.stage.interface import Position
+from headworks.streams.log.record_batch import Record
+from headworks.streams.window_sql import WindowQuery
+
+TIME_MS = 1_800_000_000_000
+DEAD_LETTER = "dead letter"
+IS_0_1 = not Path(headworks.__path__[0], "stage/assemble.py").exists()
+assemble = import_module("headworks.stage.places" if IS_0_1 else "headworks.stage.assemble")
+target_numbers = count()
+
+
+def records_of(payloads: list[str | None], key: int = 0) -> list[Record]:
+    return [
+        Record(b"%d" % key, None if payload is None else payload.encode(), (), TIME_MS + index)
+        for index, payload in enumerate(payloads)
+    ]
+
+
+def row_of(record: Record) -> dict[str, Any]:
+    value = None if record.value is None else record.value.decode()
+    fields = json.loads(value) if value and value.startswith("{") else {"$payload": value}
+    return {**fields, "$time": record.timestamp_ms, "$headers": repr(record.headers), "$key": repr(record.key)}
+
+
+def run_transform(settings: dict[str, Any], inputs: list[list[str | None]]) -> list[Any]:
+    """All inputs form one batch, in which each has its own key."""
+    spec = msgspec.convert({"source": "in", "targets": ["out"], **settings}, stages.StageSpec)
+    records = [record for key, payloads in enumerate(inputs) for record in records_of(payloads, key)]
+    result = assemble.transform_of(spec, "").apply("in", 0, records)
+    outcomes: list[list[Any]] = [[] for _ in inputs]
+    for record in result.records:
+        outcomes[int(record.key)].append(row_of(record))
+    for index in result.failed:
+        outcomes[int(records[index].key or b"")].append(DEAD_LETTER)
+    return outcomes
+
+
+def run_window(query: Any, records: list[Record]) -> list[Any]:
+    if IS_0_1:
+        for record in records:
+            query.add(0, record)
+        return list(map(row_of, query.close(0, TIME_MS)[0]))
+    results, failed = query.run(enumerate(records), TIME_MS)
+    return [*map(row_of, results), *[DEAD_LETTER] * len(failed)]
+
+
+def run_target(scheme: str, records: list[Record]) -> list[Any]:
+    """Write to a new table or directory, and read it back."""
+    path = f"target{next(target_numbers)}"
+    address = f"sqlite:{path}?table=readings" if scheme == "sqlite" else f"parquet:{path}"
+    if IS_0_1:
+        target = assemble.target_of(assemble.parse_address(address), "main.stage.to.out", None, threading.Event(), None)
+    else:
+        target = assemble.target_of(assemble.routes_of(stages.StageSpec("in", (address,)), 1, threading.Event())[0])
+    with closing(target):
+        target.open("in", [0])
+        try:
+            target.write(records, {0: Position(len(records))})
+        except Refused:
+            return [DEAD_LETTER]
+        target.flush()
+    if scheme == "parquet":
+        parquet = import_module("pyarrow.parquet")
+        return [row for file in Path(path).glob("*.parquet") for row in parquet.ParquetFile(file).read().to_pylist()]
+    with closing(sqlite3.connect(path)) as database:
+        database.row_factory = sqlite3.Row
+        return list(map(dict, database.execute("select * from readings order by rowid")))
+
+
+def run(settings: dict[str, Any], inputs: list[list[str | None]]) -> list[Any]:
+    if "to" in settings:
+        return [run_target(settings["to"], records_of(payloads)) for payloads in inputs]
+    if "window_s" in settings:
+        query = WindowQuery(settings["sql"])
+        return [run_window(query, records_of(payloads)) for payloads in inputs]
+    return run_transform(settings, inputs)
+
+
+if __name__ == "__main__":
+    outcomes = [run(*job) for job in json.load(sys.stdin)]
+    sys.stdout.write(json.dumps({"package": headworks.__path__[0], "outcomes": outcomes}, default=str))
