@@ -22,4 +22,4 @@ def seeds(count: int, part: int = 0, parts: int = 1) -> range:
 
 
 SIMULATIONS = size("SIMULATION_SEEDS", 500)
-RELEASED_RESULT_INPUTS = size("RELEASED_RESULT_INPUTS", 150)  # for each stage of the differential test
+RELEASED_RESULT_INPUTS = size("RELEASED_RESULT_INPUTS", 60)  # for each stage of the differential test

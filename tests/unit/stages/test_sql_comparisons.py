@@ -110,6 +110,10 @@ def test_codes_keys_and_declared_text_stay_text() -> None:
     assert Sql("select * from records where a < b").apply("", 0, [untyped, declared]).records == [declared]
 
 
+def test_each_bound_of_between_has_its_own_type() -> None:
+    assert verdicts("p ->> 'a' between 6 and b", {"p": {"a": "22"}, "b": "1a"}) == [False]
+
+
 def test_a_placeholder_matches_its_own_spelling_and_null() -> None:
     assert verdicts("w = 'n/a' or w * 2 > 5", {"w": "n/a"}, {"w": "nan"}, {"w": "1"}) == [True, None, False]
     assert verdicts("w is null or w > 5", {"w": "n/a"}) == [True]
