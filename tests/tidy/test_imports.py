@@ -40,6 +40,7 @@ ENTRY_POINTS = {
     "headworks/nodes/run_nginx.py": "boot starts it",
     "headworks/client/home.py": "released programs import it",
     "headworks/nodes/topic_link.py": "boot starts it",
+    "headworks/operations/self_update/older_command.py": "the test start of an update runs it",
     "headworks/operations/hosted_store/dump.py": "the etcd and zookeeper recipes start it",
     "headworks/operations/services/member.py": "the system process starts it",
     "headworks/system/proxy/acme_order.py": "the system process starts it",
