@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+from support.background import settle
 from support.machines import machines
 from support.receivers import http_server
 from support.tunnels import with_openssh
@@ -31,7 +32,7 @@ def test_each_alert_is_sent_once_also_after_the_loss_of_a_server() -> None:
         (listed,) = json.loads(b.hw("status", "--json").out)["conditions"]
         assert (listed["id"], listed["node"]) == ("main/pump@box", "box")
 
-        settle((a, b, c), {"main/pump@box"})
+        assert_announced((a, b, c), {"main/pump@box"})
         c.hw("down").good()
         for server in (a, b):
             wait_for(lambda server=server: has_alert(server, "node:c"), "the alert for the lost server")
@@ -41,23 +42,24 @@ def test_each_alert_is_sent_once_also_after_the_loss_of_a_server() -> None:
         c.hw("up", "-d").good()  # it still has the edge node's alert
         wait_for(lambda: SOLVED in kinds("node:c") and not has_alert(c, "main/pump@box"), "the server's return")
 
-        settle((a, b, c), set())
+        assert_announced((a, b, c), set())
         a.hw("down").good()  # with the cluster store
         for server in (b, c):
             wait_for(lambda server=server: has_alert(server, "store:shared"), "the alert for the lost store")
         a.hw("up", "-d").good()
         for server in (b, c):
             wait_for(lambda server=server: not has_alert(server, "store:shared"), "the store's return")
-        settle((a, b, c), set())
+        assert_announced((a, b, c), set())
         for subject in ("main/pump@box", "node:c", "store:shared"):
             assert kinds(subject) == [RAISED, SOLVED], hook.alerts()
 
 
-def settle(servers, announced: set[str]) -> None:
+def assert_announced(servers, announced: set[str]) -> None:
     """Wait until every server knows what was sent. A server that leaves earlier takes its receipts with it."""
 
-    def is_settled(server) -> bool:
+    def receipts(server) -> set[str]:
         (outbox,) = json.loads((server.home / "runtime/system/notifications.json").read_text()).values()
-        return not outbox["queue"] and set(outbox["announced"]) == announced
+        return set(outbox["announced"])
 
-    wait_for(lambda: all(map(is_settled, servers)), "the outboxes to settle")
+    wait_for(lambda: all(receipts(server) == announced for server in servers), "the announcements")
+    settle(*(server.home for server in servers))

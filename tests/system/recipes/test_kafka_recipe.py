@@ -18,13 +18,13 @@ from headworks.config.recipes.definitions import read_definitions
 from headworks.config.secrets import read_secret
 from headworks.errors import Denied
 from headworks.nodes import topic_location
-from headworks.operations.services.replicated import health
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.hosted.admin import BrokerAdmin
 from headworks.streams.kafka.connection import ClusterConnection
 from headworks.streams.log.record_batch import Record
 from support import conda
+from support.background import settle
 from support.cli import HW, Site, site
 from support.foreign_clients import QUICK_JAVA
 from support.machines import machines, power_off
@@ -188,10 +188,6 @@ def test_offsets_and_positions_survive_the_migration(cluster: Cluster) -> None:
     wait_for(lambda: first.hw("status").good())
 
 
-def is_in_sync(node: Site) -> bool:
-    return len(health(Client(node.home), "kafka").synced) == 3
-
-
 def append(node: Site, value: str) -> None:
     with client_of(node) as client:
         if "cuts" not in client.persist(client.topics):
@@ -206,7 +202,7 @@ def test_any_majority_resumes_after_a_power_cut(cluster: Cluster, pair: str) -> 
     current, stale = (cluster[name] for name in pair)
     (absent,) = (cluster[name] for name in "abc" if name not in pair)
     append(current, "before")
-    wait_for(lambda: is_in_sync(current), timeout_s=SLOW_S)
+    settle(current.home, timeout_s=SLOW_S)
     power_off(stale)
     append(current, pair)
     power_off(current)
@@ -223,7 +219,7 @@ def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster)
     append(first, "saved")
     produce(cluster, 5)
     assert_delivered_once(cluster, 5)
-    wait_for(lambda: is_in_sync(first), "the restarted member to catch up", timeout_s=SLOW_S)
+    settle(first.home, timeout_s=SLOW_S)
     result = first.hw("backup", archive, "--json").good().json
     assert (result["complete"], result["topics"]) == (True, [])
     append(first, "too-late")

@@ -12,6 +12,7 @@ import psutil
 import pytest
 
 from support.archives import tree
+from support.background import settle
 from support.cli import HW, Site, site
 from support.processes import end_tree, with_environment
 from support.waiting import wait_for
@@ -55,13 +56,8 @@ def versions(here: Site) -> set[str]:
 
 
 def module_files(here: Site) -> set[str]:
-    """List `modules/`. Retry while an old release is being pruned in the background."""
-
-    def listing() -> set[str] | None:
-        names = set(tree(here.home / "modules"))
-        return None if any(".removed." in name for name in names) else names
-
-    return wait_for(listing, "old releases to be deleted")
+    settle(here.home)
+    return set(tree(here.home / "modules"))
 
 
 def entries(here: Site, folder: str) -> set[str]:

@@ -13,6 +13,7 @@ import pytest
 
 from headworks.host.releases.build_records import invalidate
 from headworks.host.releases.folders import AppFolder
+from support.background import settle
 from support.cli import HW, Done, Site, site
 from support.processes import end_tree
 from support.waiting import wait_for
@@ -158,5 +159,6 @@ def test_pruning_keeps_the_files_that_old_releases_saved_late(here: Site) -> Non
     saves += "; echo saved; sleep 86400"
     late = f"  late: {{command: [sh, -c, '{saves}'], ready: {{log: saved}}, upgrade: {{healthy_for: 100ms}}}}\n"
     deploy(here, "4", "# 4", f"{late}shared: [a.txt, b.txt]\nkeep: 2")
-    wait_for(lambda: not (app.versions / "2").exists(), "the pruning")
+    settle(here.home)
+    assert not (app.versions / "2").exists()
     assert (app.data / "b.txt").read_text() == (app.versions / "1/a.txt").read_text() == "late\n"

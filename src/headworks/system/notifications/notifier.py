@@ -63,6 +63,7 @@ class Notifier:
         self._workers: dict[str, asyncio.Task[None]] = {}
         self._saved = _load(self._home)
         self._unsaved = asyncio.Event()
+        self._is_saving = False
         self._jobs: set[asyncio.Task[None]] = set()
         self._untested: set[str] = set()  # destinations that had failed before a restart, until an attempt succeeds
         self._recorded: AlertSettings | None = None
@@ -72,6 +73,12 @@ class Notifier:
     def _settings(self) -> AlertSettings:
         spec = self._context.controller.state.spec
         return spec.alerts if spec is not None else AlertSettings()
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a notice is still queued, or the outboxes have changes that are not saved yet."""
+        has_queued = any(destination.outbox.queue for destination in self._destinations.values())
+        return has_queued or self._unsaved.is_set() or self._is_saving
 
     def update(self, alerts: Mapping[str, Alert], resolution: Callable[[Alert], str]) -> None:
         """Queue the notices for the open alerts. `resolution` explains why an alert is no longer among them."""
@@ -119,11 +126,13 @@ class Notifier:
             while True:
                 await self._unsaved.wait()
                 self._unsaved.clear()
+                self._is_saving = True
                 try:
                     await asyncio.to_thread(self._save, self._encoded())
                 except OSError:
                     self._unsaved.set()
                     await asyncio.sleep(SAVE_RETRY_S)
+                self._is_saving = False
         finally:
             for worker in self._workers.values():
                 worker.cancel()

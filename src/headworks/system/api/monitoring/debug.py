@@ -7,6 +7,7 @@ from typing import Any
 
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.loop.tasks import busy_workers
 
 
 @endpoint("GET", "/v1/debug/state")
@@ -28,4 +29,5 @@ async def statistics(context: ApiContext, http: Http) -> dict[str, Any]:
         "instances": len(state.instances),
         "requests": len(state.requests),
         "tasks": len(asyncio.all_tasks()),
+        "background": {"workers": busy_workers(), "notifications": context.notifier.is_busy},
     }
