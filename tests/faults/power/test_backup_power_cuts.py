@@ -2,14 +2,29 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from support import orders
 from support.cli import HW
-from support.power_cuts import machine
+from support.power_cuts import COMMAND_S, Machine, machine
 from support.waiting import wait_for
 
 pytestmark = pytest.mark.long
+
+
+def start_backup(box: Machine, repository: Path, new_snapshots: int) -> None:
+    """Return once a backup has written this many snapshots. restic runs at the lowest priority, so it may be slow."""
+    log = box.root / "backup.log"
+    goal = len(list(repository.glob("snapshots/*"))) + new_snapshots
+    box.run("sh", "-c", f"{HW} backup >{log} 2>&1 &").good()
+
+    def has_snapshots() -> bool:
+        assert len(list(repository.glob("snapshots/*"))) >= goal, log.read_text()
+        return True
+
+    wait_for(has_snapshots, "a part of the backup", timeout_s=COMMAND_S)
 
 
 @pytest.mark.timeout(1200)
@@ -24,9 +39,7 @@ def test_backups_continue_after_power_cuts_and_lose_nothing() -> None:
         orders.await_orders(box, 10)
 
         for new_snapshots in (1, 2):  # after the base copy; after the next one and the dump
-            goal = len(list(repository.glob("snapshots/*"))) + new_snapshots
-            box.run("sh", "-c", f"{HW} backup >/dev/null 2>&1 &").good()
-            wait_for(lambda: len(list(repository.glob("snapshots/*"))) >= goal, "a part of the backup")  # noqa: B023
+            start_backup(box, repository, new_snapshots)
             box.power_cycle(journal=new_snapshots == 1)
             box.hw("up", "--wait").good()
             orders.await_orders(box, 10)

@@ -115,6 +115,9 @@ def test_a_certificate_is_obtained_renewed_and_backed_up(here: Site) -> None:
     port, wrong_port, pem = free_port(), free_port(), here.home / "secrets/shop.test.pem"
     with pebble(here.root) as authority:
         keys = f"listen: {port}, name: shop.test, tls: auto, acme: {authority.acme}, redirect: "
+        # An alert keeps its first text, so it must not be raised while the order is in progress.
+        here.up(services(web=f"{keys}{wrong_port}") + "alerts: {after: 1h}\n")
+        wait_for(lambda: "cannot obtain" in " ".join(here.hw("status").out.split()), "the order to fail")
         here.up(services(web=f"{keys}{wrong_port}") + "alerts: {after: 1s}\n")
         wait_for(lambda: "cannot obtain the certificate" in " ".join(here.hw("alert", "ls").out.split()), "the alert")
         here.hw("down").good()
