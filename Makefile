@@ -26,7 +26,7 @@ sim: environment  ## run the simulation with ten times as many seeds
 	@SIMULATION_SEEDS=20000 $(python) scripts/stages.py --patience 10 simulation
 
 endurance: environment  ## run the endurance test with SEEDS seeds (default: 10), beginning at SEED (default: 1)
-	@TEST_SEED=$(or $(SEED),1) ENDURANCE_SEEDS=$(or $(SEEDS),10) ./test --patience $(or $(SEEDS),10) endurance -- -rP -k endures
+	@TEST_SEED=$(or $(SEED),1) ENDURANCE_SEEDS=$(or $(SEEDS),10) ./test endurance -- -rP -k endures
 
 nightly: environment  ## run every test at full size with new seeds (hours), or at normal sizes with SMALL=1
 	@failed=; \

@@ -68,7 +68,7 @@ def parts(small: bool) -> dict[str, Part]:
     return {
         "wheel": install_wheel,
         "git": lambda: install(f"git+{ROOT.as_uri()}@{git('rev-parse', 'HEAD')}"),
-        "suite": lambda: run(ROOT / ".ci/run"),
+        "suite": lambda: run(ROOT / ".ci/run", "--no-rerun"),
         "endurance": lambda: run("make", "endurance", *(["SEEDS=2"] if small else [])),
         "vm": lambda: run(ROOT / "test", "vm", TEST_VM_REBOOT="1"),
         "nightly": lambda: run("make", "nightly", f"SMALL={'1' if small else ''}"),

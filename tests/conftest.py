@@ -12,11 +12,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import pytest_timeout
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from headworks import GARBAGE_OBJECTS
 from support.ports import own_folder
+from support.time_limits import slowdown
 
 pytest_plugins = ["support.costs"]
 
@@ -57,6 +59,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Files with a test marked `long` begin first: else one process would still be busy when the others are done."""
     long = {item.path for item in items if item.get_closest_marker("long")}
     items.sort(key=lambda item: item.path not in long)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_timeout_set_timer(item: pytest.Item, settings: pytest_timeout.Settings) -> bool:
+    """Stretch the timeout of a test on a slow or busy machine."""
+    return pytest_timeout.pytest_timeout_set_timer(item, settings._replace(timeout=settings.timeout * slowdown()))
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:

@@ -27,6 +27,7 @@ from headworks.operations.doctor.catalog import all_checks, examine
 from support import conda, costs, warm_hw
 from support.ports import own_folder
 from support.processes import alive, end, end_tree, with_environment
+from support.time_limits import slowdown
 from support.waiting import wait_for
 
 HW = str(Path(sys.executable).with_name("hw"))
@@ -87,6 +88,7 @@ class Site:
     ) -> Done:
         """Run `hw words…` to its end. `before`: a program that starts it (`prlimit …`)."""
         variables, folder = self.environment(**(env or {})), folder or self.folder
+        timeout_s *= slowdown()
         if words[:1] == ("up",):
             costs.count_platform_start()
         is_usual = not (before or self.starts) and not any(name.startswith(warm_hw.AT_START) for name in env or {})

@@ -1,7 +1,7 @@
 """Polls for a condition with a deadline. Tests use this instead of sleeping.
 
-The deadline is generous, so that a busy machine does not fail a test. A timeout reports the last value seen, or the
-last error if the condition kept raising.
+A deadline detects a hang, so it stretches on a busy machine (see `time_limits.py`). A timeout reports the last value
+seen, or the last error if the condition kept raising. To wait for a platform's background work, use `background.py`.
 """
 
 from __future__ import annotations
@@ -10,6 +10,8 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
+
+from support.time_limits import Deadline
 
 T = TypeVar("T")
 
@@ -22,13 +24,13 @@ EVERY_S_MAX = 0.5  # a condition that takes long, such as a command, leaves half
 def wait_for(condition: Callable[[], T], what: str = "", *, timeout_s: float = TIMEOUT_S) -> T:
     """Call `condition` until it returns something true, and return that. Exceptions count as "not yet"."""
     began_at = time.monotonic()
-    deadline = began_at + timeout_s
+    deadline = Deadline(timeout_s)
     while True:
         asked_at = time.monotonic()
         value, error = _try(condition)
         if value:
             return value
-        if time.monotonic() > deadline:
+        if deadline.has_passed():
             raise _late(what or _name(condition), timeout_s, value, error) from error
         pause_s = min(EVERY_S + (asked_at - began_at) / 10, EVERY_LATER_S)
         time.sleep(min(max(pause_s, time.monotonic() - asked_at), EVERY_S_MAX))
@@ -36,7 +38,7 @@ def wait_for(condition: Callable[[], T], what: str = "", *, timeout_s: float = T
 
 async def wait_for_async(condition: Callable[[], Awaitable[T]], what: str = "", *, timeout_s: float = TIMEOUT_S) -> T:
     """As `wait_for`, for a condition that is awaited and for code that shares the event loop with the test."""
-    deadline = time.monotonic() + timeout_s
+    deadline = Deadline(timeout_s)
     while True:
         value: T | None = None
         error: Exception | None = None
@@ -46,7 +48,7 @@ async def wait_for_async(condition: Callable[[], Awaitable[T]], what: str = "", 
             error = caught
         if value:
             return value
-        if time.monotonic() > deadline:
+        if deadline.has_passed():
             raise _late(what or _name(condition), timeout_s, value, error) from error
         await asyncio.sleep(EVERY_S)
 

@@ -26,6 +26,7 @@ def must_pass(done: subprocess.CompletedProcess[str]) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(3000)  # minutes of CPU time on a small machine without a cache
 def test_types() -> None:
     must_pass(run("mypy"))
 

@@ -42,7 +42,7 @@ def wire(broker: Running) -> Iterator[Wire]:
         yield connected
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def kafka() -> Iterator[str]:
     if why_not():
         pytest.skip(why_not())

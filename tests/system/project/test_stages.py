@@ -26,14 +26,16 @@ def stages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     """The script, in a project whose only tests are those that a test writes."""
     # Else its pytest would delete the temporary files of earlier stages when it ends, which can take minutes.
     monkeypatch.setenv("PYTEST_DEBUG_TEMPROOT", str(tmp_path))
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     (tmp_path / "scripts").mkdir()
     (tmp_path / "tests" / "wire").mkdir(parents=True)
     (tmp_path / "pytest.ini").write_text(
-        "[pytest]\naddopts = --import-mode=importlib -p no:hypothesispytest -p no:anyio\n"
+        f"[pytest]\npythonpath = {ROOT / 'tests'}\n"
+        "addopts = --import-mode=importlib -p support.costs -p xdist -p timeout\n"
     )
     (tmp_path / "tests" / "skips.txt").write_text("# pattern, reason\ntests.wire.*test_known no such hardware\n")
     (tmp_path / "tests" / "quick.txt").touch()
-    for name in ("quick.py", "pytest_process.py"):
+    for name in ("quick.py", "pytest_process.py", "pytest_report.py", "cost_report.py"):
         shutil.copy(ROOT / "scripts" / name, tmp_path / "scripts")
     script = shutil.copy(ROOT / "scripts" / "stages.py", tmp_path / "scripts")
     spec = importlib.util.spec_from_file_location("stages_copy", script)
@@ -41,7 +43,8 @@ def stages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     module = importlib.util.module_from_spec(spec)
     sys.modules["stages_copy"] = module  # dataclasses look their module up
     spec.loader.exec_module(module)
-    module.STAGES = tuple(replace(stage, tests_min=0, processes=1) for stage in module.STAGES)
+    module.STAGES = tuple(replace(stage, tests_min=0, pool=replace(stage.pool, processes=1)) for stage in module.STAGES)
+    write(module, "open('downloaded', 'w').close()\n", "support/downloads.py")
     return module
 
 
@@ -49,10 +52,6 @@ def write(stages: ModuleType, text: str, file: str = "wire/test_it.py") -> None:
     path = stages.ROOT / "tests" / file
     path.parent.mkdir(exist_ok=True)
     path.write_text("import pytest, time\n" + text)
-
-
-def problems(stages: ModuleType, stage: object, *extra: str) -> list[str]:
-    return stages.run(stage, extra, {}).problems
 
 
 def last_line(capfd: pytest.CaptureFixture[str]) -> str:
@@ -114,9 +113,71 @@ def test_skips_count_only_in_ci_and_when_not_on_the_list(stages: ModuleType, mon
     assert stages.main(["wire"]) == 1
 
 
-def test_ends_a_stage_that_outruns_its_budget(stages: ModuleType) -> None:
+def test_a_hung_run_is_stopped(stages: ModuleType, capfd: pytest.CaptureFixture[str]) -> None:
     write(stages, "def test_a():\n    time.sleep(600)\n")
-    assert "exceeded its time limit" in " ".join(problems(stages, stages.Stage("wire", 0)))
+    stages.SILENCE_S_MAX = 0
+    assert stages.main(["wire"]) == 1
+    assert "PROBLEM fast: hung" in capfd.readouterr().out
+
+
+FAILS_ONCE = """
+import os
+
+def test_steady():
+    pass
+
+@pytest.mark.parametrize("number", range({count}))
+def test_race(number):
+    if not os.path.exists(f"ran-{{number}}"):
+        os.mkdir(f"ran-{{number}}")
+        raise OSError("lost the race")
+    {then}
+"""
+
+
+def test_the_gate_reruns_three_failures_and_names_them_as_flaky(stages, capfd) -> None:
+    write(stages, FAILS_ONCE.format(count=3, then="pass"), "system/test_it.py")
+    assert stages.main(["--all", "system"]) == 0
+    output = capfd.readouterr().out
+    assert "FLAKY tests.system.test_it.test_race[2]\n    OSError: lost the race" in output
+    assert output.endswith("1 passed, 0 failed, 0 skipped, 3 flaky\n")
+
+
+@pytest.mark.parametrize(
+    ("command", "count", "then"),
+    [
+        ("system --all", 4, "pass"),
+        ("system --all", 1, "assert False"),
+        ("system --all", 1, "pytest.skip()"),
+        ("system --all --no-rerun", 1, "pass"),
+        ("system --all --nightly", 1, "pass"),
+        ("system", 1, "pass"),
+        ("wire --all", 1, "pass"),
+    ],
+)
+def test_other_failures_stand(stages, capfd, command, count, then) -> None:
+    write(stages, FAILS_ONCE.format(count=count, then=then), f"{command.split()[0]}/test_it.py")
+    assert stages.main(command.split()) == 1
+    assert last_line(capfd) == f"1 passed, {count} failed, 0 skipped"
+
+
+BURNS_CPU = """
+import subprocess, sys
+from support import costs
+
+def test_a():
+    costs.count_platform_start()
+    subprocess.run([sys.executable, "-c", "import time\\nwhile time.process_time() < 0.4: pass"])
+"""
+
+
+def test_costs_are_recorded_per_file(stages) -> None:
+    write(stages, "def test_a(): pass\n", "wire/test_cheap.py")
+    write(stages, BURNS_CPU, "wire/test_expensive.py")
+    assert stages.main(["wire"]) == 0
+    _, expensive, cheap = map(str.split, (stages.ROOT / "build/tests/costs.tsv").read_text().splitlines())
+    assert float(expensive[0]) >= 0.3 and expensive[2:] == ["1", "1", "tests/wire/test_expensive.py"]
+    assert cheap[2:] == ["0", "1", "tests/wire/test_cheap.py"]
 
 
 def test_ends_what_tests_left_behind(stages: ModuleType, capfd: pytest.CaptureFixture[str]) -> None:
@@ -147,7 +208,7 @@ def test_is_alone():
 def test_files_run_at_the_same_time_and_marked_tests_alone(
     stages: ModuleType, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    stages.STAGES = (stages.Stage("faults", 5, processes=2, whole_files=True),)
+    stages.STAGES = (stages.Stage("faults", stages.Pool("faults", processes=2, is_end_to_end=True)),)
     write(stages, MEETS.format(own="one", other="two"), "faults/test_one.py")
     write(stages, MEETS.format(own="two", other="one") + ALONE, "faults/test_two.py")
     assert stages.main(["faults", "--", "--timeout=60"]) == 0
@@ -186,14 +247,17 @@ def test_a_test_may_take_longer_at_night(stages: ModuleType, monkeypatch: pytest
     assert [stages.main(["wire"]), stages.main(["wire", "--nightly"])] == [1, 0]
 
 
-def test_fails_in_ci_when_fewer_tests_run_than_must(stages: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fails_in_ci_when_fewer_tests_run_than_must(stages, monkeypatch, capfd) -> None:
     write(stages, "def test_a(): pass\ndef test_known(): pytest.skip('x')\n")
-    few, enough = stages.Stage("wire", 1, tests_min=2), stages.Stage("wire", 1, tests_min=1)
+    write(stages, "def test_a(): pass\n", "unit/test_it.py")
+    pool = stages.Pool("fast")
+    stages.STAGES = (stages.Stage("wire", pool, tests_min=2), stages.Stage("unit", pool, tests_min=1))
     monkeypatch.setenv("CI", "true")
-    assert problems(stages, few) == [
-        "1 tests ran, but scripts/stages.py requires 2; skipped: tests.wire.test_it.test_known"
+    assert stages.main(["wire", "unit"]) == 1
+    assert [line for line in capfd.readouterr().out.splitlines() if line.startswith("PROBLEM")] == [
+        "PROBLEM wire: 1 tests ran, but scripts/stages.py requires 2; skipped: tests.wire.test_it.test_known"
     ]
-    assert problems(stages, enough) == [] == problems(stages, few, "-k", "test")
+    assert stages.main(["wire", "--", "-k", "test"]) == 0
 
 
 def test_a_file_with_a_long_test_begins_first(stages: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -205,12 +269,13 @@ def test_a_file_with_a_long_test_begins_first(stages: ModuleType, monkeypatch: p
     assert stages.main(["wire"]) == 0
 
 
-def test_a_failure_is_shown_before_its_stage_ends(stages: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failure_is_shown_before_its_stage_ends(stages, monkeypatch, capfd) -> None:
     monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests"))
     shutil.copy(ROOT / "tests/conftest.py", stages.ROOT / "tests")
-    sees = "def test_b(): assert 'test_a\\nE   OSError: no room' in open('build/tests/wire.log').read()\n"
+    sees = "def test_b(): assert 'test_a\\nE   OSError: no room' in open('build/tests/fast.log').read()\n"
     write(stages, f"def test_a(): raise OSError('no room')\n{sees}")
-    assert str(stages.run(stages.Stage("wire", 5), [], {})) == "1 passed, 1 failed, 0 skipped"
+    assert stages.main(["wire"]) == 1
+    assert last_line(capfd) == "1 passed, 1 failed, 0 skipped"
 
 
 def test_an_unknown_stage_is_refused(stages: ModuleType) -> None:
@@ -222,8 +287,8 @@ def test_an_unknown_stage_is_refused(stages: ModuleType) -> None:
 def test_a_quick_run_covers_the_selection_and_all_covers_the_rest(
     stages: ModuleType, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    stages.STAGES = (stages.Stage("wire", 5, fast=True), stages.Stage("system", 5))
-    stages.JOURNEYS = stages.Stage("journeys", 5)
+    stages.STAGES = (stages.Stage("wire", stages.Pool("fast")), stages.Stage("system", stages.Pool("slow")))
+    stages.JOURNEYS = stages.Stage("journeys", stages.Pool("journeys"))
     write(stages, "def test_a(): pass\ndef test_needs_root(): assert 0\n")
     write(stages, "def test_journey(): pass\ndef test_slow(): assert 0\n", "system/test_it.py")
     selection = "system/test_it.py::*journey  # a feature\n!wire/test_it.py::*_root\n"
@@ -231,9 +296,11 @@ def test_a_quick_run_covers_the_selection_and_all_covers_the_rest(
     assert stages.main([]) == 0
     *_, hint, totals = capfd.readouterr().out.splitlines()
     assert "./test --all" in hint and totals == "2 passed, 0 failed, 0 skipped"
+    assert not (stages.ROOT / "tests/downloaded").exists()
     for argument, passed, failed in (("--all", 2, 2), ("--fast", 1, 0), ("wire", 1, 1), ("journeys", 1, 0)):
         assert stages.main([argument]) == bool(failed)
         assert last_line(capfd) == f"{passed} passed, {failed} failed, 0 skipped"
+    assert (stages.ROOT / "tests/downloaded").exists()
 
 
 @pytest.mark.parametrize("entry", ["wire/test_it.py::test_renamed", "!wire/test_deleted.py"])
@@ -266,11 +333,11 @@ def test_b():
 )
 def test_a_signal_ends_the_tests_and_prints_the_totals(stages: ModuleType, name: str) -> None:
     """The tests get the time to end their platforms, which would else run on."""
-    write(stages, "def test_a(): pass\n", "properties/test_a.py")
+    write(stages, "def test_a(): pass\n", "wire/test_a.py")
     write(stages, CLEANS_UP, "contracts/test_b.py")
     own = {key: value for key, value in os.environ.items() if key != "CI"}  # which wants a number of tests
     # These tests may run under nohup.
-    command = ["env", "--default-signal=HUP", sys.executable, "scripts/stages.py", "properties", "contracts"]
+    command = ["env", "--default-signal=HUP", sys.executable, "scripts/stages.py", "wire", "contracts"]
     with started(command, cwd=stages.ROOT, env=own, stdout=subprocess.PIPE, text=True) as run:
         pid = int(wait_for(lambda: (stages.ROOT / "pid").exists() and (stages.ROOT / "pid").read_text()))
         tests = psutil.Process(run.pid).children(recursive=True)

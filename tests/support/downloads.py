@@ -1,0 +1,54 @@
+"""Fetches the servers and clients of `./test --all` into build/, so that no test waits for a download.
+
+Run as `python -m support.downloads`. A program that is missing here is fetched by the first test that uses it.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+import pytest
+
+from support import accessibility, apache, conda, foreign_clients, zookeeper
+from support.debian_programs import unpacked
+from support.shipped_recipes import service_of
+
+DEBIAN = (
+    ("nginx",),
+    ("libnginx-mod-stream",),
+    ("etcd-server", "etcd-client"),
+    ("libfaketime",),
+    ("openssh-server", "libwrap0"),
+    ("pgbouncer", "libc-ares2"),
+    ("prometheus",),
+    ("shellcheck",),
+    zookeeper.PACKAGES,
+)
+RECIPES = "postgresql", "mosquitto", "prometheus", "s3"
+# Sources are independent of each other, but each has a lock that serialises its downloads.
+SOURCES = {
+    "Debian": [partial(unpacked, *packages) for packages in DEBIAN],
+    "conda-forge": [*(partial(service_of, recipe) for recipe in RECIPES), partial(conda.jars, "kafka")],
+    "Maven Central": [apache.why_not],
+    "npm": [accessibility.axe_core, foreign_clients.fetch_kafkajs],
+}
+
+
+def fetch(source: str, downloads: list[Callable[[], object]]) -> None:
+    """Try every download, even after a failure."""
+    started_at = time.monotonic()
+    for download in downloads:
+        try:
+            download()
+        except (Exception, pytest.skip.Exception) as error:
+            print(f"cannot fetch from {source}: {error}", file=sys.stderr)
+    print(f"{source}: {time.monotonic() - started_at:.0f} s", flush=True)
+
+
+if __name__ == "__main__":
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(fetch, SOURCES, SOURCES.values()))
