@@ -59,6 +59,7 @@ def test_topics_console_and_groups(programs: Programs) -> None:
     assert len(re.findall(r"^readers +console +\d +0", moved, re.MULTILINE)) == 2
 
 
+@pytest.mark.nightly
 def test_settings_and_offsets(programs: Programs) -> None:
     programs.run(f"{TOOLS}.TopicCommand", "--create", "--topic", "settings")
     this = ("--entity-type", "topics", "--entity-name", "settings")
@@ -68,6 +69,7 @@ def test_settings_and_offsets(programs: Programs) -> None:
     assert '"partition":"settings-0"' in programs.run(f"{TOOLS}.LogDirsCommand", "--describe")
 
 
+@pytest.mark.nightly
 def test_a_hanging_transaction_is_found_and_ended(programs: Programs) -> None:
     """Readers of committed records go on after it, and its producer may begin another one."""
     from confluent_kafka import Producer

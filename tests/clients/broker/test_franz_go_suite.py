@@ -21,6 +21,7 @@ SOURCES = "TestOptValuesCoversEveryOption"  # reads the client's sources, and as
 NEW_PROTOCOL = "Test848RegexBrokerResolves"  # needs a broker that resolves patterns itself (KIP-848)
 
 
+@pytest.mark.nightly
 @pytest.mark.long
 @pytest.mark.timeout(FETCH_S + BUILD_S + RUN_S)
 def test_franz_gos_own_tests(broker: Running) -> None:

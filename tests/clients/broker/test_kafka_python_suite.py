@@ -22,6 +22,7 @@ OTHERWISE = (
 PASSING_MIN = 30
 
 
+@pytest.mark.nightly
 @pytest.mark.timeout(FETCH_S + RUN_S)
 def test_kafka_pythons_own_tests(broker: Running) -> None:
     tests = fetch_kafka_pythons_tests()

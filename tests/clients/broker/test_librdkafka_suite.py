@@ -53,6 +53,7 @@ def installation(folder: Path) -> str:
     return str(folder)
 
 
+@pytest.mark.nightly
 @pytest.mark.long
 @pytest.mark.timeout(FETCH_S + BUILD_S + RUN_S)
 def test_librdkafkas_own_tests(broker: Running, tmp_path: Path) -> None:

@@ -20,7 +20,13 @@ from support.waiting import TIMEOUT_S
 
 
 @pytest.mark.timeout(FETCH_S + BUILD_S + RUN_S)
-@pytest.mark.parametrize("fetch", [fetch_kafkajs, fetch_platformatic, fetch_franz_go])
+@pytest.mark.parametrize(
+    "fetch",
+    [
+        fetch_kafkajs,
+        *(pytest.param(fetch, marks=pytest.mark.nightly) for fetch in (fetch_platformatic, fetch_franz_go)),
+    ],
+)
 def test_a_journey(broker: Running, fetch: object) -> None:
     """Make a topic, write, read in a group, abort and commit a transaction, read only what was committed."""
     assert callable(fetch)

@@ -27,6 +27,8 @@ from support.boot import PYTHON
 from support.processes import started
 from support.waiting import TIMEOUT_S, wait_for
 
+pytestmark = pytest.mark.nightly
+
 # After SIGUSR2 it counts its lines from the call that the file `death` names, and says "rests" if it gets so far.
 # At SIGHUP it loses a mark.
 MORTAL = """

@@ -109,6 +109,7 @@ def check_order(numbers: list[int], count: int) -> None:
     assert max(shifts, default=0) <= 3
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("count", "line"),
     [
@@ -145,6 +146,7 @@ for n in range(20_000_000 // size):
 """
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("buffer", "line"), [(4096, 6000), (8192, 80)])
 def test_standard_error_keeps_its_place_between_buffers(node: Node, buffer: int, line: int) -> None:
     """It says how much was written to standard output before. Where a write of whole pages ends is a guess, and a wrong
@@ -179,6 +181,7 @@ def test_opening_standard_output_again_takes_nothing_away(node: Node, merge: boo
     assert "".join(texts(node, "main/forms#1")) == "0a1b2c3d4e5f6g"
 
 
+@pytest.mark.nightly
 def test_a_limit_of_file_sizes_is_none_for_output(node: Node) -> None:
     """`limits: {fsize: …}` is about files that a program writes itself."""
     start(node)
@@ -205,6 +208,7 @@ def test_kill_9_of_the_collector_neither_loses_nor_doubles_a_byte(node: Node) ->
     check_numbers(lines(node, "main/web#1"), 40_000)
 
 
+@pytest.mark.nightly
 def test_kill_9_of_the_collector_keeps_the_order_of_what_waits(node: Node) -> None:
     """Also of what is written while there is none, and when its successors are killed as well."""
     start(node)
@@ -239,6 +243,7 @@ until (-e $ARGV[0]) { $n++; print { $n % 9 == 5 ? STDERR : STDOUT } "$n\n"; sele
 """
 
 
+@pytest.mark.nightly
 def test_many_programs_that_seldom_use_standard_error_keep_their_order_through_a_kill(node: Node) -> None:
     """So many that they take turns, while the standby is woken again and again with marks that are not used yet."""
     start(node)
@@ -267,6 +272,7 @@ for $streams ("11111111111", "21") {
 """
 
 
+@pytest.mark.nightly
 def test_a_standby_forgets_the_marks_that_were_used_after_its_last_look(node: Node) -> None:
     start(node)
     runs, pid = [f"main/talk.{number}#1" for number in range(1, 51)], collector(node)
@@ -292,6 +298,7 @@ def standby(node: Node) -> int:
     return int(wait_for(lambda: Path(f"/proc/{pid}/task/{pid}/children").read_text(), "its standby"))
 
 
+@pytest.mark.nightly
 def test_a_killed_standby_is_replaced_and_both_end_with_the_platform(node: Node) -> None:
     start(node)
     first, lost = collector(node), standby(node)
@@ -322,6 +329,7 @@ def test_without_boot_programs_write_on_and_the_next_one_finds_everything(node: 
     assert collector(node) != first
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("stopped_first", [False, True])
 @pytest.mark.parametrize("streams", ["1121", "2212", "111221211"])
 def test_without_boot_the_last_lines_of_a_program_keep_their_order(
@@ -344,6 +352,7 @@ def test_without_boot_the_last_lines_of_a_program_keep_their_order(
     assert texts(node, "main/last#1") == [str(number) for number in range(len(streams))]
 
 
+@pytest.mark.nightly
 def test_a_new_boot_keeps_the_order_of_what_waits(node: Node) -> None:
     """Its collector takes the place of the one that the killed boot has left."""
     start(node)
@@ -403,6 +412,7 @@ def start_with_small_pipes(node: Node) -> None:
         assert fcntl.fcntl(fifo, fcntl.F_GETPIPE_SZ) == 2 * os.sysconf("SC_PAGE_SIZE")
 
 
+@pytest.mark.nightly
 @pytest.mark.alone  # the limit is that of the user, and so of all tests
 @pytest.mark.skipif(os.getuid() != 0, reason="only root may fill the limit of pipes in a moment")
 @pytest.mark.parametrize("then", ["still many", "fewer"])
@@ -419,6 +429,7 @@ def test_small_pipes_keep_the_order_too(node: Node, then: str) -> None:
     check_order(numbers, 5000)
 
 
+@pytest.mark.nightly
 def test_more_runs_than_boot_may_have_open_files_keep_their_output(node: Node) -> None:
     """Also when they open it again, and when a further collector and then boot are killed on the way."""
     go = Path(node.home, "go")
@@ -448,6 +459,7 @@ def test_more_runs_than_boot_may_have_open_files_keep_their_output(node: Node) -
         assert (before, after) == (["1", "2", "3"], [f"{OPEN_FILES - 1}", "4", "4"])
 
 
+@pytest.mark.nightly
 def test_a_collector_that_was_killed_often_still_gets_new_output(node: Node) -> None:
     start(node)
     for _ in range(4):
@@ -475,6 +487,7 @@ def test_an_ended_run_leaves_neither_descriptors_nor_files(node: Node) -> None:
     wait_for(lambda: things() <= found[1], f"no more than {found[1]} descriptors and files, as after two runs: {found}")
 
 
+@pytest.mark.nightly
 def test_a_collector_that_begins_when_boot_is_dead_already_ends(tmp_path: Path) -> None:
     for suffix in (".out", ".err"):
         os.mkfifo(tmp_path / f"1{suffix}")

@@ -114,6 +114,7 @@ def test_stages_are_inserted_reordered_renamed_bypassed_and_removed(here: Site) 
     assert all(len(one["via"]) == len(set(one["via"])) for one in values(bootstrap, "archive"))
 
 
+@pytest.mark.nightly
 def test_a_chain_is_changed_again_while_a_new_stage_cannot_start(here: Site) -> None:
     here.up(chain("b"))
     bootstrap = here.hw("status", "--json").json["bootstrap"]
@@ -131,6 +132,7 @@ def test_a_chain_is_changed_again_while_a_new_stage_cannot_start(here: Site) -> 
     assert [one["n"] for one in values(bootstrap, "archive")] == [1, 2]
 
 
+@pytest.mark.nightly
 def test_a_renamed_stage_writes_nothing_again(here: Site) -> None:
     here.up(PLAIN)
     bootstrap = here.hw("status", "--json").json["bootstrap"]

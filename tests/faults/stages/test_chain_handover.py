@@ -35,6 +35,7 @@ def line(broker: Running, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> It
 CHANGES = ["→a", "→ab", "a→", "ab→", "ab→a", "ab→b", "a→b", "ab→ba", "abc→cba", "abcd→dbca", "abc→ca", "ab→cba"]
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("backwards", [pytest.param(False, marks=pytest.mark.nightly), True])
 @pytest.mark.parametrize("change", CHANGES)
 def test_each_record_passes_the_old_chain_or_the_new_one(change: str, backwards: bool, line: Line) -> None:
@@ -54,6 +55,7 @@ def test_each_record_passes_the_old_chain_or_the_new_one(change: str, backwards:
         assert set(way) >= set(old) & set(new) and len(way) == len(set(way)), ways
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("seed", seeds(size("STAGE_CHANGES", 1)))
 def test_any_changes_with_kills_and_targets_of_different_speed(seed: int, line: Line) -> None:
     chance = random.Random(seed)
@@ -76,6 +78,7 @@ def test_any_changes_with_kills_and_targets_of_different_speed(seed: int, line: 
         assert not everything(read).faults(range(line.written))
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("story", ["[b] [ba] end b [a]", "[ab] [ba] b end a [a] []", "[ab] [ba] a b [ab] a [ba] a end"])
 def test_a_chain_is_changed_again_during_a_change(story: str, line: Line) -> None:
     """In brackets a new order; else the stage that takes a step."""
@@ -109,6 +112,7 @@ def test_each_branch_gets_each_record_once(wirings: tuple[str, ...], line: Line)
     assert sorted(one["n"] for one in values(line.address, line.topic("c"))) == list(range(line.written))
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("order", "name", "source"), [("ba", "a", "b"), ("", "end", "raw")])
 def test_an_offset_that_a_person_sets_in_the_new_source_counts(order: str, name: str, source: str, line: Line) -> None:
     line.apply("ab")
@@ -121,6 +125,7 @@ def test_an_offset_that_a_person_sets_in_the_new_source_counts(order: str, name:
     assert sorted(one["n"] for one in values(line.address, line.topic("end"))) == [0, 0, 1, 1]
 
 
+@pytest.mark.nightly
 def test_a_partition_that_its_instance_has_never_read_is_not_left_behind(line: Line) -> None:
     line.more = {"instances": 2}
     line.apply("a")
@@ -149,6 +154,7 @@ def test_a_change_that_an_older_version_has_begun_is_finished(line: Line) -> Non
     line.arrived()
 
 
+@pytest.mark.nightly
 def test_the_offsets_of_a_waiting_stage_are_positions_which_do_not_expire(line: Line) -> None:
     line.apply("ab")
     fill(line)
@@ -159,6 +165,7 @@ def test_the_offsets_of_a_waiting_stage_are_positions_which_do_not_expire(line: 
     assert {text.split()[0] for group, text in found if is_position(group, text)} == {"stage", "leaving", "paused"}
 
 
+@pytest.mark.nightly
 def test_no_stage_switches_unless_all_do(line: Line) -> None:
     """The connection breaks at the new offsets of one stage, and then at those of the next."""
     line.apply("ab")
@@ -184,6 +191,7 @@ def test_no_stage_switches_unless_all_do(line: Line) -> None:
     assert line.arrived()[-1] == "ba"
 
 
+@pytest.mark.nightly
 def test_a_change_ends_while_a_program_writes_into_the_chain(line: Line) -> None:
     line.ends += (f"sqlite:{line.folder}/end.db?table=end",)
     line.apply("a")
@@ -195,6 +203,7 @@ def test_a_change_ends_while_a_program_writes_into_the_chain(line: Line) -> None
     assert {one["n"] for one in values(line.address, line.topic("end"))} == {-1, *range(line.written)}
 
 
+@pytest.mark.nightly
 def test_a_stage_that_began_with_the_newest_records_leaves_none_out_when_it_moves(line: Line) -> None:
     line.more = {"start": "newest"}
     line.apply("a")
@@ -207,6 +216,7 @@ def test_a_stage_that_began_with_the_newest_records_leaves_none_out_when_it_move
     assert line.arrived() == ["bac"] * line.written
 
 
+@pytest.mark.nightly
 def test_a_stage_gets_fewer_instances_when_one_of_them_has_paused(line: Line) -> None:
     line.apply("")
     fill(line)
@@ -219,6 +229,7 @@ def test_a_stage_gets_fewer_instances_when_one_of_them_has_paused(line: Line) ->
     line.arrived()
 
 
+@pytest.mark.nightly
 def test_a_stage_without_a_chain_gets_another_source_and_the_first_again(line: Line) -> None:
     """As one that reads another cluster."""
     for source in ("raw", "a", "raw"):
@@ -228,6 +239,7 @@ def test_a_stage_without_a_chain_gets_another_source_and_the_first_again(line: L
     line.arrived()
 
 
+@pytest.mark.nightly
 def test_a_stage_waits_until_its_reader_has_left(line: Line) -> None:
     line.apply("")
     fill(line)
@@ -250,6 +262,7 @@ def test_a_stage_that_was_removed_stops(line: Line) -> None:
     line.arrived()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("steps", [(), ("end",), ("end", "a")])
 def test_a_change_is_taken_back_before_it_is_complete(steps: tuple[str, ...], line: Line) -> None:
     for order in ("", "a"):
@@ -262,6 +275,7 @@ def test_a_change_is_taken_back_before_it_is_complete(steps: tuple[str, ...], li
     line.arrived()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("orders", [("ba", "a", "b"), ("a", "b", "cba", "cb")])
 def test_a_stage_comes_again_in_another_place(orders: tuple[str, ...], line: Line) -> None:
     for order in orders:
@@ -272,6 +286,7 @@ def test_a_stage_comes_again_in_another_place(orders: tuple[str, ...], line: Lin
     line.arrived()
 
 
+@pytest.mark.nightly
 def test_a_stage_gets_another_name_and_its_old_one_back(line: Line) -> None:
     line.apply("a")
     for name in ("scrub", "a"):
@@ -283,6 +298,7 @@ def test_a_stage_gets_another_name_and_its_old_one_back(line: Line) -> None:
     line.arrived()
 
 
+@pytest.mark.nightly
 def test_a_stage_is_inserted_behind_one_that_gets_another_target(line: Line) -> None:
     line.apply("b")
     fill(line)
@@ -293,6 +309,7 @@ def test_a_stage_is_inserted_behind_one_that_gets_another_target(line: Line) -> 
     assert set(line.arrived()) == {"b", "bc"}
 
 
+@pytest.mark.nightly
 def test_a_stage_that_is_added_beside_another_does_not_replace_it(line: Line) -> None:
     for order in ("", "a"):
         line.apply(order)
@@ -306,6 +323,7 @@ def test_a_stage_that_is_added_beside_another_does_not_replace_it(line: Line) ->
     assert found == [(1, "a"), (2, "a"), (2, "more")]
 
 
+@pytest.mark.nightly
 def test_a_change_before_a_window_counts_each_record_once(line: Line) -> None:
     line.more = {"sql": "select count(*) as n from records", "window_s": 1000.0, "late_s": 1000.0}
     line.apply("")

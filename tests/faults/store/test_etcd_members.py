@@ -64,12 +64,14 @@ async def test_no_client_sees_what_cannot_be_while_members_die(three: Cluster) -
         assert await busy_while_killed(three, turn) == []
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("liar", LIARS)
 @asynchronous
 async def test_liars_are_caught_while_members_die(three: Cluster, liar: type[Mutant]) -> None:
     assert await busy_while_killed(three, LIARS.index(liar), liar), f"{liar.__name__} got through"
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_a_write_to_a_member_that_hangs_is_unknown_and_the_next_one_goes_elsewhere(three: Cluster) -> None:
     async with opened(three.address("plant")) as store:
@@ -83,6 +85,7 @@ async def test_a_write_to_a_member_that_hangs_is_unknown_and_the_next_one_goes_e
         assert (await store.get("/b")).value == b"3"
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_a_member_that_is_alone_decides_no_comparison(three: Cluster) -> None:
     """etcd answers a transaction without operations from what the member has, which may be old."""

@@ -164,6 +164,7 @@ def absent_standby(engines: PostgresqlEngines) -> Iterator[None]:
         engines.execute("SELECT pg_reload_conf()")
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("setting", ["synchronous_commit=off", "synchronous_commit=local", "client_min_messages=error"])
 @asynchronous
 async def test_a_commit_that_a_failover_may_undo_is_unknown(
@@ -181,6 +182,7 @@ async def test_a_commit_that_a_failover_may_undo_is_unknown(
         assert (await store.get("/a")).value == b"1"
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_requests_for_leases_do_not_pile_up_behind_an_absent_standby(
     postgresql_engines: PostgresqlEngines,
@@ -204,6 +206,7 @@ async def test_requests_for_leases_do_not_pile_up_behind_an_absent_standby(
         lease.release()
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_a_failover_that_loses_nothing_changes_nothing() -> None:
     """And new connections do not try the old primary first: one without power would let each of them wait."""
@@ -233,6 +236,7 @@ async def test_a_failover_that_loses_nothing_changes_nothing() -> None:
             await store.close()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "old_is", ["gone", *(pytest.param(one, marks=pytest.mark.nightly) for one in ("standby", "read-only"))]
 )
@@ -264,6 +268,7 @@ async def test_a_failover_behind_pgbouncers(old_is: str, monkeypatch: pytest.Mon
         await store.close()
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_an_address_without_a_primary_is_refused() -> None:
     with postgresql() as primary, postgresql(primary=primary) as standby:
@@ -298,6 +303,7 @@ async def test_a_commit_at_which_the_server_gives_up_is_unknown() -> None:
         await store.close()
 
 
+@pytest.mark.nightly
 @pytest.mark.alone
 @asynchronous
 async def test_a_server_that_stands_still_stops_no_node(
@@ -332,6 +338,7 @@ async def test_a_server_that_stands_still_stops_no_node(
         lease.release()
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_a_node_has_few_connections(postgresql_engines: PostgresqlEngines) -> None:
     engines = postgresql_engines
@@ -361,6 +368,7 @@ async def test_who_locks_the_store_is_found(postgresql_engines: PostgresqlEngine
         await store.put("/a", b"")
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_old_history_is_forgotten(postgresql_engines: PostgresqlEngines) -> None:
     async with postgresql_engines.open(history_s=0.2, history_revs=10) as store:
@@ -377,6 +385,7 @@ async def test_old_history_is_forgotten(postgresql_engines: PostgresqlEngines) -
         assert left == [(revs[-1] - 9,)]
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_leases_need_no_common_clock(postgresql_engines: PostgresqlEngines) -> None:
     """One node believes that it is an hour later than the other, and its clock runs faster. Both end leases."""
@@ -391,6 +400,7 @@ async def test_leases_need_no_common_clock(postgresql_engines: PostgresqlEngines
         assert check(History(), await history(fast)) == []
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_holders_get_time_to_reconnect_after_an_outage(postgresql_engines: PostgresqlEngines) -> None:
     """The first node to reach a new primary must not expire the leases of those that still wait for the old one."""
@@ -422,6 +432,7 @@ async def test_holders_get_time_to_reconnect_after_an_outage(postgresql_engines:
         reconnected.release()
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_a_beat_in_the_last_moment_saves_its_lease(postgresql_engines: PostgresqlEngines) -> None:
     """A node has decided to end it, and its request arrives after the next beat."""
@@ -447,6 +458,7 @@ SEQUENCE = {
 }
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("changes", "is_right"), [(SLOW, True), (SLOW | SEQUENCE, False)], ids=["lock", "sequence"])
 @asynchronous
 async def test_revisions_are_in_the_order_of_commits(
@@ -480,6 +492,7 @@ async def test_revisions_are_in_the_order_of_commits(
     assert [fault[:2] for fault in faults] == ([] if is_right else ["C6"])
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     "mutant",
     [

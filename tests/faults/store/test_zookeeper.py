@@ -59,6 +59,7 @@ def engines(server: Ensemble) -> ZookeeperEngines:
 # What people see.
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_zookeepers_own_client_shows_the_entries(server: Ensemble) -> None:
     """Those that real nodes write: tests/system/nodes/test_store_servers.py."""
@@ -101,6 +102,7 @@ async def test_the_tree_has_what_the_store_has(engines: ZookeeperEngines) -> Non
         assert tree(engines) == {}
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_the_store_survives_people_who_change_the_tree(engines: ZookeeperEngines) -> None:
     async with engines.open() as store:
@@ -134,6 +136,7 @@ async def test_a_login_protects_what_it_writes(server: Ensemble) -> None:
                 await Zookeeper.open(partial(str, url), options)
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_a_login_that_came_too_late_is_told(server: Ensemble, caplog: pytest.LogCaptureFixture) -> None:
     """ZooKeeper gives a znode its permissions when it is created."""
@@ -145,6 +148,7 @@ async def test_a_login_that_came_too_late_is_told(server: Ensemble, caplog: pyte
         assert ("was created without authentication" in caplog.text) == (not first)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("path", ["/plant", ""])
 @asynchronous
 async def test_a_path_that_an_administrator_has_prepared(engines: ZookeeperEngines, path: str) -> None:
@@ -167,6 +171,7 @@ async def test_a_path_that_an_administrator_has_prepared(engines: ZookeeperEngin
             client.set_acls(engines.root, OPEN_ACL_UNSAFE)
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_the_authority_in_the_address_is_the_only_one(
     server: Ensemble, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -185,6 +190,7 @@ async def test_the_authority_in_the_address_is_the_only_one(
         await Zookeeper.open(lambda: url.replace(ours, f"{tmp_path}/absent.pem"))
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_a_server_that_does_not_answer_is_named() -> None:
     with pytest.raises(Unavailable, match=r"no response from ZooKeeper within 0.2 s .*127\.0\.0\.1:1 and"):
@@ -216,6 +222,7 @@ async def test_a_write_is_done_once_though_its_answer_is_lost(engines: Zookeeper
         assert told(await history(store)) == [(rev - 1, [("/a", b"0")]), (rev, [("/a", b"1")])]
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_the_lost_answer_was_one(engines: ZookeeperEngines, monkeypatch: pytest.MonkeyPatch) -> None:
     """Proves the test above: a node that only sends again writes twice."""
@@ -231,6 +238,7 @@ async def test_the_lost_answer_was_one(engines: ZookeeperEngines, monkeypatch: p
         assert [value for _, value in told(await history(store))] == [[("/a", b"0")], [("/a", b"1")], [("/a", b"1")]]
 
 
+@pytest.mark.nightly
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
 @asynchronous
 async def test_a_client_that_gives_up_is_replaced(engines: ZookeeperEngines, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -247,6 +255,7 @@ async def test_a_client_that_gives_up_is_replaced(engines: ZookeeperEngines, mon
         assert len(await history(store)) == 2
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("commits_per_read", [log.COMMITS_PER_READ, 16])
 @asynchronous
 async def test_a_node_far_away_gets_its_turn(
@@ -273,6 +282,7 @@ async def test_a_node_far_away_gets_its_turn(
         assert await others > 0
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_a_node_that_was_too_slow_for_its_turn_takes_another(
     engines: ZookeeperEngines, monkeypatch: pytest.MonkeyPatch
@@ -315,6 +325,7 @@ def stored(engines: ZookeeperEngines, folder: str) -> list[str]:
         return sorted(client.get_children(f"{engines.root}/{DIRECTORY}/{folder}"))
 
 
+@pytest.mark.nightly
 @pytest.mark.usefixtures("tidy")
 @asynchronous
 async def test_old_history_goes_and_the_state_stays(engines: ZookeeperEngines) -> None:
@@ -342,6 +353,7 @@ async def log_is_short(engines: ZookeeperEngines) -> bool:
     return len(stored(engines, "log")) < 10 and len(checkpoints) == 1
 
 
+@pytest.mark.nightly
 @pytest.mark.usefixtures("tidy")
 @asynchronous
 async def test_a_node_that_was_away_for_too_long_loads_all_again(engines: ZookeeperEngines) -> None:
@@ -362,6 +374,7 @@ async def test_a_node_that_was_away_for_too_long_loads_all_again(engines: Zookee
 # An older state.
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_a_restored_snapshot_is_another_history(
     engines: ZookeeperEngines, monkeypatch: pytest.MonkeyPatch
@@ -447,6 +460,7 @@ async def is_caught(ensemble: Ensemble, mutant: type[Mutant]) -> bool:
             await store.close()
 
 
+@pytest.mark.nightly
 @pytest.mark.long
 @asynchronous
 async def test_no_client_sees_what_cannot_be_while_members_die(ensemble: Ensemble) -> None:
@@ -465,6 +479,7 @@ async def test_no_client_sees_what_cannot_be_while_members_die(ensemble: Ensembl
     assert [mutant.__name__ for mutant, is_it in zip(LIARS, caught, strict=True) if not is_it] == []
 
 
+@pytest.mark.nightly
 @asynchronous
 async def test_a_store_closes_although_its_housekeeper_loses_the_connection_just_then(
     ensemble: Ensemble, monkeypatch: pytest.MonkeyPatch

@@ -42,6 +42,7 @@ def here() -> Iterator[Site]:
         yield place
 
 
+@pytest.mark.nightly
 def test_what_is_wrong_and_what_helps_on_a_small_screen(here: Site) -> None:
     terminal = Terminal(here, "top", columns=80, lines=24)
     before = terminal.settings
@@ -61,6 +62,7 @@ def test_what_is_wrong_and_what_helps_on_a_small_screen(here: Site) -> None:
     assert terminal.written.endswith(LEAVE_ALT_SCREEN.encode()) and terminal.settings == before
 
 
+@pytest.mark.nightly
 def test_output_follows_scrolls_back_and_is_searched(here: Site) -> None:
     terminal = Terminal(here, "top")
     terminal.type("/web\r\x1b[B\r")
@@ -98,6 +100,7 @@ def test_units_are_stopped_started_and_run(here: Site) -> None:
     assert terminal.ended() == 0
 
 
+@pytest.mark.nightly
 def test_it_survives_a_system_process_that_is_replaced(here: Site) -> None:
     terminal = Terminal(here, "top")
     terminal.until_shown("● ready")
@@ -112,6 +115,7 @@ def test_it_survives_a_system_process_that_is_replaced(here: Site) -> None:
     assert terminal.written.endswith(LEAVE_ALT_SCREEN.encode()), "the terminal is left as it was"
 
 
+@pytest.mark.nightly
 def test_an_exception_leaves_a_clean_terminal(here: Site) -> None:
     """As any program on this screen; the message stands below what was there before."""
     program = here.folder / "fails.py"
@@ -125,6 +129,7 @@ def test_an_exception_leaves_a_clean_terminal(here: Site) -> None:
     assert terminal.settings == before
 
 
+@pytest.mark.nightly
 def test_where_nothing_can_be_drawn(here: Site) -> None:
     assert "not a terminal" in here.hw("top").err
     terminal = Terminal(here, "top", TERM="dumb")
@@ -132,6 +137,7 @@ def test_where_nothing_can_be_drawn(here: Site) -> None:
     assert terminal.ended() == 2
 
 
+@pytest.mark.nightly
 def test_without_colours_and_utf8(here: Site) -> None:
     terminal = Terminal(here, "top", NO_COLOR="1", LC_ALL="C", LANG="C")
     lines = terminal.until_shown("* ready", "report")
@@ -141,6 +147,7 @@ def test_without_colours_and_utf8(here: Site) -> None:
     assert terminal.ended() == 0
 
 
+@pytest.mark.nightly
 def test_over_ssh_it_acts_follows_the_window_and_ends_with_the_connection(here: Site) -> None:
     with ssh_server() as (program, *login):
         settings = [f"{name}={value}" for name, value in here.environment().items() if name != "LANG"]

@@ -83,6 +83,7 @@ def here() -> Iterator[Site]:
         yield place
 
 
+@pytest.mark.nightly
 @pytest.mark.long
 @pytest.mark.timeout(600 + COUNT / 2)
 @pytest.mark.parametrize("kind", ["tasks", pytest.param("services", marks=[pytest.mark.nightly, pytest.mark.alone])])

@@ -41,6 +41,7 @@ def printed(here: Site, name: str, text: str) -> None:
     wait_for(lambda: text in here.hw("logs", name).out, f"{name} to print {text!r}")
 
 
+@pytest.mark.nightly
 def test_a_copo_application_runs() -> None:
     with site() as here:
         script(here.folder / "fetch.sh", "echo fetched")
@@ -52,6 +53,7 @@ def test_a_copo_application_runs() -> None:
         printed(here, "count", "counted apples")
 
 
+@pytest.mark.nightly
 def test_murmurs_example_runs() -> None:
     with site() as here:
         script(here.folder / "scripts/start-zk.bsh", 'echo "in $TZ"; exec sleep 86400')
@@ -63,6 +65,7 @@ def test_murmurs_example_runs() -> None:
         printed(here, "ems-2", "in Europe/London")
 
 
+@pytest.mark.nightly
 def test_jobs_of_a_crontab_run_as_under_cron() -> None:
     with site() as here:
         home = here.folder / "home"
@@ -135,6 +138,7 @@ module.exports = { apps: names.map(name => (
 """
 
 
+@pytest.mark.nightly
 @pytest.mark.skipif(shutil.which("node") is None, reason="there is no node")
 def test_processes_of_pm2s_cluster_mode_share_a_port() -> None:
     with site() as here:
@@ -172,6 +176,7 @@ processes:
 """
 
 
+@pytest.mark.nightly
 def test_a_procfile_and_process_compose_share_an_env_file() -> None:
     with site() as here:
         (here.folder / ".env").write_text("COLOUR=#ff0000\nPORT=7000\n")
@@ -205,6 +210,7 @@ def test_the_answer_for_programs(tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.nightly
 def test_three_commands_run_what_cron_supervisord_and_systemd_ran() -> None:
     with site() as here:
         folder = here.folder
@@ -245,6 +251,7 @@ WantedBy=multi-user.target
         assert {"loop-job", "loop-later", "worker", "collector", "prepare", "tidy"} <= set(shown.split())
 
 
+@pytest.mark.nightly
 def test_what_this_machine_runs_is_read_and_not_changed(tmp_path: Path) -> None:
     script(tmp_path / "bin/crontab", '[ "$*" = -l ] && echo "5 4 * * * /srv/mine"')
     units = tmp_path / ".config/systemd/user"

@@ -123,6 +123,7 @@ def is_open(session: Session, do: str) -> bool:
     return any((request["status"], request["do"]) == ("open", do) for request in requests)
 
 
+@pytest.mark.nightly
 def test_completion_history_and_ctrl_c(here: Site) -> None:
     one = Session(here)
     try:
@@ -142,6 +143,7 @@ def test_completion_history_and_ctrl_c(here: Site) -> None:
         one.close()
 
 
+@pytest.mark.nightly
 def test_who_waits_for_a_timer_is_told_and_can_end_it(here: Site) -> None:
     one = Session(here)
     try:
@@ -190,6 +192,7 @@ def test_all_read_published_data_and_only_the_owner_reads_the_rest(here: Site) -
         bob.close()
 
 
+@pytest.mark.nightly
 def test_requests_to_one_session_never_overlap(here: Site) -> None:
     diary = here.root / "turns"
     turn = f"! echo begin >> {diary}; sleep 0.02; echo end >> {diary}"
@@ -199,6 +202,7 @@ def test_requests_to_one_session_never_overlap(here: Site) -> None:
     assert len(words) > 24 and words == (["begin", "end"] * len(words))[: len(words)]
 
 
+@pytest.mark.nightly
 def test_a_chain_of_requests_that_goes_round_is_cut(here: Site) -> None:
     lines = ["on hello done: run hello", "run hello"]
     terminal = Terminal(here, "session", *[word for line in lines for word in ("-c", line)], "--for", "300s")
@@ -220,6 +224,7 @@ def test_a_chain_of_requests_that_goes_round_is_cut(here: Site) -> None:
         assert above is None or one["ancestors"][:2] == [above["id"], *above["ancestors"]][:2]
 
 
+@pytest.mark.nightly
 def test_a_task_that_asks_for_itself_is_cut_too(here: Site) -> None:
     client = Client(here.home)
     first = client.call("POST", "/v1/requests", {"verb": "run", "targets": ["again"], "ttl": 3})
@@ -231,6 +236,7 @@ def test_a_task_that_asks_for_itself_is_cut_too(here: Site) -> None:
     assert [one["ttl"] for one in wait_for(chain, "the cut")] == [3, 2, 1, 0, -1]
 
 
+@pytest.mark.nightly
 def test_each_view_names_its_topic_and_offset(here: Site) -> None:
     def offsets() -> bool:
         views = json.loads((here.home / "runtime/metadata/system.json").read_text())["views"]
@@ -243,6 +249,7 @@ def test_each_view_names_its_topic_and_offset(here: Site) -> None:
     wait_for(offsets, "the views to be described")
 
 
+@pytest.mark.nightly
 def test_status_names_the_platform_its_context_its_server_and_its_units(here: Site) -> None:
     here.hw("run", "cook").good()
     answer = here.hw("status", "--json").json
@@ -252,6 +259,7 @@ def test_status_names_the_platform_its_context_its_server_and_its_units(here: Si
     assert all(word in text for word in ("test", "runtime/system/sock", "recipes", "4 instances"))
 
 
+@pytest.mark.nightly
 def test_history_and_requests_are_put_away_and_come_back(here: Site) -> None:
     here.hw("restart", "web").good()
     before = here.hw("requests", "--all", "-o", "name").out.split()
@@ -266,6 +274,7 @@ def test_history_and_requests_are_put_away_and_come_back(here: Site) -> None:
     assert wrong.code == 4 and "no such archive" in wrong.err
 
 
+@pytest.mark.nightly
 def test_a_session_that_is_killed_marks_what_it_did_and_does_what_waited(here: Site) -> None:
     one = Session(here)
     try:
@@ -286,6 +295,7 @@ def test_a_session_that_is_killed_marks_what_it_did_and_does_what_waited(here: S
         one.close()
 
 
+@pytest.mark.nightly
 def test_a_value_with_spaces_is_one_word_in_quotation_marks(here: Site) -> None:
     failed = here.hw("session", "-c", "n = Pale Ale", "-c", "store put /user/beer $n")
     assert failed.code == 2 and '`$n` expands to 2 arguments; use `"$n"` to pass one' in failed.err
