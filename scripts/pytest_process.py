@@ -16,6 +16,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
+import psutil
+
 from pytest_report import Result, read_report
 
 OUT = Path("build/tests")  # in the project
@@ -50,14 +52,23 @@ class PytestProcess:
     def __exit__(self, *_: object) -> None:
         """Interrupt pytest before killing it, so that tests stop their platforms, which lack the marker variable."""
         if self._process.poll() is None:
-            os.killpg(self._process.pid, signal.SIGINT)
+            self._signal(signal.SIGINT)
         with suppress(subprocess.TimeoutExpired, KeyboardInterrupt):  # a second Ctrl-C shortens the wait
             self._process.wait(END_GRACE_S)
         if self._process.poll() is None:
-            os.killpg(self._process.pid, signal.SIGKILL)
+            self._signal(signal.SIGKILL)
             self._process.wait()
         if left := end_left_behind(self._mark):
             print(f"killed processes leaked by tests: {', '.join(left)}")
+
+    def _signal(self, number: signal.Signals) -> None:
+        """Signal the process groups of pytest and its workers."""
+        leaders = [self._process.pid]
+        with suppress(psutil.NoSuchProcess):
+            leaders += [child.pid for child in psutil.Process(self._process.pid).children() if _is_worker(child)]
+        for pid in leaders:
+            with suppress(ProcessLookupError):
+                os.killpg(pid, number)
 
     def wait(self, silence_s_max: float) -> Result:
         """Show the output until the process exits. It counts as hung if it prints nothing for `silence_s_max`."""
@@ -89,10 +100,17 @@ class PytestProcess:
                     deadline = time.monotonic() + silence_s_max
                 if time.monotonic() > deadline:
                     # After an interrupt, pytest still prints the current test and writes its report.
-                    os.killpg(self._process.pid, signal.SIGKILL if is_hung else signal.SIGINT)
+                    self._signal(signal.SIGKILL if is_hung else signal.SIGINT)
                     is_hung = True
                     deadline = time.monotonic() + END_GRACE_S
                 time.sleep(0.1)
+
+
+def _is_worker(child: psutil.Process) -> bool:
+    """Whether xdist started this child. Without workers, the children are programs that a test stops by itself."""
+    with suppress(psutil.NoSuchProcess):
+        return any("sys.stdin.readline" in argument or "pytest-xdist" in argument for argument in child.cmdline())
+    return False
 
 
 def environment(mark: str) -> dict[str, str]:

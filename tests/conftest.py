@@ -45,6 +45,15 @@ def pytest_configure() -> None:
         del os.environ[name]
 
 
+def pytest_sessionstart(session: pytest.Session) -> None:
+    """Under ./test, give each worker its own session, because Linux divides CPU time between sessions (autogroup).
+
+    Every process of a platform has one, so together they would starve all workers and the servers that these start.
+    """
+    if hasattr(session.config, "workerinput") and "TEST_STAGE_MARK" in os.environ:
+        os.setsid()
+
+
 def pytest_collection() -> None:
     """Collect garbage as seldom as the product's processes do."""
     gc.set_threshold(GARBAGE_OBJECTS)

@@ -16,7 +16,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -25,6 +25,7 @@ from headworks.client.boot import pid_of
 from headworks.operations.doctor import CheckedPlatform
 from headworks.operations.doctor.catalog import all_checks, examine
 from support import conda, costs, warm_hw
+from support.in_process import IS_ENABLED, system_thread
 from support.ports import own_folder
 from support.processes import alive, end, end_tree, with_environment
 from support.time_limits import slowdown
@@ -90,7 +91,7 @@ class Site:
         variables, folder = self.environment(**(env or {})), folder or self.folder
         timeout_s *= slowdown()
         if words[:1] == ("up",):
-            costs.count_platform_start()
+            self.before_up()
         is_usual = not (before or self.starts) and not any(name.startswith(warm_hw.AT_START) for name in env or {})
         done = warm_hw.call(words, variables, folder, timeout_s) if is_usual else None
         done = done or subprocess.run(
@@ -103,6 +104,14 @@ class Site:
             check=False,
         )
         return Done(done.returncode, done.stdout.decode("utf-8", "replace"), done.stderr.decode("utf-8", "replace"))
+
+    def before_up(self) -> None:
+        """Count `hw up` as a platform start unless it only applies a configuration."""
+        if pid_of(self.home) is None:
+            costs.count_platform_start()
+
+    def close(self) -> None:
+        """Release what the site holds besides its platform's processes."""
 
     def up(self, text: str = SLEEPER) -> None:
         """Have a platform with these units, everything ready."""
@@ -137,16 +146,33 @@ class Site:
         return int((self.home / "runtime" / process / "pid").read_text().split()[0])
 
 
+class InProcessSite(Site):
+    """A site whose `hw up` finds the system process running in a thread; see `in_process.py`."""
+
+    def __init__(self, root: Path) -> None:
+        super().__init__(root)
+        self._system = ExitStack()
+
+    def before_up(self) -> None:
+        if pid_of(self.home) is None:
+            self.close()
+            self._system.enter_context(system_thread(self.home))
+
+    def close(self) -> None:
+        self._system.close()
+
+
 @contextmanager
-def site() -> Iterator[Site]:
+def site(*, in_process: bool = False) -> Iterator[Site]:
     """A place for one platform, short enough for sockets; nothing of it is left afterwards."""
     root = own_folder("home")
-    here = Site(root)
+    here = InProcessSite(root) if in_process and IS_ENABLED else Site(root)
     try:
         yield here
     finally:
         boot = pid_of(here.home)
         try:
+            here.close()
             if (here.home / "runtime/boot/pid").exists():
                 done = here.hw("down", "--force", "--timeout", "120")
                 assert done.code == 0, f"{done.err}\n{(here.home / 'runtime/boot/log').read_text()}"

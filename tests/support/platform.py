@@ -30,6 +30,7 @@ from headworks.host.boot_process import hello, install_boot, start_boot, stop_bo
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.triggers import OnStart
 from support import costs
+from support.in_process import IS_ENABLED, system_thread
 from support.ports import free_port, own_folder
 from support.processes import end, end_tree, with_environment
 from support.waiting import wait_for
@@ -184,6 +185,18 @@ def running(home: Path | None = None, program: Sequence[str] = SYSTEM, **system:
         _end(home)
         if not given:
             shutil.rmtree(home, ignore_errors=True)
+
+
+@contextmanager
+def running_in_process() -> Iterator[Platform]:
+    """As `running`, with the system process in a thread; see `in_process.py`."""
+    home = own_folder()
+    try:
+        with system_thread(home) if IS_ENABLED else running(home):
+            yield Platform(home)
+    finally:
+        _end(home)
+        shutil.rmtree(home, ignore_errors=True)
 
 
 def _end(home: Path) -> None:

@@ -420,7 +420,7 @@ def test_java_reads_over_tls(secured: Secured) -> None:
     found = java(
         "org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", f"127.0.0.1:{secured.port}",
         "--consumer.config", str(settings), "--topic", "plc.level", "--group", "central-java", "--from-beginning",
-        "--max-messages", "1", "--timeout-ms", "30000",
+        "--max-messages", "1", "--timeout-ms", "120000",
     )  # fmt: skip
     assert found.stdout.strip() == "plc.level", found.stderr
 

@@ -13,7 +13,7 @@ ENDLESS = "prlimit", "--as=1500000000", "sh", "-c", 'exec "$@" < /dev/zero', "sh
 
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:
-    with site() as here:
+    with site(in_process=True) as here:
         here.up(SLEEPER + "topics: {numbers: {}}\n")
         yield here
 

@@ -14,7 +14,7 @@ tasks:
 
 
 def test_a_changed_file_counts_from_the_next_start() -> None:
-    with site() as here:
+    with site(in_process=True) as here:
         file = here.folder / ".env"
         here.write(UNITS)
         done = here.hw("up", "-d")

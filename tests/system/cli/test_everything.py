@@ -25,7 +25,7 @@ tasks:
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:
     """One platform for all tests; each begins with what runs after the first start."""
-    with site() as place:
+    with site(in_process=True) as place:
         place.up(UNITS)
         yield place
 

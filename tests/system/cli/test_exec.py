@@ -23,7 +23,7 @@ tasks:
 
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:
-    with site() as platform:
+    with site(in_process=True) as platform:
         platform.root.chmod(0o755)
         platform.starts = True
         platform.up(UNITS + ("  guest: {command: ['true'], user: nobody, directory: /}\n" if os.getuid() == 0 else ""))

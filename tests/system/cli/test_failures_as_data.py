@@ -14,7 +14,7 @@ services:
 
 
 def test_failures_as_data() -> None:
-    with site() as here:
+    with site(in_process=True) as here:
         here.up(STUBBORN)
         done = here.hw("stop", "quick", "--json").good().json
         assert (done["schema"], done["verb"], done["status"]) == ("hw.request/1", "stop", "done")

@@ -27,7 +27,7 @@ tasks:
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:
     """One platform for all tests that leave it as they found it."""
-    with site() as place:
+    with site(in_process=True) as place:
         place.up(UNITS)
         wait_for(lambda: place.hw("topic", "describe", "empty").code == 0, "the topic")
         yield place
@@ -77,7 +77,7 @@ def test_up_and_version_answer_with_data(here: Site) -> None:
 
 
 def test_up_that_does_not_settle_answers_too() -> None:
-    with site() as here:
+    with site(in_process=True) as here:
         here.write("services: {never: {command: [sleep, '86400'], ready: {log: never}}}")
         late = here.hw("up", str(here.folder), "--wait", "--timeout", "0.1", "--json")
         assert (late.code, late.json["schema"], late.json["platform"]) == (124, "hw.status/1", "test")

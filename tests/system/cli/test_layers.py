@@ -8,7 +8,7 @@ EXTRA = "services: {second: {command: [sleep, '86400'], ready: spawned}}\n"
 
 
 def test_a_layer_without_a_path_lies_on_top_of_the_folders_platform() -> None:
-    with site() as here:
+    with site(in_process=True) as here:
         here.up()
         pid = here.units()["sleeper"]["pid"]
         (here.folder / "extra.yaml").write_text(EXTRA)

@@ -62,7 +62,7 @@ def running(here: Site) -> Wanted:
 
 def test_what_runs_is_what_the_file_says() -> None:
     chance = random.Random(25 + FIRST_SEED)
-    with site() as here:
+    with site(in_process=True) as here:
         wanted = anything(chance)
         write(here, wanted)
         here.hw("up", "-d").good()
@@ -90,7 +90,7 @@ def test_a_setting_has_its_origin_and_changes_as_planned_or_not_at_all() -> None
     def status(here: Site) -> Any:
         return here.hw("status", "--json").json
 
-    with site() as here:
+    with site(in_process=True) as here:
         here.up(text(ports[0]))
         shown = {one["path"]: one for one in here.hw("config", "--origin", "--json").json["settings"]}
         assert shown["engines.streams"]["value"].endswith(str(ports[0]))

@@ -24,7 +24,7 @@ SLOW = """
 
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:
-    with site() as here:
+    with site(in_process=True) as here:
         (here.folder / "sub").mkdir()
         (here.folder / "motto.txt").write_text("one")
         here.up(UNITS)
@@ -91,7 +91,7 @@ def test_who_waits_in_vain_is_told_why(here: Site) -> None:
 
 
 def test_restart_and_stop_report_that_they_had_to_kill() -> None:
-    with site() as here:
+    with site(in_process=True) as here:
         here.up("""
 services:
   db: {command: [sleep, "86400"], ready: spawned, stop: {signal: WINCH, grace: 200ms}}

@@ -28,7 +28,7 @@ tasks:
 
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:
-    with site() as place:
+    with site(in_process=True) as place:
         place.up(UNITS)
         yield place
 

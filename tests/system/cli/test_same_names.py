@@ -16,7 +16,7 @@ UNITS = "tasks:\n  db-backup: {command: [echo]}\n"
 
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:
-    with site() as place:
+    with site(in_process=True) as place:
         place.up(UNITS + "  db: {command: [echo]}\n")
         for name, text in (("db", "removed"), ("db-backup", "first"), ("db-backup", "second")):
             place.hw("run", name, "--", text).good()
@@ -80,7 +80,7 @@ def test_names_in_logs_do_not_depend_on_who_has_output(here: Site) -> None:
 
 
 def test_why_explains_the_instance_that_fails() -> None:
-    with site() as place:
+    with site(in_process=True) as place:
         command = "[sh, -c, 'printenv HEADWORKS_INSTANCE | grep -q 1 && exec sleep 600']"
         place.write(f"services:\n  web: {{command: {command}, instances: 2, restart: never}}\n")
         place.hw("up", str(place.folder), "-d").good()

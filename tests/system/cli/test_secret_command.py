@@ -28,7 +28,7 @@ services:
 
 
 def test_the_life_of_a_secret() -> None:
-    with site() as here:
+    with site(in_process=True) as here:
         here.write(UNITS)
         assert "hw secret set db" in here.hw("up", ".", "-d").err
         terminal = Terminal(here, "secret", "set", "db")
@@ -64,7 +64,7 @@ def test_the_life_of_a_secret() -> None:
 
 
 def test_builds_use_secrets_and_the_current_link_follows_the_release() -> None:
-    with site() as here, site() as restored:
+    with site(in_process=True) as here, site() as restored:
         here.up()
         assert "hw secret set index" in deploy(here, "1", APP).err
         set_secret(here, "index", "zqxjzqxj-token").good()

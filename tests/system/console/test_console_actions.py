@@ -11,14 +11,14 @@ from playwright.sync_api import Browser, expect
 from headworks.model.triggers import Every
 from support.browser import Tab, agree, browsing
 from support.console import hourly_later
-from support.platform import Platform, running, service, task
+from support.platform import Platform, running_in_process, service, task
 
 PUMP = "echo valve $1 opened; exec sleep 1000"
 
 
 @pytest.fixture(scope="module")
 def platform() -> Iterator[Platform]:
-    with running() as platform:
+    with running_in_process() as platform:
         platform.apply(
             *[service(f"pump-{number}", ["sh", "-c", PUMP, "pump", str(number)]) for number in range(3)],
             task("hourly", ["true"], triggers=(hourly_later(),)),

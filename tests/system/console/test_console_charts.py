@@ -43,7 +43,7 @@ SECOND_SERIES_AT = """(figure, fraction) => {
 
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:
-    with site() as here:
+    with site(in_process=True) as here:
         here.up(PLATFORM)
         yield here
 

@@ -27,7 +27,7 @@ def role_of(port: int, token: str) -> str:
 
 def test_the_console_starts_with_the_platform_and_tokens_are_made_listed_and_removed() -> None:
     port = free_port()
-    with site() as here:
+    with site(in_process=True) as here:
         here.up(f"console: 127.0.0.1:{port}\ntasks:\n  greet: {{command: [echo, hello]}}\n")
         alice = here.hw("console", "token", "alice").good().out.strip()
         wall = here.hw("console", "token", "wall", "--viewer").good().out.strip()

@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from support.browser import Tab, browsing
-from support.platform import Platform, running, service
+from support.platform import Platform, running_in_process, service
 
 WRITER = (
     "from headworks.unit import topics; import time\nwhile True: topics.write('plc.raw', {'n': 1}); time.sleep(0.2)"
@@ -19,7 +19,7 @@ READER = "from headworks.unit import topics\nfor one in topics.read('plc.raw'): 
 
 @pytest.fixture(scope="module")
 def platform() -> Iterator[Platform]:
-    with running() as platform:
+    with running_in_process() as platform:
         platform.call("POST", "/v1/topics")  # starts the broker: no topic is declared
         platform.apply(
             service("poller", [sys.executable, "-c", WRITER]),

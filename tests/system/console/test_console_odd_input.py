@@ -10,7 +10,7 @@ from playwright.sync_api import Browser, WebSocketRoute, expect
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.browser import Tab, browsing
-from support.platform import Platform, running, service
+from support.platform import Platform, running_in_process, service
 
 GROUP = "dc-1/it's #2"
 OUTPUT = (
@@ -21,7 +21,7 @@ OUTPUT = (
 
 @pytest.fixture(scope="module")
 def platform() -> Iterator[Platform]:
-    with running() as platform:
+    with running_in_process() as platform:
         platform.apply(service("odd", ["sh", "-c", f"printf '{OUTPUT}' 0; exec sleep 1000"]))
         platform.until_found("main/odd", "ready")
         yield platform

@@ -10,7 +10,7 @@ from playwright.sync_api import Browser, Locator, expect
 
 from headworks.console.settings import zone_of_machine
 from support.browser import Tab, browsing
-from support.platform import Platform, running, service
+from support.platform import Platform, running_in_process, service
 
 LINES = 6000
 PUMP = f"""
@@ -30,7 +30,7 @@ while True:
 
 @pytest.fixture
 def platform() -> Iterator[Platform]:
-    with running() as platform:
+    with running_in_process() as platform:
         failing = service("broken", ["sh", "-c", "echo last words; exit 3"])
         platform.apply(service("pump", ["python3", "-c", PUMP], directory=str(platform.home)), failing)
         platform.until_found("main/pump", "ready")
@@ -149,7 +149,7 @@ def test_errors_alone_and_the_download(tab: Tab) -> None:
 
 def test_both_streams_are_in_order_and_levels_leave_out_other_lines(browser: Browser) -> None:
     turns = 'for n in 1 2 3; do echo "INFO $n"; echo "WARNING $n" >&2; done; echo ERROR 4; exec sleep 1000'
-    with running() as platform:
+    with running_in_process() as platform:
         platform.apply(service("both", ["sh", "-c", turns]))
         with browsing(platform, browser) as tab:
             tab.open("unit/main%2Fboth")

@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from support.browser import Tab, browsing
-from support.platform import Platform, running, service
+from support.platform import Platform, running_in_process, service
 from support.waiting import wait_for
 
 APP = b"app: shop\n"
@@ -22,7 +22,7 @@ BROKEN = ["sh", "-c", "echo the table is missing >&2; exit 3"]
 
 @pytest.fixture(scope="module")
 def platform() -> Iterator[Platform]:
-    with running() as platform:
+    with running_in_process() as platform:
         platform.apply(
             service("web", ["sleep", "1000"]),
             service("recorder", BROKEN),

@@ -11,7 +11,7 @@ from playwright.sync_api import Browser, expect
 from headworks.model.specs import Restart
 from headworks.model.triggers import Cron
 from support.browser import Tab, browsing
-from support.platform import Platform, running, service, task
+from support.platform import Platform, running_in_process, service, task
 
 LOGS = "exec >&2; seq 80; sleep 1.2; echo INFO no error; echo '[ERROR] no disk'; exec sleep 1000"
 LONG_NAME = "managementcommand"
@@ -20,7 +20,7 @@ LONG_NAME = "managementcommand"
 @pytest.fixture(scope="module")
 def platform() -> Iterator[Platform]:
     in_six_months = Cron(f"0 3 1 {(time.gmtime().tm_mon + 5) % 12 + 1} *")
-    with running() as platform:
+    with running_in_process() as platform:
         platform.apply(
             service("web", ["sh", "-c", LOGS]),
             service(LONG_NAME, ["false"], restart=Restart("never")),

@@ -39,7 +39,7 @@ CROSSED = """() => [...document.querySelectorAll(".graph a")].filter((node) => {
 
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:
-    with site() as place:
+    with site(in_process=True) as place:
         place.up(UNITS)
         place.hw("stop", "years").good()
         place.hw("topic", "reset", GROUP, "raw", "--to", "earliest", "--yes").good()

@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, expect
 
 from headworks.model.specs import ConsoleSpec, PlatformSpec
 from support.console import Console
-from support.platform import Platform, running, service
+from support.platform import Platform, running_in_process, service
 
 
 class _Wall(BaseHTTPRequestHandler):
@@ -45,7 +45,7 @@ def wall() -> Iterator[ThreadingHTTPServer]:
 
 @pytest.fixture(scope="module")
 def platform() -> Iterator[Platform]:
-    with running() as platform:
+    with running_in_process() as platform:
         yield platform
 
 

@@ -8,11 +8,11 @@ from playwright.sync_api import Browser, expect
 
 from headworks.model.volumes import VolumeSpec
 from support.browser import browsing
-from support.platform import running, task
+from support.platform import running_in_process, task
 
 
 def test_pending_volumes_and_orphans_are_listed(browser: Browser) -> None:
-    with running() as platform:
+    with running_in_process() as platform:
         Path(platform.home, "volumes/shop/old.volume").mkdir(parents=True)
         platform.apply(task("camera", ["true"], volumes=(VolumeSpec("main/frames", 10**9),)))
         with browsing(platform, browser) as tab:

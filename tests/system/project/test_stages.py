@@ -334,6 +334,7 @@ def test_b():
 def test_a_signal_ends_the_tests_and_prints_the_totals(stages: ModuleType, name: str) -> None:
     """The tests get the time to end their platforms, which would else run on."""
     write(stages, "def test_a(): pass\n", "wire/test_a.py")
+    shutil.copy(ROOT / "tests/conftest.py", stages.ROOT / "tests")  # its workers leave the process group
     write(stages, CLEANS_UP, "contracts/test_b.py")
     own = {key: value for key, value in os.environ.items() if key != "CI"}  # which wants a number of tests
     # These tests may run under nohup.

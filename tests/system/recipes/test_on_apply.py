@@ -17,7 +17,7 @@ DEPENDENT = "  use: {command: [cp, runs, seen], trigger: on-start, depends_on: {
 
 
 def test_dependents_wait_for_a_run_of_the_current_definition() -> None:
-    with site() as here:
+    with site(in_process=True) as here:
         here.up(SETUP % 1)
         here.up(SETUP % 1 + "    description: causes no run\n")
         (here.folder / "hold").touch()
@@ -33,7 +33,7 @@ def test_dependents_wait_for_a_run_of_the_current_definition() -> None:
 
 
 def test_the_old_success_of_a_held_task_does_not_count() -> None:
-    with site() as here:
+    with site(in_process=True) as here:
         here.up(SETUP % 1)
         here.hw("hold", "setup").good()
         here.write(SETUP % 2 + DEPENDENT)

@@ -9,7 +9,7 @@ HEAD = "topics: {raw: {}}\nstages:\n"
 
 
 def test_a_removed_stage_does_not_fall_behind() -> None:
-    with site() as here:
+    with site(in_process=True) as here:
 
         def send(word: str) -> None:
             here.hw("topic", "produce", "raw", word).good()

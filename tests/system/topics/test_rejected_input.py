@@ -15,7 +15,7 @@ from support.waiting import wait_for
 
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:
-    with site() as platform:
+    with site(in_process=True) as platform:
         platform.up("topics: {levels: {}}" + SLEEPER)
         yield platform
 

@@ -37,7 +37,7 @@ stages:
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:
     """It declares no topic, and its PostgreSQL is away."""
-    with site() as place:
+    with site(in_process=True) as place:
         with closing(sqlite3.connect(place.folder / "shop.db")) as shop:
             shop.executescript(
                 "create table sales (id integer, who text); insert into sales values (1, 'Ann'), (2, 'Li')"
@@ -110,7 +110,7 @@ def test_dead_late_and_lost_records_have_a_metric_each() -> None:
         metrics = metrics_of(place.hw("metrics").out, "count", "counts")
         return [metrics[f"{kind}_records_total"] for kind in ("dead", "late", "lost", "delivered")]
 
-    with site() as place:
+    with site(in_process=True) as place:
         place.up(COUNTING)
         with connect(place.hw("status", "--json").json["bootstrap"]) as client:
             producer, now = client.producer(), time.time() / 3600

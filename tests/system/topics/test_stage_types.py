@@ -51,7 +51,7 @@ def platform(settings: dict[str, Any]) -> Iterator[Site]:
     raw = {"wh": {"type": "number"}, "day": {"type": "string", "format": "date"}}
     for name, properties in (("raw", raw), ("scaled", {"ok": {"type": "boolean"}})):
         (settings["directory"] / f"{name}.json").write_text(json.dumps({"type": "object", "properties": properties}))
-    with site() as running:
+    with site(in_process=True) as running:
         running.up(PLATFORM.format(**settings))
         yield running
 

@@ -26,7 +26,7 @@ def port() -> int:
 
 @pytest.fixture(scope="module")
 def here(port: int) -> Iterator[Site]:
-    with site() as place:
+    with site(in_process=True) as place:
         place.up(PLATFORM.format(port=port))
         place.hw("topic", "produce", "raw", '{"n":1}').good()
         yield place
@@ -54,6 +54,6 @@ def test_a_cut_uplink_is_shown_and_fails_no_command(here: Site, port: int) -> No
     assert f"uplink cannot deliver to kafka://127.0.0.1:{port}/far" in said
     here.hw("up", "-d", "--wait").good()
     here.hw("apply").good()
-    with site() as central:
+    with site(in_process=True) as central:
         central.up(f'engines: {{streams: "embedded://127.0.0.1:{port}"}}\ntopics: {{far: {{}}}}\n')
         wait_for(lambda: "all healthy" in here.hw("status").out, "the uplink")

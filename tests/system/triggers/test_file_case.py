@@ -14,7 +14,7 @@ tasks:
 
 
 def test_a_file_in_capitals_is_named_and_can_be_taken() -> None:
-    with site() as here:
+    with site(in_process=True) as here:
         (here.folder / "inbox").mkdir()
         for name in ("DATA.CSV", "small.csv"):
             (here.folder / "inbox" / name).write_text("1\n")

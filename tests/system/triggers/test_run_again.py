@@ -33,7 +33,7 @@ tasks:
 
 @pytest.fixture(scope="module")
 def here() -> Iterator[Site]:
-    with site() as made:
+    with site(in_process=True) as made:
         made.write(UNITS)
         (made.folder / "in").mkdir()
         made.hw("up", ".", "-d").good()

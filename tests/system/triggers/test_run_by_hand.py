@@ -15,7 +15,7 @@ tasks:
 
 
 def test_a_run_by_hand_replaces_a_retry_and_names_the_run_that_it_waits_for() -> None:
-    with site() as here:
+    with site(in_process=True) as here:
         here.up(UNITS)
         here.hw("run", "job", "-d").good()
         here.until("job", "backoff")

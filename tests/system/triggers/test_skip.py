@@ -15,7 +15,7 @@ APP = "app: shop\ntasks:\n  migrate: {command: ['false'], upgrade: {sequence: 1}
 
 
 def test_the_chain_goes_on_and_the_history_tells_what_was_skipped() -> None:
-    with site() as here:
+    with site(in_process=True) as here:
         here.up(PLATFORM)
         here.hw("run", "fetch").good()
         here.until("report", "done")
