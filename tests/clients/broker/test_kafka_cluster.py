@@ -88,6 +88,7 @@ def test_a_platform_connects_with_a_certificate_or_a_password(cluster: KafkaClus
     assert "${secret:kafka}" in here.hw("config", "--json").out
 
 
+@pytest.mark.nightly
 def test_a_new_password_is_used_and_services_with_the_old_one_are_named(cluster: KafkaCluster, here: Site) -> None:
     def change(user: str, password: str) -> None:
         given = ("--alter", "--add-config", f"SCRAM-SHA-512=[password={password}]")
@@ -110,6 +111,7 @@ def test_a_new_password_is_used_and_services_with_the_old_one_are_named(cluster:
     assert refused.code and "other users can read" in refused.err and "chmod 600" in refused.err
 
 
+@pytest.mark.nightly
 def test_topics_get_copies_settings_and_the_declared_retention(cluster: KafkaCluster, here: Site) -> None:
     settings = "{max.message.bytes: 2000000, min.insync.replicas: 2}"
     topics = f"topics:\n  safe: {{partitions: 2, settings: {settings}}}\n  brief: {{replicas: 1, retention: 10s}}\n"
@@ -133,6 +135,7 @@ def test_topics_get_copies_settings_and_the_declared_retention(cluster: KafkaClu
     wait_for(lambda: "max.message.bytes" not in about("safe")["settings"], "the default of a setting")
 
 
+@pytest.mark.nightly
 def test_status_counts_the_dead_letters_of_declared_topics(cluster: KafkaCluster, here: Site) -> None:
     (here.folder / "cook.py").write_text(
         "from headworks.unit import topics\ntopics.write('meals', 'soup')\ntopics.each('meals', lambda _: 1 / 0)\n"
@@ -146,6 +149,7 @@ def test_status_counts_the_dead_letters_of_declared_topics(cluster: KafkaCluster
     assert "could not be processed" not in here.hw("status").out, "topics of others are not its business"
 
 
+@pytest.mark.nightly
 def test_a_single_copy_is_a_warning_and_can_be_mended(cluster: KafkaCluster, here: Site, tmp_path: Path) -> None:
     cluster.run("org.apache.kafka.tools.TopicCommand", "--create", "--topic", "lonely", "--replication-factor", "1")
     here.up(f"{plain(cluster)}topics: {{lonely: {{}}}}\n")

@@ -121,6 +121,7 @@ def test_archive_and_bundle(box: Machine) -> None:
     assert box.run("tar", "tzf", box.disk / "bundle.tar.gz").good().out
 
 
+@pytest.mark.nightly
 def test_plugins(box: Machine) -> None:
     (box.home / Layout.RUNTIME).mkdir(parents=True)
     wheel = plugin_wheel(box.folder, "gauge", "1.0", "def level(record): yield record")
@@ -137,6 +138,7 @@ def test_node_identity(box: Machine) -> None:
     wait_for(lambda: address in box.hw("node", "ls").out, "the node")
 
 
+@pytest.mark.nightly
 def test_install_service(box: Machine) -> None:
     """The command sees an /etc on the machine's disk, and no systemd."""
     units = box.disk / "etc/systemd/system"
@@ -153,6 +155,7 @@ def test_install_service(box: Machine) -> None:
     assert sorted(map(str, contents(box.disk / "etc"))) == ["group", "passwd"]
 
 
+@pytest.mark.nightly
 def test_upgrade_and_loss_of_its_python(box: Machine, tmp_path: Path) -> None:
     platform_versions.present(tmp_path / "source")
     wheel = platform_versions.build(tmp_path / "source", "9.0", tmp_path)

@@ -62,6 +62,7 @@ def test_acknowledged_changes_survive(journal: bool) -> None:
         assert WARNING not in box.hw("logs", "server").out
 
 
+@pytest.mark.nightly
 def test_without_syncs_only_an_unclean_stop_is_an_incident() -> None:
     with machine() as box, s3(box, fsync=False) as client:
         client.put_object(Bucket="files", Key="kept", Body=b"1")

@@ -133,7 +133,8 @@ async def test_a_store_that_lost_commits_says_so(
         await asyncio.to_thread(replace)
         with pytest.raises(HistoryLost):
             async with asyncio.timeout(60):
-                await anext(changes)
+                async for batch in changes:
+                    assert not batch.events, "only bookmarks may precede the error"
         now = (await store.status()).token
         assert now.store_id == lost.store_id
         assert now.epoch == lost.epoch + 1

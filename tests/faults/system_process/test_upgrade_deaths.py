@@ -218,6 +218,7 @@ def _steps(way: str) -> list[tuple[str, str, int]]:
     return steps
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("way", WAYS)
 def test_boot_dies_at_each_step_of_each_wave(shop: Shop, way: str) -> None:
     steps = _steps(way)

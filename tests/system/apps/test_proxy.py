@@ -199,6 +199,7 @@ def test_an_nginx_that_cannot_start_fails_the_deployment(here: Site, monkeypatch
     assert failed.code == 6 and 'unknown directive "typo"' in failed.out + failed.err, failed
 
 
+@pytest.mark.nightly
 def test_a_missing_nginx_is_downloaded_before_anything_changes(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     (too_old := here.root / "nginx").write_text("#!/bin/sh\necho nginx/1.18.0 >&2")  # hides the machine's nginx
     too_old.chmod(0o755)
@@ -261,6 +262,7 @@ def test_late_and_large_request_bodies_keep_the_connection_open(here: Site) -> N
         assert connection.getresponse().status == 413
 
 
+@pytest.mark.nightly
 def test_the_proxy_of_0_2_0_loses_no_request_during_a_self_update(here: Site, tmp_path: Path) -> None:
     if not versions.earlier(tmp_path / "earlier", "bd649225"):
         pytest.skip("a shallow clone does not have the earlier commit")

@@ -188,6 +188,7 @@ def test_the_lock_of_a_killed_restic_is_removed() -> None:
         here.hw("backup").good()
 
 
+@pytest.mark.nightly
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_a_machine_with_another_postgresql_and_no_restic() -> None:
     """The new machine downloads both from conda-forge, which has only a newer PostgreSQL here."""

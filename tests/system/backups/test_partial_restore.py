@@ -64,6 +64,7 @@ def test_one_database_service_topic_or_volume() -> None:
         assert not list(here.home.glob("runtime/offsite/headworks-copy-*"))
 
 
+@pytest.mark.nightly
 def test_a_dump_that_fails_leaves_the_other_databases_running() -> None:
     with service_site() as here:
         here.up(database(free_port()) + f"  api: {{{IDLE}, bind: [db]}}\n")

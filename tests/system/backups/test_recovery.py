@@ -84,6 +84,7 @@ def test_all_stores_return_to_the_same_order(here: Site) -> None:
     assert orders.assert_one_instant(here) in bounds[2]
 
 
+@pytest.mark.nightly
 def test_the_client_of_two_postgresql_servers_is_paused() -> None:
     """The second server sets its mark a second after the first, and must not be ahead of it."""
     with service_site() as here:

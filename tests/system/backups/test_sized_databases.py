@@ -57,6 +57,7 @@ def assert_reported_full(here: Site) -> bool:
     return True
 
 
+@pytest.mark.nightly
 def test_a_sized_database_keeps_its_data_through_allocation_and_recovery(pool: Path, here: Site) -> None:
     directory, kit, archive = here.home / "volumes/main/db", here.root / "plant.kit", here.root / "plant.tar"
     db = service_of("postgresql", shared_buffers="16MB")

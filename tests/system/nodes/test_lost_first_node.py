@@ -58,6 +58,7 @@ def runs_release(machine: Site, release: str) -> bool:
         return f"8640{release}" in file.read()
 
 
+@pytest.mark.nightly
 def test_without_a_backup_the_survivors_keep_their_settings_and_processes() -> None:
     with machines("main", "edge-1", "edge-2") as (main, edge_1, edge_2):
         main.hw("node", "label", "edge-2", "site=north").good()
@@ -114,6 +115,7 @@ def test_an_orphaned_app_survives_a_failed_adoption_and_stops_once_it_runs_elsew
         wait_for(lambda: "web" not in edge.units(), "the orphan to stop")
 
 
+@pytest.mark.nightly
 def test_a_refused_deployment_leaves_an_unrelated_app_of_the_same_name_running() -> None:
     local = 'version: 1\napp: shop\nservices: {web: {command: [sleep, "999"], upgrade: {healthy_for: 100ms}}}'
     with machines("main", "edge") as (main, edge):
@@ -127,6 +129,7 @@ def test_a_refused_deployment_leaves_an_unrelated_app_of_the_same_name_running()
         assert (web_pid(main), web_pid(edge)) == pids
 
 
+@pytest.mark.nightly
 def test_an_adoption_can_move_an_exclusive_service() -> None:
     def write_exclusive(machine: Site, release: str, node: str) -> Site:
         with (write_app(machine, release, f"[{node}, unused]").folder / "shop/app.yaml").open("a") as file:

@@ -119,6 +119,7 @@ def test_a_server_that_is_away_is_told_and_found_again(plant: Plant) -> None:
     assert value(plant.edge) == "spelt" and not troubles(plant.edge, "nodes")
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("step", ["copied", "moved"])
 def test_a_move_that_was_interrupted_continues_with_the_same_command(plant: Plant, step: str) -> None:
     edge = plant.edge
@@ -161,6 +162,7 @@ def test_each_engine_takes_the_store_of_the_others(plant: Plant) -> None:
     plant.edge.hw("store", "put", KEY, "spelt").good()
 
 
+@pytest.mark.nightly
 def test_the_first_node_may_be_lost_for_good(plant: Plant) -> None:
     """Its instances are replaced, and another node takes in a new one and removes the lost one."""
     folder = plant.first.root / "shop"
