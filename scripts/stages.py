@@ -62,7 +62,7 @@ class Stage:
 
 FAST = Pool("fast", processes=3)
 MODELS = Pool("models", processes=4)
-END_TO_END = Pool("end-to-end", processes=6, is_end_to_end=True)
+END_TO_END = Pool("end-to-end", processes=4, is_end_to_end=True)
 STAGES = (
     Stage("tidy", FAST, 77),
     Stage("unit", FAST, 3600),

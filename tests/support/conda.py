@@ -13,6 +13,7 @@ from headworks.config.recipes.recipe import RECIPE_FILE, SHIPPED
 from headworks.errors import Unavailable
 from headworks.operations.services import conda, maven
 from headworks.operations.services.packages import install, scratch_in
+from headworks.operations.services.tested_versions import with_tested_versions
 
 CACHE = Path(__file__).resolve().parents[2] / "build" / "conda"
 CHANNEL = CACHE / "channel"
@@ -27,7 +28,7 @@ def _progress(message: str) -> None:
 def channel(*packages: str) -> Path:
     """The package directory, with these packages in it. Skips the test if they cannot be fetched."""
     CHANNEL.mkdir(parents=True, exist_ok=True)
-    marker = CACHE / f"{'_'.join((conda.MICROMAMBA_FILE, *packages))}.complete"
+    marker = CACHE / f"{'_'.join((conda.MICROMAMBA_FILE, *with_tested_versions(packages)))}.complete"
     with scratch_in(CHANNEL, _progress) as scratch:
         if not marker.exists():
             source = conda.CondaChannel(conda.DEFAULT_CHANNEL, scratch, _progress)

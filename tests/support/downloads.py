@@ -28,11 +28,16 @@ DEBIAN = (
     ("shellcheck",),
     zookeeper.PACKAGES,
 )
-RECIPES = "postgresql", "mosquitto", "prometheus", "s3"
+RECIPES = "postgresql", "mosquitto", "prometheus", "s3", "valkey"
+CONDA = "etcd", "lz4-c=1"
 # Sources are independent of each other, but each has a lock that serialises its downloads.
 SOURCES = {
     "Debian": [partial(unpacked, *packages) for packages in DEBIAN],
-    "conda-forge": [*(partial(service_of, recipe) for recipe in RECIPES), partial(conda.jars, "kafka")],
+    "conda-forge": [
+        *(partial(service_of, recipe) for recipe in RECIPES),
+        *(partial(conda.channel, package) for package in CONDA),
+        partial(conda.jars, "kafka"),
+    ],
     "Maven Central": [apache.why_not],
     "npm": [accessibility.axe_core, foreign_clients.fetch_kafkajs],
 }

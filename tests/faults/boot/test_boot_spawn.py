@@ -82,6 +82,7 @@ def test_a_plain_child_gets_the_old_limit_and_no_descriptor_of_boot(node: Node) 
         assert int(mask, 16) & ~(0b11 << 31) == 0
 
 
+@pytest.mark.alone  # a long-lived worker may already hold more descriptors than this limit
 def test_more_programs_run_than_the_soft_limit_of_open_files_allows_descriptors(node: Node) -> None:
     """Boot has several descriptors for each run, and lends a program the low limit with which boot was started."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -180,7 +180,7 @@ def set_up(first: Site, workload: Workload) -> None:
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("in_turn", [pytest.param("", id="short"), pytest.param("abc", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("in_turn", [pytest.param("", id="short"), "abc"])
 def test_records_and_singletons_survive_lost_servers(in_turn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", f"{os.environ['PATH']}:{Path(program('etcd')).parent}")
     conda.jars("kafka")

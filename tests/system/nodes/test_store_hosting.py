@@ -120,7 +120,6 @@ def test_the_store_survives_lost_members(engine: str) -> None:
         wait_for(lambda: ensembles(c) == ensembles(d) == [], "the removal of the old members")
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize("engine", ["zookeeper", pytest.param("etcd", marks=pytest.mark.nightly)])
 def test_an_interrupted_command_resumes_and_one_backup_restores_the_store(engine: str) -> None:
     with machines("a", "b", "c") as (a, b, c):
