@@ -61,7 +61,8 @@ class Stage:
 
 
 FAST = Pool("fast", processes=3)
-MODELS = Pool("models", processes=4)
+MODELS = Pool("models", processes=2)
+CONTRACTS = Pool("contracts", processes=6)  # they mostly wait for servers
 END_TO_END = Pool("end-to-end", processes=4, is_end_to_end=True)
 STAGES = (
     Stage("tidy", FAST, 77),
@@ -70,7 +71,7 @@ STAGES = (
     Stage("wire", FAST, 86),
     Stage("properties", MODELS, 82),
     Stage("simulation", MODELS, 35),
-    Stage("contracts", MODELS, 383),
+    Stage("contracts", CONTRACTS, 383),
     Stage("endurance", END_TO_END, 21),
     Stage("docs", END_TO_END, 34),
     Stage("clients", END_TO_END, 215),

@@ -14,7 +14,7 @@ DAYS_MIN = 37  # ten seeds cover a year
 ONLY = [name.strip() for name in os.environ.get("ENDURANCE_ONLY", "").split(",") if name.strip()]
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("seed", seeds(size("ENDURANCE_SEEDS", 1)))
 def test_a_platform_endures(seed: int, tmp_path: Path) -> None:

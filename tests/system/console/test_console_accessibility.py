@@ -13,7 +13,7 @@ from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.accessibility import axe_core, barriers
 from support.browser import THEMES, WIDTHS, browsing
-from support.platform import Platform, running_in_process, service, task
+from support.platform import Platform, running, service, task
 
 PLACES = (
     "overview", "units", "unit/main%2Frecorder", "unit/main%2Fnightly", "logs", "logs?find=table", "schedule", "topics",
@@ -26,7 +26,7 @@ BROKEN = ["sh", "-c", "echo reading; echo the table is missing >&2; exit 3"]
 
 @pytest.fixture(scope="module")
 def platform() -> Iterator[Platform]:
-    with running_in_process() as platform:
+    with running() as platform:
         _, about = platform.call("POST", "/v1/topics")
         with connect(about["bootstrap"]) as client:
             client.create_topic("plc.raw", 2, {})

@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from support.browser import browsing
-from support.platform import running_in_process, service
+from support.platform import running, service
 
 SOON_S, TIMES = 1.0, 5
 ECHO = ["sh", "-c", 'mkfifo in; exec 3<>in; while read -r word <&3; do echo "$word"; done']
@@ -22,7 +22,7 @@ SEEN = """word => { window.seen = new Promise(done => {
 
 @pytest.mark.alone
 def test_new_output_is_seen_within_a_second(browser: Browser) -> None:
-    with running_in_process() as platform:
+    with running() as platform:
         platform.apply(service("echo", ECHO, directory=str(platform.home)))
         platform.until_found("main/echo", "ready")
         with browsing(platform, browser) as tab:

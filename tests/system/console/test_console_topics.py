@@ -17,7 +17,7 @@ from playwright.sync_api import Browser, Route, expect
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.browser import Tab, browsing
-from support.platform import Platform, running_in_process, service
+from support.platform import Platform, running, service
 from support.waiting import wait_for
 
 EXACT = b'{"id": 9007199254740993, "celsius": 1.0, "text": "<img src=x onerror=alert(1)>"}'
@@ -27,7 +27,7 @@ NOW_MS = int(time.time() * 1000)
 
 @pytest.fixture(scope="module")
 def platform() -> Iterator[Platform]:
-    with running_in_process() as platform:
+    with running() as platform:
         _, about = platform.call("POST", "/v1/topics")
         with connect(about["bootstrap"]) as client:
             client.create_topic("plc.raw", 2, {})
