@@ -117,10 +117,11 @@ def test_records_expire_at_their_true_age(box: Machine) -> None:
     box.clock.step(-2 * YEAR)
     box.clock.advance(2 * DAY)
     wait_for(lambda: not values(bootstrap, "sound") and not values(bootstrap, "unset"), "the records to expire")
-    while values(bootstrap, "ahead"):  # a segment that began in the future has a grace period from each broker start
+    while values(bootstrap, "ahead"):  # a segment that began in the future has a grace period
         assert box.clock.now() < time.time() + 2 * DAY + 2 * HOUR, "the record from the future does not expire"
-        box.clock.advance(20)  # a longer jump can trigger the broker's watchdog
+        box.clock.advance(20)
         time.sleep(0.3)
+    assert "unresponsive" not in (box.home / "runtime/system/log").read_text(), "a pause is not a hang"
 
 
 def test_an_edge_node_with_a_wrong_clock_delivers_and_is_reported(box: Machine) -> None:

@@ -44,9 +44,9 @@ class _Supervised:
     async def _start(self, _connection: object, run: str, _spec: ProcessSpec) -> None:
         self.started.append(run)
 
-    def boot_says(self, event: str, run: str) -> None:
+    def boot_says(self, event: str, run: str, **fields: object) -> None:
         for tell in self.connection.on_own:
-            tell({"event": event, "run": run})
+            tell({"event": event, "run": run, **fields})
 
     async def wait_after_a_run_of(self, seconds: float) -> float:
         """Start the process and have it end; the wait before the next start, which has then passed."""
@@ -144,9 +144,29 @@ async def test_on_a_full_disk_only_a_hung_process_is_stopped(tmp_path: Path, mon
     with pytest.raises(OSError, match="space"):
         await one.process._turn()
     assert not asked
-    one.boot_says("watchdog", "@console#1")
+    one.boot_says("watchdog", "@console#1", misses=2)
     await one.process._turn()
     assert asked == [("stop", "@console#1")]
+
+
+@asynchronous
+async def test_a_pause_of_the_machine_is_not_a_hang(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a pause, boot's timer can expire before the process has had time to send a heartbeat."""
+
+    async def call(op: str, run: str) -> None:
+        requests.append((op, run))
+
+    requests = []
+    supervised = _Supervised(tmp_path, monkeypatch)
+    supervised.connection.boot = SimpleNamespace(call=call)
+    await supervised.process._turn()
+    for _ in range(3):
+        supervised.boot_says("watchdog", "@console#1", misses=1)
+        await supervised.process._turn()
+    assert not requests
+    supervised.boot_says("watchdog", "@console#1", misses=2)
+    await supervised.process._turn()
+    assert requests == [("stop", "@console#1")]
 
 
 @pytest.mark.parametrize("hangs", [False, True])
@@ -158,7 +178,7 @@ async def test_a_stop_is_a_failure_only_after_a_hang(
     one.connection.boot = SimpleNamespace(call=lambda *_, **__: asyncio.sleep(0))
     for _ in range(3):
         await one.process._turn()
-        one.boot_says("watchdog" if hangs else "ready", one.process.run)
+        one.boot_says("watchdog" if hangs else "ready", one.process.run, misses=2)
         await one.process.stop()
         waits_s.append(await one.wait_after_a_run_of(1.0))
     await one.process._turn()

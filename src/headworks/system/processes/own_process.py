@@ -37,6 +37,7 @@ BOOT_RETRY_S = 0.2
 UP_S_MAX = 30.0
 REPORT_AFTER_FAILURES = 3  # consecutive failures before they are reported
 STDERR_TAIL_BYTES = 500
+HANG_AFTER_MISSES = 2  # consecutive missed heartbeats; a pause of the whole machine can cause one
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +51,7 @@ class ProcessSpec:
     grace_s: float  # from SIGTERM to SIGKILL
     rank: float  # at shutdown, the highest rank stops first
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)  # added to the preserved one; has tokens
-    watchdog_s: float = 0.0  # longest interval between sd_notify heartbeats; 0: no sd_notify
+    watchdog_s: float = 0.0  # a process without an sd_notify heartbeat for this long is hung; 0: no sd_notify
     limits: Mapping[str, tuple[int, int]] = field(default_factory=dict)  # soft and hard, by name: `nofile`, `as`
     restart_s: tuple[float, float] = (0.1, 10.0)  # initial and maximum backoff; doubles with each failure
     settings: str = ""  # other inputs whose change requires a restart
@@ -65,7 +66,7 @@ async def start(boot_connection: BootConnection, run: str, spec: ProcessSpec) ->
         "run": run, "kind": _kind(run), "dir": str(spec.folder), "cwd": "/", "stdout": log, "stderr": log,
         "argv": [sys.executable, "-X", "utf8", "-m", spec.module, *spec.arguments],
         "env": {**preserved_environment(), **spec.environment}, "limits": spec.limits,
-        "notify": spec.watchdog_s > 0, "watchdog_s": spec.watchdog_s,
+        "notify": spec.watchdog_s > 0, "watchdog_s": spec.watchdog_s / HANG_AFTER_MISSES,
         "stop": {"signal": "TERM", "grace_s": spec.grace_s, "rank": spec.rank},
     }  # fmt: skip
     await asyncio.to_thread(installed_code.record, spec.folder, spec.code, _owner(run, spec))
@@ -146,7 +147,7 @@ class OwnProcess:
             return
         if event == "ready":
             self._mark_ready()
-        elif event == "watchdog":
+        elif event == "watchdog" and message["misses"] >= HANG_AFTER_MISSES:
             log(f"the {_kind(self.run)} is unresponsive; replacing it")
             self._spec, self._hung = None, self.run
         elif event == "ended":
