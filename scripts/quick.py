@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
+import ast
 import fnmatch
-import re
 from dataclasses import dataclass, field
 from pathlib import Path
-
-TEST_FUNCTION = re.compile(r"^def (test_\w+)", re.MULTILINE)
 
 
 @dataclass(slots=True)
@@ -27,9 +25,19 @@ def read_selection(root: Path) -> Selection:
             continue
         file, _, pattern = entry.removeprefix("!").partition("::")
         path = root / "tests" / file
-        names = fnmatch.filter(TEST_FUNCTION.findall(path.read_text()), pattern or "*") if path.is_file() else []
+        names = fnmatch.filter(_gate_tests(path), pattern or "*") if path.is_file() else []
         if not names:
             selection.errors.append(f"tests/quick.txt:{number}: no test matches {entry}")
         node_ids = selection.deselected if entry.startswith("!") else selection.journeys
         node_ids.extend(f"tests/{file}::{name}" for name in names)
     return selection
+
+
+def _gate_tests(path: Path) -> list[str]:
+    """The test functions of a file, without nightly ones, which pytest would silently deselect."""
+    functions = [node for node in ast.parse(path.read_bytes()).body if isinstance(node, ast.FunctionDef)]
+    return [
+        function.name
+        for function in functions
+        if function.name.startswith("test_") and "pytest.mark.nightly" not in map(ast.unparse, function.decorator_list)
+    ]

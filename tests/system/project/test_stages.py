@@ -303,9 +303,9 @@ def test_a_quick_run_covers_the_selection_and_all_covers_the_rest(
     assert (stages.ROOT / "tests/downloaded").exists()
 
 
-@pytest.mark.parametrize("entry", ["wire/test_it.py::test_renamed", "!wire/test_deleted.py"])
+@pytest.mark.parametrize("entry", ["wire/test_it.py::test_renamed", "wire/test_it.py::test_b", "!wire/test_deleted.py"])
 def test_a_stale_selection_fails(stages: ModuleType, capfd: pytest.CaptureFixture[str], entry: str) -> None:
-    write(stages, "def test_a(): pass\n")
+    write(stages, "def test_a(): pass\n@pytest.mark.nightly\ndef test_b(): pass\n")
     (stages.ROOT / "tests/quick.txt").write_text(entry)
     assert stages.main([]) == 1
     assert f"tests/quick.txt:1: no test matches {entry}" in capfd.readouterr().out
