@@ -73,10 +73,10 @@ STAGES = (
     Stage("simulation", MODELS, 35),
     Stage("contracts", CONTRACTS, 383),
     Stage("endurance", END_TO_END, 21),
-    Stage("docs", END_TO_END, 34),
-    Stage("clients", END_TO_END, 215),
-    Stage("faults", END_TO_END, 353),
-    Stage("system", END_TO_END, 679),
+    Stage("docs", END_TO_END, 43),
+    Stage("clients", END_TO_END, 175),
+    Stage("faults", END_TO_END, 630),
+    Stage("system", END_TO_END, 850),
 )
 JOURNEYS = Stage("journeys", Pool("journeys", processes=4, is_end_to_end=True))  # a subset of the other stages
 VM = Stage("vm", Pool("vm"))  # needs an emulated machine, so it runs only when named
@@ -89,6 +89,7 @@ NIGHTLY = {
     "LOG_KILLS": "2000",
     "COMPACTED_KILLS": "300",
     "POWER_CUTS": "40",
+    "REDO_CUTS": "10",
     "ENDURANCE_SEEDS": "10",
     "BROKER_KILLS": "2000",
     "CHANNEL_KILLS": "1000",

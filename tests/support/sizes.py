@@ -7,6 +7,9 @@ set TEST_SEED to reproduce the run.
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
+
+import pytest
 
 FIRST_SEED = int(os.environ.get("TEST_SEED", "0"))
 
@@ -19,6 +22,13 @@ def size(name: str, daily: int) -> int:
 def seeds(count: int, part: int = 0, parts: int = 1) -> range:
     """So many seeds, or one of several parts of them."""
     return range(FIRST_SEED + part, FIRST_SEED + count, parts)
+
+
+def nightly_except(cases: Iterable[object], *gate: object) -> list[object]:
+    """The parameters of a matrix. Only those in `gate` also run without --nightly."""
+    cases = list(cases)
+    assert all(case in cases for case in gate), "the gate names an unknown case"
+    return [case if case in gate else pytest.param(case, marks=pytest.mark.nightly) for case in cases]
 
 
 SIMULATIONS = size("SIMULATION_SEEDS", 500)

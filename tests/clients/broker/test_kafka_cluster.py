@@ -55,6 +55,7 @@ def sasl(cluster: KafkaCluster, mechanism: str, password: str) -> str:
     return f"engines:\n  streams:\n    servers: '{cluster.sasl}'\n    tls: {cluster.folder}/ca.pem\n    sasl: {user}\n"
 
 
+@pytest.mark.nightly
 def test_a_platform_connects_with_a_certificate_or_a_password(cluster: KafkaCluster, here: Site) -> None:
     """The system process, `hw topic` and a unit, each time the configuration moves them. The password is nowhere but in
     its file, in the private history for redaction, and with the units.

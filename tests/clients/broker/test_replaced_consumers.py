@@ -53,7 +53,12 @@ def _start(place: str, worker: str, run: int, *arguments: str) -> subprocess.Pop
 
 @pytest.mark.parametrize(
     ("address", "worker"),
-    [*(("headworks", worker) for worker in WORKERS), ("apache", "headworks")],
+    [
+        ("headworks", "headworks"),
+        ("headworks", "confluent-kafka"),
+        pytest.param("headworks", "java", marks=pytest.mark.nightly),
+        pytest.param("apache", "headworks", marks=pytest.mark.nightly),
+    ],
     indirect=["address"],
 )
 def test_the_next_one_reads_on_whatever_becomes_of_the_new_one(place: str, name: str, worker: str) -> None:

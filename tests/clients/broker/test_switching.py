@@ -29,6 +29,7 @@ def up(place: Site, port: int, streams: str) -> None:
     place.hw("up", str(place.folder), "--wait").good()
 
 
+@pytest.mark.nightly
 @pytest.mark.long
 def test_the_station_moves_to_apache_kafka_and_back(station: Site, kafka: str) -> None:
     port = free_port()

@@ -406,6 +406,7 @@ def test_permissions_passwords_and_certificates_change_without_a_restart(secured
     wait_for(lambda: AdminClient(settings).list_topics(timeout=5), "the old password")
 
 
+@pytest.mark.nightly
 @pytest.mark.timeout(FIRST_S)
 def test_java_reads_over_tls(secured: Secured) -> None:
     """The client of Kafka Connect, MirrorMaker and most programs in central clusters."""

@@ -12,7 +12,7 @@ from support.log_checker import IN_DOUBT, History, Sent, check
 from support.log_workload import cut_power
 from support.sizes import FIRST_SEED, size
 
-KILLS = size("BROKER_KILLS", 100)
+KILLS = size("BROKER_KILLS", 40)
 
 
 @pytest.mark.timeout(0 if KILLS > 1000 else 600)

@@ -1,6 +1,6 @@
 """A unit's channel is unaffected when the system process is repeatedly killed or replaced.
 
-A dozen kills by default, and a thousand in the nightly run (`CHANNEL_KILLS`).
+Five kills by default, and a thousand in the nightly run (`CHANNEL_KILLS`).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from support.platform import Platform, running, service
 from support.sizes import size
 from support.waiting import wait_for
 
-KILLS = size("CHANNEL_KILLS", 12)
+KILLS = size("CHANNEL_KILLS", 5)
 PROGRAM = '''
 """Says everything there is to say, from three sides at once."""
 import asyncio, threading, time

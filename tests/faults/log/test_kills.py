@@ -16,7 +16,7 @@ from support.log_victim import COMPACTING, EAGER
 from support.log_workload import Station
 from support.sizes import FIRST_SEED, size
 
-KILLS = size("LOG_KILLS", 300)
+KILLS = size("LOG_KILLS", 120)
 COMPACTED_KILLS = size("COMPACTED_KILLS", 15)  # each looks at all that was ever written
 pytestmark = pytest.mark.timeout(0 if KILLS > 1000 else 600)
 

@@ -37,6 +37,7 @@ def test_exclusive_units_never_overlap_and_planned_times_are_run_once() -> None:
         check(trouble, [trouble.series])
 
 
+@pytest.mark.nightly
 def test_an_exclusive_service_that_ends_on_a_full_disk_comes_back_on_another_node() -> None:
     def pids(node: Site) -> dict[str, int]:
         return {name: one["pid"] for name, one in node.units().items() if name in WRITERS and one["pid"]}

@@ -59,6 +59,7 @@ def test_first_start(box: Machine) -> None:
     assert (box.home / Layout.SYSTEM_SECRET).read_bytes() == secret
 
 
+@pytest.mark.nightly
 def test_console_tokens(box: Machine) -> None:
     box.up()
     for name in ("revoked", "valid"):
@@ -68,6 +69,7 @@ def test_console_tokens(box: Machine) -> None:
     assert "valid" in tokens and "revoked" not in tokens
 
 
+@pytest.mark.nightly
 def test_schema_export_and_import(box: Machine) -> None:
     box.up()
     (box.folder / "s.json").write_text('{"type": "integer"}')
@@ -105,6 +107,7 @@ def test_backup_keep_and_restore(box: Machine) -> None:
     box.until("sleeper", "ready")
 
 
+@pytest.mark.nightly
 def test_archive_and_bundle(box: Machine) -> None:
     box.up()
     name = box.hw("archive", "--json").good().json["done"]
@@ -131,6 +134,7 @@ def test_plugins(box: Machine) -> None:
     assert box.hw("plugin", "ls", "--json").json["plugins"] == []
 
 
+@pytest.mark.nightly
 def test_node_identity(box: Machine) -> None:
     box.up()
     address = f"127.0.0.1:{free_port()}"

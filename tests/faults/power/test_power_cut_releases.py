@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from support.power_cuts import Machine, machine
 
 APP = """
@@ -44,6 +46,7 @@ def test_deploy_and_rollback() -> None:
         assert_runs_after_a_cut(box, 1)
 
 
+@pytest.mark.nightly
 def test_git_remote_and_push() -> None:
     with machine() as box:
         box.up()

@@ -45,7 +45,8 @@ def reboot(box: Machine, *, journal: bool = False) -> None:
     box.hw("up", "--wait").good()
 
 
-@pytest.mark.parametrize("journal", [False, pytest.param(True, marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("journal", [False, True])
 def test_acknowledged_changes_survive(journal: bool) -> None:
     with machine() as box, s3(box) as client:
         expected: dict[str, bytes] = {}

@@ -23,7 +23,7 @@ from support.commit_workload import POINTS, SUSPENDED
 from support.power_cuts import Machine, machine
 from support.sizes import FIRST_SEED, size
 
-CUTS = size("REDO_CUTS", 2)  # in each of the points
+CUTS = size("REDO_CUTS", 1)  # in each of the points
 TESTS = platform_versions.ROOT / "tests"
 KILLED = {-signal.SIGKILL, 128 + signal.SIGKILL}
 

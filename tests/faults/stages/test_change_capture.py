@@ -393,6 +393,7 @@ update pgbench_accounts set aid = -aid where aid = :other + 1;
 """
 
 
+@pytest.mark.nightly
 @pytest.mark.long
 def test_pgbench_is_replicated_through_kills_and_restarts(server: Server, bootstrap: str, tmp_path: Path) -> None:
     url, generator = server.url("bench"), random.Random(0)

@@ -126,6 +126,7 @@ def assert_equal(actual: list[Row], expected: list[Row], target: str) -> None:
         pytest.fail(f"{target}: {len(missing)} missing, {len(surplus)} surplus rows\n{missing[:1]}\n{surplus[:1]}")
 
 
+@pytest.mark.nightly
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("seed", seeds(size("DIFFERENTIAL_SEEDS", 1)))

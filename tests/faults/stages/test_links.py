@@ -197,6 +197,7 @@ def test_the_embedded_broker_keeps_the_position_of_a_stage_that_was_away_for_wee
         assert values(broker.address, "copy") == [{"n": 1}]
 
 
+@pytest.mark.nightly
 @pytest.mark.long
 def test_a_window_cuts_the_bytes_on_the_wire_and_survives_a_kill(broker: Running, tmp_path: Path) -> None:
     """Ten sensors, each with a reading a second; the window sends their means of each minute."""

@@ -8,6 +8,8 @@ import sqlite3
 import sys
 from pathlib import Path
 
+import pytest
+
 from headworks.model.specs import TopicSpec
 from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.topics import declare
@@ -31,6 +33,7 @@ while True:
 """
 
 
+@pytest.mark.nightly
 def test_kill_minus_nine_loses_and_doubles_nothing(tmp_path: Path) -> None:
     chance = random.Random(7)
     told = tmp_path / "told"

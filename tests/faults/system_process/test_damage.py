@@ -114,6 +114,7 @@ def test_the_head_of_the_configuration_is_lost(here: Site) -> None:
     assert here.hw("status", "--json").json["platform"] == "test"
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("part", ["value", "key", "number"])
 def test_one_byte_of_an_entry_that_stays_readable(here: Site, part: str) -> None:
     """The value is valid JSON before and after. Without a second copy only a changed value is lost."""
@@ -148,6 +149,7 @@ def test_one_byte_of_a_change_in_the_history(here: Site) -> None:
     wait_for(lambda: len(troubles(here, "store")) == 1, "the store to forget its history")
 
 
+@pytest.mark.nightly
 def test_a_store_that_cannot_be_read_at_all(here: Site) -> None:
     file = here.home / "runtime/data/store.sqlite"
     data = file.read_bytes()

@@ -18,6 +18,7 @@ import pytest
 from headworks.model.specs import Ready, Restart, UnitSpec
 from support.platform import Platform, running, service
 from support.processes import alive, with_environment
+from support.sizes import nightly_except
 from support.streams import read_all
 from support.waiting import wait_for
 
@@ -43,7 +44,9 @@ def _all_once(platform: Platform, diary: Path) -> None:
     assert max(runs.values()) == 1, runs.most_common(3)
 
 
-@pytest.mark.parametrize("point", ["before_commit", "after_commit", "after_spawn", "after_stop"])
+@pytest.mark.parametrize(
+    "point", nightly_except(["before_commit", "after_commit", "after_spawn", "after_stop"], "after_spawn")
+)
 @pytest.mark.long
 def test_a_death_at_each_point_of_start_and_stop(point: str) -> None:
     with running() as platform:
@@ -71,6 +74,7 @@ def test_a_death_at_each_point_of_start_and_stop(point: str) -> None:
         _all_once(platform, diary)
 
 
+@pytest.mark.nightly
 def test_units_run_on_while_system_dies_again_and_again() -> None:
     chance = random.Random(7)
     with running() as platform:

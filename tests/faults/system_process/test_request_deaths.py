@@ -8,6 +8,7 @@ from support.platform import running
 from support.request_deaths import POINTS, ask_while_it_dies
 
 
+@pytest.mark.nightly
 @pytest.mark.long
 def test_a_request_is_done_once_wherever_system_dies() -> None:
     with running() as platform:

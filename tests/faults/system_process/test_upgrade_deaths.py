@@ -31,7 +31,7 @@ from support.boot import next_boot_dies_at
 from support.platform import Platform, running
 from support.ports import own_folder
 from support.processes import with_environment
-from support.sizes import FIRST_SEED, size
+from support.sizes import FIRST_SEED, nightly_except, size
 from support.waiting import TIMEOUT_S, wait_for
 
 DEATHS = [f"{point}:{number}" for number in (1, 2) for point in ("before_commit", "after_commit")]
@@ -150,7 +150,7 @@ def shop() -> Iterator[Shop]:
         yield shop
 
 
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("way", nightly_except(WAYS, "bad"))
 @pytest.mark.long
 def test_the_system_process_dies_at_each_commit(shop: Shop, way: str) -> None:
     """Each takes one step or none: of four that follow each other, two die at their first commit, and two at their

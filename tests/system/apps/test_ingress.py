@@ -75,6 +75,7 @@ def test_names_paths_headers_buffering_and_request_logs(here: Site) -> None:
     here.hw("status").good()
 
 
+@pytest.mark.nightly
 def test_a_stateful_service_never_runs_twice_and_loses_no_request(here: Site) -> None:
     here.up(SLEEPER)
     port, numbers, stop = free_port(), count(), threading.Event()

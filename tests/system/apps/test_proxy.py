@@ -26,6 +26,7 @@ from support.cli import SLEEPER, Done, Site, site
 from support.conda import channel
 from support.debian_programs import unpacked
 from support.ports import free_port
+from support.sizes import nightly_except
 from support.waiting import wait_for
 
 pytestmark = pytest.mark.long
@@ -115,7 +116,7 @@ def load(port: int, *bodies: str) -> Iterator[None]:
     assert set(results) == {f"200 {body}" for body in bodies}, results
 
 
-@pytest.mark.parametrize("server", SERVICES)
+@pytest.mark.parametrize("server", nightly_except(SERVICES, "gunicorn"))
 def test_good_and_broken_releases_and_a_rollback_lose_no_request(here: Site, server: str) -> None:
     here.up(SLEEPER)
     port = free_port()
@@ -133,6 +134,7 @@ def test_good_and_broken_releases_and_a_rollback_lose_no_request(here: Site, ser
     assert addresses == {"main": [], "shop": [f"http://127.0.0.1:{port}"]}
 
 
+@pytest.mark.nightly
 def test_a_restart_drains_across_a_killed_system_process(here: Site) -> None:
     port = free_port()
     write_programs(here.folder, "v1")
@@ -159,6 +161,7 @@ def test_a_restart_drains_across_a_killed_system_process(here: Site) -> None:
         assert failed.code and "exited with status 7" in failed.out + failed.err, failed
 
 
+@pytest.mark.nightly
 def test_apply_changes_settings_and_instances_without_losing_a_request(here: Site) -> None:
     port = free_port()
     write_programs(here.folder, "v1")
@@ -176,6 +179,7 @@ def test_apply_changes_settings_and_instances_without_losing_a_request(here: Sit
     wait_for(lambda: not (here.home / Layout.PROXY_FOLDER / "edge/pid").exists(), "nginx to stop")
 
 
+@pytest.mark.nightly
 def test_a_proxy_failure_fails_the_deployment_and_shows_in_the_status(here: Site) -> None:
     here.up(SLEEPER)
     port, occupied = free_port(), free_port()
@@ -190,6 +194,7 @@ def test_a_proxy_failure_fails_the_deployment_and_shows_in_the_status(here: Site
         assert here.hw("status").code == 3
 
 
+@pytest.mark.nightly
 def test_an_nginx_that_cannot_start_fails_the_deployment(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     (wrapper := here.root / "nginx").write_text(f'#!/bin/sh\nexec {unpacked("nginx")}/usr/sbin/nginx -g "typo;" "$@"')
     wrapper.chmod(0o755)
@@ -216,6 +221,7 @@ def test_a_missing_nginx_is_downloaded_before_anything_changes(here: Site, monke
     assert get(port) == "v1"
 
 
+@pytest.mark.nightly
 def test_a_renewed_certificate_is_loaded_and_a_corrupt_one_is_reported(here: Site) -> None:
     port, pem = free_port(), here.home / "secrets/shop.test.pem"
     pem.parent.mkdir(parents=True, mode=0o700)

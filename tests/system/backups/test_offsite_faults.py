@@ -33,6 +33,7 @@ def backups(here: Site) -> list[dict]:
     return here.hw("backup", "--list", "--json").good().json["backups"]
 
 
+@pytest.mark.nightly
 def test_scheduled_backups_to_s3_survive_an_outage_of_the_store() -> None:
     with seaweedfs.running() as endpoint, cables() as network, service_site() as here:
         store_port = int(endpoint.rpartition(":")[2])
@@ -128,6 +129,7 @@ def test_a_drill_fails_if_a_server_cannot_start_and_reaches_no_other_server() ->
         assert refused.code == 2 and f"--at {backups(here)[1]['id']}" in refused.err
 
 
+@pytest.mark.nightly
 def test_a_dump_is_streamed_and_its_failure_makes_the_backup_incomplete() -> None:
     with site() as here:
         rows, kit = here.home / "volumes/main/ledger/rows", here.root / "kit"
@@ -147,6 +149,7 @@ def test_a_dump_is_streamed_and_its_failure_makes_the_backup_incomplete() -> Non
         assert rows.read_text() == "one row"
 
 
+@pytest.mark.nightly
 def test_a_copy_does_not_write_to_the_repository_of_its_original() -> None:
     with site() as original, site() as copy:
         original.up(f"backup: {{to: {original.root}/repository, {MANUAL}}}{SLEEPER}")
@@ -173,6 +176,7 @@ def test_a_copy_does_not_write_to_the_repository_of_its_original() -> None:
         assert "still writes to the repository" in copy.hw("backup").err
 
 
+@pytest.mark.nightly
 def test_the_lock_of_a_killed_restic_is_removed() -> None:
     with site() as here:
         here.up(f"backup: {{to: {here.root}/repository, {MANUAL}}}{SLEEPER}")

@@ -7,6 +7,8 @@ import stat
 import tarfile
 from pathlib import Path
 
+import pytest
+
 from support.cli import Site, site
 from support.ports import free_port
 from support.waiting import wait_for
@@ -90,6 +92,7 @@ def _search_answers(here: Site) -> None:
         assert not [form for form in (CANARY, "into the env", "of-the-cluster") if form in said], words
 
 
+@pytest.mark.nightly
 def test_what_a_secret_or_a_value_was_before_is_not_in_the_bundle() -> None:
     """A rotated secret is redacted. An ordinary variable has no history, so its earlier runs are omitted."""
     with site() as here:
@@ -125,6 +128,7 @@ def test_a_platform_that_is_down_can_be_packed_too() -> None:
         assert found["logs/main/plain.txt"].endswith("hello"), "of who was given nothing all is packed"
 
 
+@pytest.mark.nightly
 def test_large_logs_are_cut_at_their_beginning() -> None:
     with site() as here:
         here.up()

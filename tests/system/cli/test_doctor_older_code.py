@@ -6,6 +6,8 @@ import os
 import threading
 from pathlib import Path
 
+import pytest
+
 from headworks.home import Layout
 from headworks.host import boot_process
 from headworks.streams.address import bootstrap_of
@@ -58,6 +60,7 @@ def test_an_older_broker_is_replaced_and_no_record_is_lost() -> None:
             assert cluster.offsets([("levels", 0)], END) == {("levels", 0): written[0]}
 
 
+@pytest.mark.nightly
 def test_older_code() -> None:
     """Of the system process."""
     with site() as here:

@@ -41,6 +41,7 @@ def test_the_last_try_of_a_task_gives_the_exit_code_at_each_start() -> None:
             assert pid_of(here.home) is None
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("units", "words", "code"),
     [
@@ -87,6 +88,7 @@ def test_a_restart_is_no_end_and_a_signal_stops_everything(number: int) -> None:
         assert pid_of(here.home) is None
 
 
+@pytest.mark.nightly
 def test_a_unit_of_a_deployed_app_ends_the_platform() -> None:
     with site() as here:
         here.up()

@@ -20,7 +20,7 @@ PLACES = (
     "topics/plc.raw", "groups", "graph", "versions", "versions/main", "events", "events?show=requests", "health",
     "services",
 )  # fmt: skip
-USUAL = {(360, "dark"), (1400, "light")}  # the other combinations are looked at each night
+USUAL = {(360, "dark")}  # the others run nightly; most console tests use 1400 and light
 BROKEN = ["sh", "-c", "echo reading; echo the table is missing >&2; exit 3"]
 
 

@@ -71,6 +71,7 @@ def test_an_action_on_all_filtered_units_has_one_result_for_each(platform: Platf
     platform.ask("unhold", "main/pump-1")
 
 
+@pytest.mark.nightly
 def test_a_selection_is_offered_only_what_its_units_take(platform: Platform, tab: Tab) -> None:
     tab.open("units?filter=pump")
     tab.page.get_by_role("checkbox", name="Select all rows").check()
@@ -91,6 +92,7 @@ def test_a_selection_is_offered_only_what_its_units_take(platform: Platform, tab
     expect(bulk.get_by_role("button", name="Restart", exact=True)).to_be_enabled()
 
 
+@pytest.mark.nightly
 def test_the_title_counts_problems(platform: Platform, tab: Tab) -> None:
     expect(tab.page).to_have_title(re.compile(r"^Overview"))
     assert platform.ask("run", "main/import")["status"] == "failed"
@@ -102,6 +104,7 @@ def test_the_title_counts_problems(platform: Platform, tab: Tab) -> None:
     expect(tab.page.locator("#icon")).to_have_attribute("href", "icon.svg")
 
 
+@pytest.mark.nightly
 def test_live_updates_can_be_paused(platform: Platform, tab: Tab) -> None:
     tab.open("units?filter=pump-2")
     row = tab.page.get_by_role("row", name="pump-2")
@@ -118,6 +121,7 @@ def test_live_updates_can_be_paused(platform: Platform, tab: Tab) -> None:
     platform.ask("start", "main/pump-2")
 
 
+@pytest.mark.nightly
 def test_a_search_through_all_output_leads_to_the_place(tab: Tab) -> None:
     tab.open("logs")
     expect(tab.page.get_by_text("valve 0 opened").first).to_be_visible()
@@ -129,6 +133,7 @@ def test_a_search_through_all_output_leads_to_the_place(tab: Tab) -> None:
     expect(tab.page.get_by_role("log", name="Output of pump-2").locator(".line.is")).to_contain_text("valve 2 opened")
 
 
+@pytest.mark.nightly
 def test_past_runs_are_listed_before_they_start(platform: Platform, tab: Tab) -> None:
     tab.open("unit/main%2Fhourly")
     tab.page.get_by_role("button", name="Backfill").click()
@@ -140,6 +145,7 @@ def test_past_runs_are_listed_before_they_start(platform: Platform, tab: Tab) ->
     expect(tab.page.get_by_role("log", name="Results of actions")).to_contain_text("24 runs succeeded")
 
 
+@pytest.mark.nightly
 def test_the_keyboard_is_explained(tab: Tab) -> None:
     tab.page.keyboard.press("?")
     expect(tab.page.get_by_role("dialog", name="Keyboard")).to_contain_text("Filter or search")

@@ -60,6 +60,7 @@ def test_a_lost_connection_is_said_and_disables_buttons_until_it_is_back(tab: Ta
     expect(tab.page.get_by_role("row", name="web-20")).to_contain_text("inactive")
 
 
+@pytest.mark.nightly
 def test_two_clicks_stop_nothing_and_a_failure_tells_its_reason(tab: Tab, platform: Platform) -> None:
     tab.open("unit/main%2Fweb-01")
     tab.page.get_by_role("button", name="Stop", exact=True).dblclick()
@@ -71,6 +72,7 @@ def test_two_clicks_stop_nothing_and_a_failure_tells_its_reason(tab: Tab, platfo
     expect(tab.page.get_by_role("button", name="Unhold", exact=True)).to_be_visible()
 
 
+@pytest.mark.nightly
 def test_viewers_see_why_they_cannot_press_buttons(platform: Platform, browser: Browser) -> None:
     with browsing(platform, browser, role="viewer") as tab:
         tab.open("unit/main%2Fweb-02")
@@ -98,6 +100,7 @@ def refuse(status: int, body: str, route: Route) -> None:
     route.fulfill(status=status, body=body)
 
 
+@pytest.mark.nightly
 def test_each_failure_of_an_action_has_its_reason_at_the_button(tab: Tab, platform: Platform) -> None:
     answers = {
         403: "cannot make changes: alice has read-only access",
@@ -124,6 +127,7 @@ def test_each_failure_of_an_action_has_its_reason_at_the_button(tab: Tab, platfo
     assert platform.instance("main/web-03")["found"] == "ready"
 
 
+@pytest.mark.nightly
 def test_a_button_says_that_its_request_timed_out_and_then_that_it_is_done(tab: Tab) -> None:
     tab.open("unit/main%2Fweb-04")
     tab.page.evaluate("""() => {

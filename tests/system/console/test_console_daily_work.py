@@ -120,6 +120,7 @@ def test_every_page_works_below_the_path_and_no_secret_reaches_the_browser(tab: 
     assert not [text for text in received if SECRET in text]
 
 
+@pytest.mark.nightly
 def test_all_pages_show_one_time_zone(tab: Tab, platform: Platform) -> None:
     platform.ask("run", "main/greet")
     event = platform.get("/v1/events?kind=RunEnded&about=main/greet")["events"][-1]
@@ -136,6 +137,7 @@ def test_all_pages_show_one_time_zone(tab: Tab, platform: Platform) -> None:
     expect(tab.page.locator("#clock")).to_contain_text("KST")
 
 
+@pytest.mark.nightly
 def test_an_action_continues_after_an_expired_session(tab: Tab, platform: Platform) -> None:
     tab.allow("401")
     tab.open("unit/main%2Fgreet")
@@ -158,6 +160,7 @@ def test_an_action_continues_after_an_expired_session(tab: Tab, platform: Platfo
     assert "unit/main%2Fgreet" in tab.page.url
 
 
+@pytest.mark.nightly
 def test_a_double_click_starts_one_run_and_arguments_are_passed(tab: Tab, platform: Platform) -> None:
     before = count_runs(platform, "greet")
     tab.open("unit/main%2Fgreet")
@@ -174,6 +177,7 @@ def test_a_double_click_starts_one_run_and_arguments_are_passed(tab: Tab, platfo
     assert count_runs(platform, "greet") == before + 1
 
 
+@pytest.mark.nightly
 def test_a_command_is_copied_where_the_browser_offers_no_clipboard(tab: Tab) -> None:
     tab.page.add_init_script("Object.defineProperty(navigator, 'clipboard', {value: undefined})")  # as on plain HTTP
     tab.open("units")
@@ -185,6 +189,7 @@ def test_a_command_is_copied_where_the_browser_offers_no_clipboard(tab: Tab) -> 
     expect(tab.page.get_by_role("searchbox")).to_have_value("hw ps")
 
 
+@pytest.mark.nightly
 def test_a_copy_button_says_so_also_when_the_page_is_drawn_again(tab: Tab) -> None:
     said = tab.page.evaluate("""async () => {
       const [{ command }, { patch }] = await Promise.all([import("./parts.js"), import("./patch.js")]);
@@ -198,6 +203,7 @@ def test_a_copy_button_says_so_also_when_the_page_is_drawn_again(tab: Tab) -> No
     assert said == "Copied"
 
 
+@pytest.mark.nightly
 def test_the_command_in_a_question_does_the_same(tab: Tab, platform: Platform) -> None:
     tab.open("unit/main%2Fleft")
     for verb in ("Restart", "Stop", "Start"):
@@ -232,6 +238,7 @@ def test_looking_changes_nothing_and_each_run_names_its_origin(tab: Tab, platfor
     expect(tab.page.get_by_role("table")).to_contain_text("run requested by")
 
 
+@pytest.mark.nightly
 def test_cancelling_past_runs_also_ends_those_that_wait(tab: Tab, platform: Platform) -> None:
     tab.open("unit/main%2Fslow")
     tab.page.get_by_role("button", name="Backfill").click()
@@ -244,6 +251,7 @@ def test_cancelling_past_runs_also_ends_those_that_wait(tab: Tab, platform: Plat
     assert platform.get("/v1/units/main/slow")["instances"][0]["waiting"] == []
 
 
+@pytest.mark.nightly
 def test_one_paused_schedule_has_no_next_run(tab: Tab, platform: Platform) -> None:
     tab.open("unit/main%2Fslow")
     tab.page.get_by_role("button", name="Pause", exact=True).click()
@@ -254,6 +262,7 @@ def test_one_paused_schedule_has_no_next_run(tab: Tab, platform: Platform) -> No
     platform.ask("resume", "main/slow")
 
 
+@pytest.mark.nightly
 def test_a_problem_names_the_change_before_it_and_who_takes_care_of_it(
     tab: Tab, platform: Platform, console: ConsoleSpec
 ) -> None:
@@ -272,6 +281,7 @@ def test_a_problem_names_the_change_before_it_and_who_takes_care_of_it(
     expect(tab.page.get_by_text("changed the unit's configuration")).to_be_visible()
 
 
+@pytest.mark.nightly
 def test_events_name_who_has_moved_a_consumer_group(tab: Tab) -> None:
     tab.open("topics/plc.raw")
     tab.page.get_by_role("button", name="Reset offsets of archive").click()
@@ -284,6 +294,7 @@ def test_events_name_who_has_moved_a_consumer_group(tab: Tab) -> None:
     )
 
 
+@pytest.mark.nightly
 def test_a_large_value_that_is_no_text_is_listed_and_complete_in_its_download(tab: Tab, platform: Platform) -> None:
     value = b"\xff\x00broken " + b"x" * 900_000
     with connect(platform.get("/v1/topics")["bootstrap"]) as client:
@@ -300,12 +311,14 @@ def test_a_large_value_that_is_no_text_is_listed_and_complete_in_its_download(ta
     assert download.value.path().read_bytes() == value
 
 
+@pytest.mark.nightly
 def test_a_run_in_the_schedule_opens_its_unit(tab: Tab) -> None:
     tab.open("schedule?filter=often")
     tab.page.get_by_role("group", name="Runs of often").locator(".mark.done").first.press("Enter")  # others cover it
     expect(tab.page.get_by_role("heading", name="often")).to_be_visible()
 
 
+@pytest.mark.nightly
 def test_without_a_network_the_page_says_so_and_wrapping_is_remembered(tab: Tab) -> None:
     for text in ("ERR_INTERNET_DISCONNECTED", "WebSocket connection"):
         tab.allow(text)
@@ -321,6 +334,7 @@ def test_without_a_network_the_page_says_so_and_wrapping_is_remembered(tab: Tab)
     expect(tab.page.get_by_role("button", name="Wrap")).to_have_attribute("aria-pressed", "false")
 
 
+@pytest.mark.nightly
 def test_a_pause_of_all_schedules_survives_the_system_process(tab: Tab, platform: Platform) -> None:
     platform.call("POST", "/v1/requests", {"verb": "pause", "args": {"everything": True, "reason": "new disks"}})
     banner = tab.page.get_by_role("status").filter(has_text="All schedules are paused")
@@ -333,6 +347,7 @@ def test_a_pause_of_all_schedules_survives_the_system_process(tab: Tab, platform
     expect(banner).to_have_count(0)
 
 
+@pytest.mark.nightly
 def test_the_machine_is_shown_while_the_system_process_is_away(tab: Tab, platform: Platform) -> None:
     tab.allow("503")
     tab.open("health")

@@ -75,6 +75,7 @@ def test_a_page_is_there_after_few_requests(tab: Tab) -> None:
     assert len(asked) - len(files) <= 5  # problems, events, next runs, apps and pauses
 
 
+@pytest.mark.nightly
 def test_all_that_fit_are_chosen_also_those_that_are_not_in_the_page(tab: Tab) -> None:
     tab.open("units?filter=unit-&sort=-name")
     first = tab.page.locator("tbody tr:not(.gap)").first
@@ -85,6 +86,7 @@ def test_all_that_fit_are_chosen_also_those_that_are_not_in_the_page(tab: Tab) -
     expect(tab.page.get_by_role("group", name="Selected units")).to_contain_text("149 selected")
 
 
+@pytest.mark.nightly
 def test_each_counter_opens_exactly_what_it_counted(platform: Platform, tab: Tab) -> None:
     platform.ask("restart", "unit-003")
     counts = platform.get("/v1/units?limit=0")["counts"]
@@ -101,6 +103,7 @@ def test_each_counter_opens_exactly_what_it_counted(platform: Platform, tab: Tab
             expect(tab.page.get_by_text("No matching units.")).to_be_visible()
 
 
+@pytest.mark.nightly
 def test_a_filter_works_while_updates_are_paused(tab: Tab) -> None:
     tab.open("units")
     tab.page.get_by_role("button", name="Pause updates").click()
@@ -108,6 +111,7 @@ def test_a_filter_works_while_updates_are_paused(tab: Tab) -> None:
     expect(tab.page.locator("tbody tr:not(.gap)")).to_have_count(10)
 
 
+@pytest.mark.nightly
 def test_home_and_end_lead_to_the_ends_of_a_log_and_few_rows_are_in_the_page(tab: Tab) -> None:
     tab.open("unit/main%2Floud")
     log = tab.page.get_by_role("log", name="Output of loud")
@@ -130,6 +134,7 @@ def live(console: Console, cookie: str) -> ClientConnection:
     return connect(f"ws://{console.host}/live", additional_headers=headers, max_size=None)
 
 
+@pytest.mark.nightly
 def test_many_tabs_need_no_more_connections_to_the_platform(platform: Platform) -> None:
     console = Console(platform)
     cookie = console.log_in()
@@ -163,6 +168,7 @@ def until(tab: ClientConnection, *texts: str) -> list[str]:
     return [found[text] for text in texts]
 
 
+@pytest.mark.nightly
 def test_the_platform_is_followed_only_while_there_is_a_tab(
     platform: Platform, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -95,6 +95,7 @@ def test_output_is_searched_followed_and_never_moves_while_it_is_read(
     assert log.evaluate(top) == pytest.approx(before, abs=1)
 
 
+@pytest.mark.nightly
 def test_a_time_leads_to_what_was_printed_then(tab: Tab) -> None:
     tab.open("unit/main%2Fpump")
     log = tab.page.get_by_role("log", name="Output of pump")
@@ -104,6 +105,7 @@ def test_a_time_leads_to_what_was_printed_then(tab: Tab) -> None:
     expect(tab.page.get_by_role("button", name="Follow")).to_have_attribute("aria-pressed", "false")
 
 
+@pytest.mark.nightly
 def test_the_output_of_earlier_runs_stays_with_their_ends(tab: Tab) -> None:
     tab.open("unit/main%2Fbroken")
     log = tab.page.get_by_role("log", name="Output of broken")
@@ -112,6 +114,7 @@ def test_the_output_of_earlier_runs_stays_with_their_ends(tab: Tab) -> None:
     expect(tab.page.get_by_text("sh -c 'echo last words; exit 3'")).to_be_visible()  # its settings
 
 
+@pytest.mark.nightly
 def test_a_chosen_time_zone_is_remembered_and_is_that_of_downloads(tab: Tab) -> None:
     tab.open("unit/main%2Fpump?kind=stderr")
     tab.page.get_by_role("button", name="choose the time zone").click()
@@ -147,6 +150,7 @@ def test_errors_alone_and_the_download(tab: Tab) -> None:
     assert download.value.path().read_text().count("\n") == LINES + 2
 
 
+@pytest.mark.nightly
 def test_both_streams_are_in_order_and_levels_leave_out_other_lines(browser: Browser) -> None:
     turns = 'for n in 1 2 3; do echo "INFO $n"; echo "WARNING $n" >&2; done; echo ERROR 4; exec sleep 1000'
     with running_in_process() as platform:

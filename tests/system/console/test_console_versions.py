@@ -83,6 +83,7 @@ def press(tab: Tab, name: str) -> str:
     return agree(tab)
 
 
+@pytest.mark.nightly
 @pytest.mark.long
 @pytest.mark.parametrize("look", LOOKS, ids=str)
 def test_the_buttons_do_what_their_commands_do(platform: Platform, browser: Browser, look: Look) -> None:

@@ -29,6 +29,7 @@ from support.power_cuts import machine
 from support.receivers import HttpServer, http_server
 from support.recipes import service_site
 from support.shipped_recipes import declare
+from support.sizes import nightly_except
 from support.waiting import wait_for
 
 SLEEP = "command: [sleep, infinity], ready: spawned"
@@ -236,6 +237,8 @@ TABLE = {
     Kind.NOTIFICATION: Row(unreachable_receiver, "cannot send alerts to destination 1", "idle", 0),
 }
 
+GATE = Kind.UNIT, Kind.NODE, Kind.STORE, Kind.MACHINE, Kind.STAGE, Kind.RULE, Kind.DEAD_LETTERS, Kind.NOTIFICATION
+
 
 @pytest.fixture
 def scene() -> Iterator[Scene]:
@@ -257,7 +260,7 @@ def test_the_table_covers_every_kind() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kind", TABLE)
+@pytest.mark.parametrize("kind", nightly_except(TABLE, *GATE))
 def test_a_condition_appears_in_every_view(scene: Scene, kind: Kind) -> None:
     row = TABLE[kind]
     row.provoke(scene)
@@ -287,6 +290,7 @@ def test_a_healthy_platform_has_no_condition_in_any_view(scene: Scene) -> None:
     here.hw("doctor", "conditions", "certificates", "dead-letters").good()
 
 
+@pytest.mark.nightly
 def test_a_delay_within_max_delay_is_no_condition(scene: Scene) -> None:
     target = f"'postgresql://plant@127.0.0.1:{free_port()}/plant?table=a'"
     here = scene.up(f"{TOPICS}stages: {{up: {{from: a, to: {target}, max_delay: 1d}}}}\nhealth: off")
@@ -298,6 +302,7 @@ def test_a_delay_within_max_delay_is_no_condition(scene: Scene) -> None:
     assert here.units()["up"]["pid"] == pid
 
 
+@pytest.mark.nightly
 def test_an_acknowledged_incident_from_a_log_returns_only_with_a_new_line(scene: Scene) -> None:
     here = scene.up("tasks: {load: {command: [echo, lost 3 rows], incident_log: 'lost \\d+'}}")
 
@@ -312,6 +317,7 @@ def test_an_acknowledged_incident_from_a_log_returns_only_with_a_new_line(scene:
         assert incidents() == []
 
 
+@pytest.mark.nightly
 def test_mosquitto_reports_drops_that_continue_after_an_acknowledgement(scene: Scene) -> None:
     overflowing_mosquitto(scene)
     here = scene.here

@@ -206,6 +206,7 @@ def interrupt(machine: Machine, word: str, file: str) -> None:
     process.communicate()
 
 
+@pytest.mark.nightly
 @pytest.mark.long
 def test_a_standalone_server_becomes_an_edge_node(tmp_path: Path, kit: Path) -> None:
     with pair(tmp_path, kit) as (first, second):

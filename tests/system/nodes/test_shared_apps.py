@@ -128,6 +128,7 @@ def test_the_instances_of_a_dead_node_run_on_the_other_one_until_it_is_back(node
     assert running(nodes[0])["db"] == before["db"]
 
 
+@pytest.mark.nightly
 def test_the_next_release_waits_until_all_nodes_can_get_it(nodes: list[Site]) -> None:
     """Its source is on a node that the other one cannot call for a while."""
     identity = load(nodes[1].home)
@@ -248,6 +249,7 @@ def test_a_node_does_not_follow_what_it_does_not_know(nodes: list[Site]) -> None
     wait_for(lambda: told not in nodes[0].hw("node", "ls").err)
 
 
+@pytest.mark.nightly
 def test_a_restored_store_takes_nothing_from_the_nodes(nodes: list[Site]) -> None:
     first, edge = nodes
     old, file = release(first), first.root / "yesterday.tgz"

@@ -74,7 +74,8 @@ def refusal(node: Site, *arguments: str) -> str:
     return " ".join(result.err.split())
 
 
-@pytest.mark.parametrize("engine", ["etcd", pytest.param("zookeeper", marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("engine", ["etcd", "zookeeper"])
 def test_the_store_survives_lost_members(engine: str) -> None:
     with machines("a", "b", "c", "d") as (a, b, c, d):
         a.hw("store", "put", KEY, "embedded").good()

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.cli import site
 from support.ports import free_port
 
 
+@pytest.mark.nightly
 def test_a_stage_of_another_node_is_not_found() -> None:
     with site() as first, site() as second:
         first.up("topics: {raw: {}}\nstages: {archive: {from: raw, to: copy}}\n")

@@ -79,6 +79,7 @@ def run(clone: Path, *arguments: str, path: str | None = None) -> tuple[int, str
     return process.returncode, out, err
 
 
+@pytest.mark.nightly
 @pytest.mark.long
 def test_an_environment_is_made_once_and_again_when_something_is_wrong(clone: Path) -> None:
     """One clone for all, because making an environment takes longer than everything else here."""

@@ -284,6 +284,7 @@ def test_an_unknown_stage_is_refused(stages: ModuleType) -> None:
     assert caught.value.code == 2
 
 
+@pytest.mark.nightly
 def test_a_quick_run_covers_the_selection_and_all_covers_the_rest(
     stages: ModuleType, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -335,10 +336,10 @@ def test_a_signal_ends_the_tests_and_prints_the_totals(stages: ModuleType, name:
     """The tests get the time to end their platforms, which would else run on."""
     write(stages, "def test_a(): pass\n", "wire/test_a.py")
     shutil.copy(ROOT / "tests/conftest.py", stages.ROOT / "tests")  # its workers leave the process group
-    write(stages, CLEANS_UP, "contracts/test_b.py")
+    write(stages, CLEANS_UP, "simulation/test_b.py")
     own = {key: value for key, value in os.environ.items() if key != "CI"}  # which wants a number of tests
     # These tests may run under nohup.
-    command = ["env", "--default-signal=HUP", sys.executable, "scripts/stages.py", "wire", "contracts"]
+    command = ["env", "--default-signal=HUP", sys.executable, "scripts/stages.py", "wire", "simulation"]
     with started(command, cwd=stages.ROOT, env=own, stdout=subprocess.PIPE, text=True) as run:
         pid = int(wait_for(lambda: (stages.ROOT / "pid").exists() and (stages.ROOT / "pid").read_text()))
         tests = psutil.Process(run.pid).children(recursive=True)

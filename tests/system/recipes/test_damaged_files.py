@@ -41,6 +41,7 @@ def assert_refused(here: Site, message: str) -> None:
     assert not (data_of(here) / "damaged").exists()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("recipe", ["redis", "valkey"])
 def test_redis(recipe: str) -> None:
     with service_site() as here:
@@ -73,6 +74,7 @@ def test_redis(recipe: str) -> None:
             assert client.dbsize() == 0
 
 
+@pytest.mark.nightly
 def test_mosquitto() -> None:
     with service_site() as here:
         here.up(declare("mosquitto"))

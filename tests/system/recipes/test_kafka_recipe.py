@@ -196,7 +196,8 @@ def append(node: Site, value: str) -> None:
             client.producer().append("cuts", [Record(None, value.encode())], partition)
 
 
-@pytest.mark.parametrize("pair", ["ac", *(pytest.param(pair, marks=pytest.mark.nightly) for pair in ("ab", "bc"))])
+@pytest.mark.nightly
+@pytest.mark.parametrize("pair", ["ac", "ab", "bc"])
 def test_any_majority_resumes_after_a_power_cut(cluster: Cluster, pair: str) -> None:
     """The second node of the pair fails early, so only the first one has all records."""
     current, stale = (cluster[name] for name in pair)
@@ -214,6 +215,7 @@ def test_any_majority_resumes_after_a_power_cut(cluster: Cluster, pair: str) -> 
     absent.hw("up", "-d")
 
 
+@pytest.mark.nightly
 def test_a_backup_of_one_member_restores_records_and_positions(cluster: Cluster) -> None:
     first, archive = cluster["a"], str(cluster["a"].root / "backup.tar")
     append(first, "saved")

@@ -80,6 +80,7 @@ def test_accounts_retained_messages_and_sessions() -> None:
             assert api.user_data_get() == [b"before the backup", b"before the restart", b"retained"]
 
 
+@pytest.mark.nightly
 def test_reloads_do_not_crash_a_broker_with_an_offline_stage() -> None:
     with service_site() as here:
         poison_freed_memory = {"GLIBC_TUNABLES": "glibc.malloc.tcache_count=0:glibc.malloc.perturb=165"}
@@ -106,6 +107,7 @@ def test_reloads_do_not_crash_a_broker_with_an_offline_stage() -> None:
         assert passwords.read_bytes() == before, "unchanged accounts were reloaded"
 
 
+@pytest.mark.nightly
 def test_restricted_devices_qos_0_and_oversized_messages() -> None:
     with service_site() as here:
         env = {"EXTRA_ACCOUNTS": "pump secret", "ACCOUNT_TOPICS": "pump write tele/pump/#\npump read cmnd/pump\n"}

@@ -47,6 +47,7 @@ def test_units_share_tables_with_separate_logins_that_are_revoked() -> None:
         here.hw("plan", "--detailed-exitcode").good()
 
 
+@pytest.mark.nightly
 def test_deployed_apps_have_their_own_database_and_follow_the_service() -> None:
     with service_site() as here:
         api = f"  api: {{{LOGIN}}}\n"
@@ -113,6 +114,7 @@ def test_data_survives_a_power_cut_and_a_restore_and_never_starts_empty() -> Non
         assert "missing or empty" in here.hw("start", "db").out
 
 
+@pytest.mark.nightly
 def test_stages_refer_to_the_service_by_name() -> None:
     rest = f"""  api: {{{CLIENT % "create table if not exists orders (id serial primary key)"}}}
 topics: {{orders: {{}}}}

@@ -62,6 +62,7 @@ def assert_internal_listeners_are_private(server: psutil.Process, s3_port: int) 
     assert {path.stat().st_mode & 0o077 for path in unix_sockets(server)} == {0}
 
 
+@pytest.mark.nightly
 def test_accounts_internal_ports_and_a_backup_during_writes() -> None:
     with ExitStack() as cleanup, service_site() as here:
         base = declare("s3", bucket=BUCKET)

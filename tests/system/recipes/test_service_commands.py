@@ -170,6 +170,7 @@ def test_an_upgrade_resumes_after_power_cuts(here: Site) -> None:
     assert_serves(here, "2")
 
 
+@pytest.mark.nightly
 def test_an_upgrade_can_be_aborted_and_outlasts_its_terminal(here: Site) -> None:
     directory, hang = start_notes(here), here.folder / "hang-load"
     upgrade = HW, "service", "upgrade", "db", "2"

@@ -9,6 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import get_args
 
+import pytest
+
 from headworks.model.specs import UnitSpec
 from headworks.model.triggers import Every, Overlap
 from support.platform import Platform, running, task
@@ -40,6 +42,7 @@ def _deaths(platform: Platform) -> None:
         wait_for(lambda: not failpoint.exists(), "the death")  # the file is removed when it takes effect
 
 
+@pytest.mark.nightly
 def test_each_time_is_on_record_once_and_no_run_begins_twice_under_any_policy() -> None:
     rules = get_args(Overlap)
     with running() as platform:
