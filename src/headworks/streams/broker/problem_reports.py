@@ -12,7 +12,7 @@ from pathlib import Path
 from headworks.foundation.files import lines_of, replace
 from headworks.home import Layout
 from headworks.streams.address import directory_lock
-from headworks.streams.log.open_files import SpareDescriptors
+from headworks.streams.log.open_files import spare_descriptors
 
 
 def damages(home: Path) -> dict[str, str]:
@@ -42,7 +42,7 @@ class ProblemReports:
 
     def __init__(self, home: Path) -> None:
         self._home = home
-        self._spare = SpareDescriptors()
+        self._spare = spare_descriptors()
         self._written: dict[str, list[str]] = {}  # by file; the report of an earlier broker may be outdated
 
     def write(self, damaged: list[str], missing: list[str], listener: list[str], rejected: list[str]) -> None:

@@ -14,9 +14,11 @@ from __future__ import annotations
 import errno
 import os
 import resource
+import threading
 from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -86,6 +88,7 @@ class SpareDescriptors:
 
     def __init__(self) -> None:
         self._fds: list[int] = []
+        self._lock = threading.Lock()
         self._take()
 
     def _take(self) -> None:
@@ -94,11 +97,19 @@ class SpareDescriptors:
                 self._fds.append(os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
 
     def __enter__(self) -> None:
+        self._lock.acquire()
         while self._fds:
             os.close(self._fds.pop())
 
     def __exit__(self, *_: object) -> None:
         self._take()
+        self._lock.release()
+
+
+@cache
+def spare_descriptors() -> SpareDescriptors:
+    """The reserve of this process. It is never released, so all brokers of a process share it."""
+    return SpareDescriptors()
 
 
 class FileHolder(Protocol):
