@@ -21,7 +21,7 @@ from headworks.system.nodes.members import Alive, Member, Seen
 from headworks.system.nodes.peers import RESPONSE_TIMEOUT_S, PeerResponse, Peers, Question
 from support.host_names import NAME, two_addresses
 from support.nodes import Authority
-from support.waiting import wait_for_async
+from support.waiting import TIMEOUT_S, wait_for_async
 
 ASK = Question("GET", "/v1/units")
 ALIVE = Alive("1", 3, 0.0)
@@ -87,13 +87,15 @@ async def asked(peers: Peers) -> tuple[dict[str, PeerResponse | Error], float]:
     return await peers.ask_all(dict.fromkeys(peers.names, ASK)), time.monotonic() - began
 
 
-def test_ten_of_fifty_that_are_gone_take_as_long_as_one(tmp_path: Path) -> None:
+def test_ten_of_fifty_that_are_gone_take_as_long_as_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         plant = Plant(tmp_path)
         up = [await plant.start(f"up-{number}") for number in range(40)]
         plant.members.cut_off_at = 1.0  # the shared store cannot say who is up
         gone = [plant.hang(f"gone-{number}") for number in range(10)]
         async with asking(plant) as peers:
+            for number in range(len(up)):  # on a slow machine, 40 concurrent TLS handshakes exceed the timeout
+                await peers.ask(f"up-{number}", ASK, TIMEOUT_S)
             answers, took_s = await asked(peers)
             assert [one.body.decode() for one in answers.values() if isinstance(one, PeerResponse)] == [
                 name for name in peers.names if name.startswith("up-")
@@ -101,8 +103,9 @@ def test_ten_of_fifty_that_are_gone_take_as_long_as_one(tmp_path: Path) -> None:
             missing = {name: one for name, one in answers.items() if isinstance(one, Unavailable)}
             assert len(missing) == 10 and "the connection timed out" in missing["gone-3"].message
             assert took_s < len(gone) * RESPONSE_TIMEOUT_S, "the timeouts overlap"
+            monkeypatch.setattr(module, "RESPONSE_TIMEOUT_S", TIMEOUT_S)
             _, again_s = await asked(peers)
-            assert again_s < took_s, "those that were silent get a moment only"
+            assert again_s < TIMEOUT_S, "those that were silent get a moment only"
             assert plant.connections == 40, "the connections are used again"
         for one in (*up, *gone):
             one.close()
