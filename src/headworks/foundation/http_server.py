@@ -106,14 +106,10 @@ class HttpServer:
         """The number of open connections."""
         return len(self._state.connections)
 
-    def stop_listening(self) -> None:
-        """Stop accepting connections. Idempotent."""
-        for listener in self._listeners:
-            listener.close()
-
     async def close(self) -> None:
         """Stop accepting connections, close the open ones, and wait briefly for in-flight requests."""
-        self.stop_listening()
+        for listener in self._listeners:
+            listener.close()
         for connection in list(self._state.connections):
             connection.shutdown()
         if self._state.tasks:

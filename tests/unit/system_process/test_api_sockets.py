@@ -12,7 +12,7 @@ import pytest
 
 from headworks.foundation.http_client import parse_response
 from headworks.foundation.sockets import listen
-from headworks.system.transport.server import CONNECTIONS_MAX, Server
+from headworks.system.transport.server import CONNECTIONS_MAX, SHUTDOWN_POLL_S, Server
 from support.waiting import until
 
 LINE = "{} /{} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{{}}"
@@ -148,5 +148,47 @@ def test_a_caller_that_is_disconnected_keeps_connections_that_it_makes_later(tmp
             new.connect(str(path))
             await until(lambda: first not in connections and connections, "only the new connection")
         await server.close()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("iterations", range(6))
+def test_a_shutdown_loses_no_request_at_any_step_of_accepting(tmp_path: Path, iterations: int) -> None:
+    """Either the old server responds, or its successor does."""
+
+    async def scenario() -> None:
+        app, path = _App(), tmp_path / "sock"
+        sock = listen(str(path))
+        duplicate = sock.dup()
+        old, new = Server(app), Server(app)
+        await old.listen(sock)
+        client = _ask(path, "POST", "order")
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        await old.close()
+        await new.listen(duplicate)
+        assert await asyncio.to_thread(_answer, client) == b"/order"
+        await new.close()
+        assert app.asked == ["/order"]
+
+    asyncio.run(scenario())
+
+
+def test_a_shutdown_waits_for_the_request_of_an_accepted_client(tmp_path: Path) -> None:
+    """On a busy machine, a client can be descheduled between connecting and sending."""
+
+    async def scenario() -> None:
+        path, server = tmp_path / "sock", Server(_App())
+        await server.listen(listen(str(path)))
+        with socket.socket(socket.AF_UNIX) as client, socket.socket(socket.AF_UNIX) as idle:
+            client.connect(str(path))
+            idle.connect(str(path))
+            await until(lambda: server.connections == 2)
+            closing = asyncio.create_task(server.close())
+            await asyncio.sleep(5 * SHUTDOWN_POLL_S)
+            client.sendall(LINE.format("POST", "order").encode())
+            await closing
+            assert await asyncio.to_thread(_answer, client) == b"/order"
+            assert await asyncio.to_thread(_answer, idle) == b"no answer"
 
     asyncio.run(scenario())

@@ -24,7 +24,8 @@ CONNECTIONS_MAX = 500
 ACCEPT_BATCH_MAX = 20  # so that the first of many queued clients are served before the last are accepted
 MESSAGE_BYTES_MAX = 64 * 1024  # of a WebSocket client
 CALLER = "caller"  # an attribute of TLS connections
-SHUTDOWN_DELAY_S = 0.02  # delay at shutdown, for the requests of clients that have just connected
+SHUTDOWN_POLL_S = 0.02
+LATE_REQUEST_S = 1.0  # how long a shutdown waits for the request of a client that has already connected
 
 
 def _peer(transport: Any) -> tuple[str, int] | None:
@@ -123,7 +124,16 @@ class Server(HttpServer):
         return http
 
     async def close(self) -> None:
-        """Stop accepting, allow pending requests a moment, then close all connections."""
-        self.stop_listening()
-        await asyncio.sleep(SHUTDOWN_DELAY_S)
+        """Serve the clients that were already accepted, and leave the others queued for the next process.
+
+        The listeners close last, because asyncio drops a connection whose listener closes just after accepting it.
+        """
+        loop = asyncio.get_running_loop()
+        for listener in self._listeners:
+            for sock in listener.sockets:
+                loop.remove_reader(sock.fileno())
+        for _ in range(round(LATE_REQUEST_S / SHUTDOWN_POLL_S)):  # a stall of this process counts as one interval
+            await asyncio.sleep(SHUTDOWN_POLL_S)
+            if not self._silent:
+                break
         await super().close()
