@@ -17,13 +17,16 @@ from headworks.streams.broker.group_coordinator import GroupCoordinator
 from headworks.streams.broker.reader_positions import ReaderPositions
 from headworks.streams.broker.reader_retention import ReaderRetention
 from headworks.streams.broker.server.event_loop import EventLoop
+from headworks.streams.client.consumer import Consumer
 from headworks.streams.declared_readers import REDRIVE_GROUP, DeclaredReaders, DeclaredStage
 from headworks.streams.log.consumer_offsets import CommittedOffset
 from headworks.streams.log.log import Log
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.record_batch import Record
 from headworks.streams.retention_report import Risk, read_report
+from support.inside import Inside
 from support.volatile_disk import volatile_disk
+from support.waiting import wait_for
 
 DAY_MS = 24 * 3600 * 1000
 READERS = DeclaredReaders(
@@ -226,3 +229,43 @@ def test_a_loss_is_durable_before_its_records_are_deleted(rig: Rig) -> None:
         rig.retention.before_deletion(partition, 3)
         assert disk.synced_content(path) == path.read_bytes()
     assert rig.losses() == {"main.job": 2}
+
+
+@pytest.mark.parametrize(("group", "topic"), [("trigger.main/job", "watched"), ("main.remote", "raw")])
+def test_the_loss_of_a_reader_that_is_declared_for_one_topic_is_reported(rig: Rig, group: str, topic: str) -> None:
+    rig.topic(topic, {"retention.ms": str(DAY_MS)})
+    rig.commit("hw.readers.second", topic, 0, json.dumps(["main.remote"]))
+    rig.commit(group, topic, 1)
+    rig.after(2)
+    assert rig.losses() == {group: 3}
+
+
+def test_redriven_dead_letters_are_not_reported_as_lost(rig: Rig) -> None:
+    partition = rig.topic("raw.dlq", {"retention.ms": "-1"})
+    rig.commit(REDRIVE_GROUP, "raw.dlq", 3)
+    rig.retention.before_deletion(partition, 4)
+    assert rig.losses() == {REDRIVE_GROUP: 1}
+
+
+def test_a_loss_is_stored_once_the_disk_accepts_writes_again(rig: Rig) -> None:
+    partition = rig.topic("raw", {"retention.ms": str(DAY_MS)})
+    rig.commit("main.job", "raw", 1)
+    path = rig.log.home / Layout.BROKER_RETENTION
+    path.mkdir()  # no file can replace a directory
+    rig.retention.before_deletion(partition, 3)
+    path.rmdir()
+    rig.retention.store()
+    assert rig.losses() == {"main.job": 2}
+
+
+def test_the_loss_of_an_undeclared_group_is_reported_at_once_if_it_has_a_member(tmp_path: Path) -> None:
+    with Inside(tmp_path) as inside, inside.cluster() as client:
+        client.create_topic("raw", 1, {"retention.bytes": "0", "segment.bytes": str(1 << 20)})
+        client.commit_offsets("live", {("raw", 0): 0})
+        consumer = Consumer(client.another(30.0), "live", ["raw"])
+        wait_for(lambda: list(consumer.read(1)) or consumer.places, "the assignment")
+        for _ in range(3):
+            client.producer().append("raw", [Record(None, bytes(600_000))])
+        (loss,) = wait_for(lambda: read_report(tmp_path).losses, "the loss")
+        assert (loss.group, loss.is_due) == ("live", True)
+        consumer.close()
