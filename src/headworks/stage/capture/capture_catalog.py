@@ -20,10 +20,11 @@ from headworks.stage.positions.claims import digest
 SLOT_PREFIX = "headworks_capture_"
 SPARE_SLOTS = 2  # remain free for backups and standbys
 VERSION_MIN, GENERATED_VERSION = 14, 18  # the latter can publish generated columns
+FAILOVER_VERSION = 17  # standbys can synchronize logical slots
 _UPGRADE = "for a provisioned service from an earlier version, run `hw service upgrade`"
 _SERVER = """
 select current_setting('server_version_num')::int / 10000, current_setting('wal_level'),
-    current_setting('max_slot_wal_keep_size'), pg_is_in_recovery()
+    current_setting('max_slot_wal_keep_size'), pg_is_in_recovery(), current_setting('synchronous_standby_names') <> ''
 """
 _TABLE = """
 select oid, format('%%s.%%I', relnamespace::regnamespace, relname), relfilenode, relreplident = 'f', case
@@ -54,8 +55,9 @@ from pg_publication publication join pg_publication_rel member on prpubid = publ
 """
 _SLOT = """
 select (confirmed_flush_lsn - '0/0')::bigint, (pg_current_wal_flush_lsn() - '0/0')::bigint,
-    (pg_current_wal_flush_lsn() - restart_lsn)::bigint, pg_size_bytes(current_setting('max_slot_wal_keep_size'))
-from pg_replication_slots where slot_name = %s and database = current_database() and wal_status <> 'lost'
+    (pg_current_wal_flush_lsn() - restart_lsn)::bigint, pg_size_bytes(current_setting('max_slot_wal_keep_size')),
+    to_jsonb(slot) @> '{"failover": true}'
+from pg_replication_slots slot where slot_name = %s and database = current_database() and wal_status <> 'lost'
 and confirmed_flush_lsn is not null
 """
 _RELEASE = "select pg_terminate_backend(active_pid, 5000) from pg_replication_slots where slot_name = %s and active"
@@ -131,6 +133,7 @@ class SlotState(NamedTuple):
     server_lsn: int
     retained_bytes: int
     retained_bytes_max: int
+    is_failover: bool
 
 
 class CaptureCatalog:
@@ -138,13 +141,33 @@ class CaptureCatalog:
 
     def __init__(self, database: PostgresqlReader, name: str) -> None:
         self._database, self._name, self._version = database, name, 0
+        self._has_synchronous_standby = False
+
+    @property
+    def has_failover_slots(self) -> bool:
+        """Whether the server supports them, as of `check_server`."""
+        return self._version >= FAILOVER_VERSION
+
+    @property
+    def expects_failover(self) -> bool:
+        """Whether a synchronous standby may take over the slot, as of `check_server`."""
+        return self.has_failover_slots and self._has_synchronous_standby
+
+    def await_standbys(self) -> None:
+        """Wait until the synchronous standbys have all WAL so far, by committing a record behind it.
+
+        `synchronized_standby_slots` would do that in the server, but it names fixed standbys and needs all of them.
+        """
+        self._database.execute("set local synchronous_commit = on")
+        self._database.select("select pg_logical_emit_message(true, 'headworks', '')")
+        self._database.commit()
 
     def _error(self, cause: str, hint: str = "") -> Conflict:
         return Conflict(f"cannot capture {self._name}: {cause}", hint=hint)
 
     def check_server(self) -> None:
         """Raise Conflict unless the server can decode its WAL, and limits how much of it a slot retains."""
-        ((self._version, level, keep_size, is_standby),) = self._database.select(_SERVER)
+        ((self._version, level, keep_size, is_standby, self._has_synchronous_standby),) = self._database.select(_SERVER)
         self._database.commit()
         if self._version < VERSION_MIN or is_standby:
             raise self._error(f"the server must be a primary with PostgreSQL {VERSION_MIN} or later")

@@ -3,6 +3,9 @@
 The target stores the position, and the slot is never confirmed beyond it. A slot that is missing or further ahead
 therefore proves a gap. Every gap has the same remedy: a new slot, a truncate marker and a new snapshot.
 
+From PostgreSQL 17 on, standbys keep a copy of the slot. The stream continues on a promoted one if its timeline contains
+the position. The server also decodes commits that no standby has yet, so each batch waits for the synchronous ones.
+
 Read next: `capture_catalog.py`, `capture_records.py`, `pgoutput.py`, `streams/truncation.py`.
 """
 
@@ -33,6 +36,7 @@ from headworks.unit.topics import Topics
 BATCH_RECORDS_MAX, BATCH_BYTES_MAX = 2000, 4 << 20  # a batch ends with the change that reaches a limit
 LINGER_S = 0.05  # changes accumulate for this long, so that a busy table does not cause a commit per row
 IDLE_BYTES_MAX = 16 << 20  # with more retained WAL, the position of an idle table is advanced
+IDLE_FAILOVER_S = 15.0  # the same by time: a standby can copy a slot only once that has advanced
 VISIBLE_S = 1.0  # a commit is in the WAL shortly before other sessions see it
 SNAPSHOT, NO_SNAPSHOT = 0, -1  # in place of an LSN: the slot has yet to be created
 ALTERED = "the table or its publication was altered"
@@ -80,6 +84,7 @@ class CaptureSource:
         self._cursor = WalCursor(0, "", SNAPSHOT)  # after the last batch that was built
         self._first: Position | None = None  # the position of a target that has received nothing
         self._slot: SlotState | None = None
+        self._advanced_at = time.monotonic()
         self._reset()
 
     def _reset(self) -> None:
@@ -100,6 +105,8 @@ class CaptureSource:
         self._slot, self.warning = self._catalog.slot(self._cursor.slot), ""
         if slot := self._slot:
             self._is_position_due |= slot.retained_bytes > min(IDLE_BYTES_MAX, slot.retained_bytes_max // 4)
+            if self._catalog.expects_failover and time.monotonic() > self._advanced_at + IDLE_FAILOVER_S:
+                self._is_position_due = True
             if slot.retained_bytes > slot.retained_bytes_max // 2:
                 self.warning = (
                     f"the replication slot of {self.name} retains over half of max_slot_wal_keep_size; "
@@ -140,6 +147,10 @@ class CaptureSource:
         self._catalog.release(cursor.slot)
         self.open()
         if cursor.lsn > SNAPSHOT and not (gap := gap or self._find_gap(history)):
+            if self._catalog.has_failover_slots and self._slot and not self._slot.is_failover:
+                self._connection.enable_failover(cursor.slot)
+            self._cursor = cursor._replace(history=history)
+            self._is_position_due |= history != cursor.history
             self._stream()
         else:
             if gap:
@@ -156,7 +167,8 @@ class CaptureSource:
 
     def _find_gap(self, history: str) -> str:
         cursor, slot = self._cursor, self._slot
-        if history != cursor.history or (slot and slot.server_lsn < cursor.lsn):
+        is_continued = history == cursor.history or (slot and slot.is_failover and self._is_in_earlier_history(cursor))
+        if not is_continued or (slot and slot.server_lsn < cursor.lsn):
             return "the database has failed over or was restored"
         if slot is None:
             return "its replication slot exceeded max_slot_wal_keep_size, was dropped, or was lost in a restore"
@@ -164,17 +176,30 @@ class CaptureSource:
             return "its replication slot is ahead of the target, which may have been restored"
         return "" if self._table.continues(cursor.fingerprint) else ALTERED
 
+    def _is_in_earlier_history(self, cursor: WalCursor) -> bool:
+        """Whether the server has inherited all WAL that the target has received."""
+        ends = {digest(history): lsn for history, lsn in self._connection.earlier_histories().items()}
+        needed_lsn = cursor.lsn + 1 if cursor.delivered else cursor.lsn  # a commit record starts there
+        return needed_lsn <= ends.get(cursor.history, 0)
+
     def _next_batch(self, wait_s: float) -> Batch | None:
         try:
-            if self._snapshot is not None:
-                if batch := next(self._snapshot, None):
-                    return batch
-                self._snapshot = None
-                self._stream()
-            return self._changes(wait_s)
+            if batch := self._read_batch(wait_s):
+                self._advanced_at = time.monotonic()
+                if self._catalog.expects_failover:
+                    self._catalog.await_standbys()
+            return batch
         except Error:
             self.close()  # rows were consumed, so only the stored position is valid
             raise
+
+    def _read_batch(self, wait_s: float) -> Batch | None:
+        if self._snapshot is not None:
+            if batch := next(self._snapshot, None):
+                return batch
+            self._snapshot = None
+            self._stream()
+        return self._changes(wait_s)
 
     def _batch(self, events: Sequence[Event], lsn: int, delivered: int = 0) -> Batch:
         start = self._cursor
@@ -204,7 +229,8 @@ class CaptureSource:
         table = self._table = self._catalog.publish()
         if table.omitted:
             self._route.report(f"the generated columns of {self.name} are not captured: {', '.join(table.omitted)}")
-        lsn, now_ms = self._connection.create_slot(before.slot), int(time.time() * 1000)
+        lsn = self._connection.create_slot(before.slot, failover=self._catalog.has_failover_slots)
+        now_ms = int(time.time() * 1000)
         self._cursor = before._replace(history=history, fingerprint=table.fingerprint())
         self._encoder = RecordEncoder(table.columns, table.key, self._catalog.to_json)
         events, size_bytes = list[Event](), 0

@@ -5,6 +5,7 @@ Blocking libpq calls would hold the GIL and stall the other stages of a worker, 
 
 from __future__ import annotations
 
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -39,8 +40,18 @@ class ReplicationConnection(PostgresqlDatabase):
         self.close()
         self.connect()
         self.run(_SETTINGS)
+        return "{} {}".format(*self._identify())
+
+    def _identify(self) -> tuple[int, int]:
         system, timeline, *_ = self.run("IDENTIFY_SYSTEM")[0]
-        return f"{int(system or 0)} {int(timeline or 0)}"
+        return int(system or 0), int(timeline or 0)
+
+    def earlier_histories(self) -> dict[str, int]:
+        """The histories that the current one continues, as from `reconnect`, with the LSNs at which it leaves them."""
+        system, timeline = self._identify()
+        content = self.run(f"TIMELINE_HISTORY {timeline}")[0][1] if timeline > 1 else None
+        switches = re.findall(rb"(?m)^(\d+)\t(\S+)", content or b"")
+        return {f"{system} {int(parent)}": _parse_lsn(lsn) for parent, lsn in switches}
 
     def run(self, command: str) -> list[Values]:
         """Run a command to its end."""
@@ -56,12 +67,15 @@ class ReplicationConnection(PostgresqlDatabase):
                 if result.ntuples:
                     yield [result.get_value(0, index) for index in range(result.nfields)]
 
-    def create_slot(self, slot: str) -> int:
+    def create_slot(self, slot: str, *, failover: bool) -> int:
         """Returns the LSN at which the slot starts, and leaves a transaction open that sees the data as of then."""
         self.run("begin read only isolation level repeatable read")
-        lsn = self.run(f"CREATE_REPLICATION_SLOT {slot} LOGICAL pgoutput USE_SNAPSHOT")[0][1]
-        high, _, low = (lsn or b"").partition(b"/")
-        return int(high, 16) << 32 | int(low, 16)
+        options = "(SNAPSHOT 'use', FAILOVER true)" if failover else "USE_SNAPSHOT"
+        return _parse_lsn(self.run(f"CREATE_REPLICATION_SLOT {slot} LOGICAL pgoutput {options}")[0][1] or b"")
+
+    def enable_failover(self, slot: str) -> None:
+        """Let standbys synchronize an existing slot."""
+        self.run(f"ALTER_REPLICATION_SLOT {slot} (FAILOVER true)")
 
     def start(self, slot: str, publication: str, lsn: int) -> None:
         """Stream the transactions whose commit records start at this LSN or later."""
@@ -114,3 +128,8 @@ class ReplicationConnection(PostgresqlDatabase):
     def _check_running(self) -> None:
         if self._stopping.is_set():
             raise Unavailable(f"cannot wait for {self._name}: the stage is stopping")
+
+
+def _parse_lsn(text: bytes) -> int:
+    high, _, low = text.partition(b"/")
+    return int(high, 16) << 32 | int(low, 16)
