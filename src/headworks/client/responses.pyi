@@ -88,6 +88,7 @@ class AssignmentShape(TypedDict):
 
 class Assignments(TypedDict):
     shares: list[AssignmentShape]
+    handed_over: NotRequired[list[str]]
     schema: str
 
 class CandidateShape(TypedDict):

@@ -51,6 +51,27 @@ class Client(Struct, frozen=True, order=True, omit_defaults=True):
         return template
 
 
+class RouteMember(Struct, frozen=True):
+    """A member to which a `LeaderRoute` can lead. `ports` has the keys of `LeaderRoute.ports`."""
+
+    node: str
+    ports: dict[str, int]
+    probe_port: int
+    is_former: bool = False  # it was removed, but can lead until it has stopped
+
+
+class LeaderRoute(Struct, frozen=True):
+    """The ports that lead to the current leader of a replicated service, on every node.
+
+    The leader responds to `probe_path` with status 200 and a body that contains `probe_text`.
+    """
+
+    ports: dict[str, int]  # by variable
+    members: tuple[RouteMember, ...]
+    probe_path: str
+    probe_text: str = ""
+
+
 class Provision(Struct, frozen=True, omit_defaults=True):
     """Describes the expansion of a recipe. It is attached to the main unit."""
 
@@ -80,6 +101,14 @@ class Provision(Struct, frozen=True, omit_defaults=True):
     leader: Annotated[tuple[str, ...], Since("0.3.0", restarts=False, ignorable=True)] = ()
     clients: tuple[Client, ...] = ()  # on all nodes
     granted: tuple[str, ...] = ()  # the units among them whose accounts have been created
+    # the command that makes the leader hand its role to another member
+    step_down: Annotated[tuple[str, ...], Since("0.4.0", restarts=False, ignorable=True)] = ()
+    route: Annotated[LeaderRoute | None, Since("0.4.0", restarts=False, ignorable=False)] = None
+
+    @property
+    def leader_ports(self) -> tuple[int, ...]:
+        """The ports of `route`."""
+        return tuple(self.route.ports.values()) if self.route else ()
 
     @property
     def fields(self) -> dict[str, str]:

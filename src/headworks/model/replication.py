@@ -74,8 +74,9 @@ class Definition(Struct, frozen=True):
 
     @property
     def ports(self) -> set[int]:
-        """The ports of all current and former members."""
-        return {port for member in (*self.members, *self.former) for port in member.ports.values()}
+        """The leader ports, and the ports of all current and former members."""
+        member_ports = (port for member in (*self.members, *self.former) for port in member.ports.values())
+        return {*member_ports, *self.provision.leader_ports}
 
     @property
     def required(self) -> int:

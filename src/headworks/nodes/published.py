@@ -13,6 +13,9 @@ unreachable node and tries the next one. A *tunnel* forwards the encrypted bytes
 A connection ends when one side stops sending. `proxy_half_close` would carry that state, but nginx would then keep
 the connections of clients that are gone for as long as a service hangs, up to an hour, and they would fill the limits.
 
+A leader port forwards to a symbolic link, which `system/nodes/ports/leader_routes.py` points at the socket of one
+member. That socket forwards to the member's own port.
+
 A service with `proxy:` is announced as `UNIT:proxy`. Its port is only a label for the socket of its router.
 
 The platform runs this nginx and reloads it when services move between nodes, not when they restart. Used by
@@ -24,10 +27,11 @@ from __future__ import annotations
 import hashlib
 import os
 from base64 import urlsafe_b64encode
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from headworks.home import Layout
+from headworks.model.provisions import LeaderRoute
 from headworks.model.proxy import ServiceProxy
 from headworks.model.routes import Route, proxy_routes
 from headworks.model.specs import Publish
@@ -52,6 +56,7 @@ FALLBACKS_MAX = 2  # other nodes to try for a browser request that has not been 
 DIGEST_SOCKET = "digest"  # returns the digest of the active configuration
 NODE_CONNECTIONS_MAX = CLIENT_CONNECTIONS_MAX - 100  # to one node's ports; the rest is reserved for the platform
 EDGE_SOCKET = "_"  # the prefix of the sockets through which edge nodes reach ports
+INCOMING_SOCKET = "+"  # the same for servers that reach the ports of quorum members
 PROXY_ENTRY = ":proxy"
 NODE_PORT = "p{}"  # the first part of the server name
 
@@ -77,6 +82,8 @@ class Ports(NamedTuple):
     version: tuple[int, int] = VERSION_MIN  # of nginx
     # The local ports that each edge node may use, by serial number. None: unknown; only open connections continue.
     edges: Mapping[str, frozenset[int]] | None = None
+    routes: tuple[LeaderRoute, ...] = ()
+    is_fronted: bool = True  # False: all nodes share this machine's loopback, and nginx serves only `routes`
 
 
 class Announcement(NamedTuple):
@@ -150,9 +157,10 @@ stream {{
     proxy_socket_keepalive on;
     limit_conn_zone $node zone=nodes:1m;
     server {{ listen {_unix(ports, DIGEST_SOCKET)}; return "{digest}"; }}
-{"".join(_node_listener(ports))}\
+{"".join(_node_listener(ports)) if ports.is_fronted else ""}\
 {"".join(_node_tunnels(ports))}\
 {"".join(_loopback_listeners(ports))}\
+{"".join(_leader_listeners(ports))}\
 {"".join(_request_upstreams(ports))}\
 }}
 
@@ -175,21 +183,53 @@ def edge_routes(ports: Ports) -> dict[str, tuple[str, int]]:
     routes = {}
     for serial, permitted in sorted((ports.edges or {}).items()):
         for port in sorted(permitted):
-            digest = urlsafe_b64encode(hashlib.sha256(f"{serial}:{port}".encode()).digest()).decode()
-            routes[EDGE_SOCKET + digest[:7]] = serial.zfill(len(serial) + len(serial) % 2), port
+            routes[EDGE_SOCKET + _socket_digest(serial, port)] = _padded(serial), port
     return routes
+
+
+def incoming_sockets(ports: Ports, node: Neighbour) -> dict[str, int]:
+    """The sockets through which a server reaches this node's quorum members, with their ports.
+
+    All connections arrive from the front nginx, so only these names identify those of a server that has died.
+    """
+    members = sorted({publish.port for publish in ports.here.values() if publish.member}) if node.serial else ()
+    return {INCOMING_SOCKET + _socket_digest(node.serial, port): port for port in members}
+
+
+def leader_link(port: int) -> str:
+    """The name of the link behind a leader port."""
+    return f"l{port}"
+
+
+def member_socket(port: int) -> str:
+    """The name of the socket through which a leader port reaches a member's port."""
+    return f"m{port}"
+
+
+def _socket_digest(serial: str, port: int) -> str:
+    return urlsafe_b64encode(hashlib.sha256(f"{serial}:{port}".encode()).digest()).decode()[:7]
+
+
+def _padded(serial: str) -> str:
+    """A serial number as nginx prints it."""
+    return serial.zfill(len(serial) + len(serial) % 2)
 
 
 def _node_listener(ports: Ports) -> Iterator[str]:
     """The listener through which members reach this node's ports, authenticated by their certificates."""
     own_name = server_name(ports.identity.name, ports.identity.platform).partition(".")[2]
-    serials = (node.serial.zfill(len(node.serial) + len(node.serial) % 2) for node in ports.others.values())
+    serials = (_padded(node.serial) for node in ports.others.values())
     members = "".join(f"        {serial} member;\n" for serial in serials if serial)
     served = sorted({publish.port: _local_address(entry, publish) for entry, publish in ports.here.items()}.items())
     names = "".join(f"        member:{NODE_PORT.format(port)}.{own_name} {address};\n" for port, address in served)
     for name, (serial, port) in edge_routes(ports).items():
         names += f"        {serial}:{NODE_PORT.format(port)}.{own_name} {_unix(ports, name)};\n"
         yield f"    server {{ listen {_unix(ports, name)}; proxy_pass 127.0.0.1:{port}; }}\n"
+    incoming = ""
+    for node in ports.others.values():
+        for name, port in incoming_sockets(ports, node).items():
+            incoming += f"        {_padded(node.serial)}:{NODE_PORT.format(port)}.{own_name} {_unix(ports, name)};\n"
+            yield f"    server {{ listen {_unix(ports, name)}; proxy_pass 127.0.0.1:{port}; }}\n"
     yield f"""\
     map $ssl_client_serial $who {{
 {members}\
@@ -199,6 +239,10 @@ def _node_listener(ports: Ports) -> Iterator[str]:
 {names}\
         default {_unix(ports, "closed")};
     }}
+    map $ssl_client_serial:$ssl_server_name $incoming {{
+{incoming}\
+        default $port;
+    }}
     server {{
         listen {internal_address(ports.identity, NODES)} ssl proxy_protocol;
         ssl_protocols TLSv1.2 TLSv1.3;
@@ -207,7 +251,7 @@ def _node_listener(ports: Ports) -> Iterator[str]:
         ssl_client_certificate {_path(ports, Layout.NODE_AUTHORITY)};
         ssl_verify_client on;
         ssl_handshake_timeout {BEGIN_S}s;
-        proxy_pass $port;
+        proxy_pass $incoming;
     }}
     server {{
         listen {_unix(ports, "closed")};
@@ -280,7 +324,7 @@ def _balancer(
 
 def _loopback_listeners(ports: Ports) -> Iterator[str]:
     """A loopback port for each service that only runs on other nodes."""
-    taken = {publish.port for publish in ports.here.values()} | ports.taken
+    taken = {publish.port for publish in ports.here.values()} | ports.taken | leader_ports(ports.routes)
     for unit in _remote_units(ports):
         targets = _targets(ports, unit)
         port = targets[0].port
@@ -288,6 +332,24 @@ def _loopback_listeners(ports: Ports) -> Iterator[str]:
             taken.add(port)
             # Without fallbacks, a brief failure of all nodes would close the port for FAIL_TIMEOUT_S.
             yield _balancer(ports, f"127.0.0.1:{port}", targets, targets if len(targets) > 1 else (), BEGIN_S)
+
+
+def leader_ports(routes: Iterable[LeaderRoute]) -> set[int]:
+    """The ports of all these routes."""
+    return {port for route in routes for port in route.ports.values()}
+
+
+def _leader_listeners(ports: Ports) -> Iterator[str]:
+    """The leader ports, and the sockets of all members that they can lead to."""
+    for route in ports.routes:
+        for name, port in route.ports.items():
+            hops = {
+                _unix(ports, member_socket(item.ports[name])): f"127.0.0.1:{item.ports[name]}" for item in route.members
+            }
+            if port not in ports.taken:
+                hops[f"127.0.0.1:{port}"] = _unix(ports, leader_link(port))
+            for listen, target in hops.items():
+                yield f"    server {{ listen {listen}; proxy_pass {target}; }}\n"
 
 
 def _request_upstreams(ports: Ports) -> Iterator[str]:

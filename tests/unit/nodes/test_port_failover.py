@@ -14,12 +14,13 @@ import pytest
 
 from headworks.home import Layout
 from headworks.model.specs import Publish
-from headworks.nodes.identity import host_and_port
+from headworks.nodes.calls import context_of
+from headworks.nodes.identity import host_and_port, server_name
 from headworks.nodes.nginx import BROWSERS, internal_address
-from headworks.nodes.published import Neighbour, Ports, configuration
+from headworks.nodes.published import Neighbour, Ports, configuration, incoming_sockets
 from headworks.system.nodes.ports import dead_peers
 from headworks.system.nodes.ports.nginx_control import NginxControl
-from support.nginx import Greeter, module, nginx, running, three_ports, tls_of
+from support.nginx import Greeter, module, nginx, node, running, three_ports, tls_of
 from support.nodes import Authority
 from support.ports import free_port
 from support.waiting import TIMEOUT_S, wait_for
@@ -112,3 +113,31 @@ def test_connections_to_a_dead_node_are_closed(
             clients["b"].sendall(b"still connected")
             assert clients["b"].recv(100) == b"still connected"
         wait_for(lambda: proxy.connect()[0] == "b", "a new connection")
+
+
+def test_a_frozen_node_counts_as_dead() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as frozen, running(alive := Greeter(free_port(), b"")):
+        assert asyncio.run(dead_peers._is_unreachable(frozen.getsockname(), 0.2))
+        assert not asyncio.run(dead_peers._is_unreachable(alive.socket.getsockname(), TIMEOUT_S))
+
+
+def test_incoming_connections_of_a_dead_node_are_closed(short_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dead_peers, "PROBE_S", 0.1)
+    plant, port = Authority(), free_port()
+    own, peer = (plant.node(short_path / name, name, f"127.0.0.1:{three_ports()}") for name in "ab")
+    own = own._replace(address=f"127.0.0.1:{free_port()}")
+    served, other = {"main/db": Publish(port, member=True)}, Neighbour(peer.address, peer.serial, {})
+    directory = Path(own.home, Layout.NGINX_FOLDER)
+    sockets = incoming_sockets(Ports(own, served, frozenset(), {}, {}), other)
+    incoming = {str(directory / name): host_and_port(peer.address) for name in sockets}
+    name = f"p{port}.{server_name('a', own.platform).partition('.')[2]}"
+    with (
+        running(Greeter(port, b"hello")),
+        node(own, served, {"b": other}) as front_port,
+        context_of(peer).wrap_socket(
+            socket.create_connection(("127.0.0.1", front_port), TIMEOUT_S), server_hostname=name
+        ) as client,
+    ):
+        assert client.recv(100) == b"hello"
+        asyncio.run(dead_peers.disconnect_dead_peers(wait_for(NginxControl(directory).pid), (), incoming))
+        assert client.recv(100) == b""

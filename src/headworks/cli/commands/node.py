@@ -378,9 +378,10 @@ def _path(name: str, kind: str = "nodes") -> str:
 def drain(cli: CliContext, name: str, ends: bool, force: bool, timeout_s: float | None) -> None:
     """Move instances off a node for maintenance.
 
-    Each app instance is stopped once its replacement on another node is ready, and no new instances are placed on the
-    node. The command waits for the old processes to exit. If an instance cannot be moved, it keeps running and the
-    command reports the reason and exits with status 5. Units in the node's own platform.yaml keep running.
+    The primary of a replicated database moves first. Each app instance is stopped once its replacement on another node
+    is ready, and no new instances are placed on the node. The command waits for the old processes to exit. If an
+    instance cannot be moved, it keeps running and the command reports the reason and exits with status 5. Units in the
+    node's own platform.yaml keep running.
     """
     client = cli.client()
     response = client.call(
@@ -389,6 +390,8 @@ def drain(cli: CliContext, name: str, ends: bool, force: bool, timeout_s: float 
     if ends:
         cli.show(response, lambda *_: [f"{name} accepts instances again"], lambda _: [name])
         return
+    for service in response.get("handed_over", ()):
+        cli.message(f"moved the leader of {service} to another node")
     assignment = _until_empty(cli, client, name, timeout_s)
     cli.show(
         {"schema": "hw.share/1", **assignment},

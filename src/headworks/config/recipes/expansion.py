@@ -220,6 +220,7 @@ def _define(use: Use, old: Definition | None, reserved: set[int], checks: Checks
             raise Refused(f"`{use.name}` has data on {origin[0]}", hint="add that node to `nodes`")
         old, programs = replace(old, converts=True), origin[1]
     definition = replication.with_nodes(old, nodes, checks, allocate)
+    definition = _with_route(use, definition, settings.replication, reserved, checks)
     if settings.replication.store:
         definition = replication.with_store(definition, checks)
     check_extra(settings.programs, checks)
@@ -238,6 +239,20 @@ def _define(use: Use, old: Definition | None, reserved: set[int], checks: Checks
         quorum=settings.replication.quorum,
     )
     return Expansion(recipe, pin, definition.provision, expansion.units, definition)
+
+
+def _with_route(
+    use: Use, definition: Definition, settings: Replication, reserved: set[int], checks: Checks
+) -> Definition:
+    """A leader port follows the ports of the members, unless `vars:` sets another start."""
+
+    def allocate(variable: str) -> int:
+        first = _port_override(use, variable) or definition.members[0].ports[settings.leader_ports[variable]]
+        port = free_port(first, reserved, probe=checks.machine)
+        reserved.add(port)
+        return port
+
+    return replication.with_route(definition, settings, allocate)
 
 
 def _expand_member(
@@ -318,9 +333,9 @@ def _build(
     )
     if pin.member:
         scope = _merge_layers(main, _node({"vars": {"data_dir": _data_dir(use)}}, use.location))
-        synced, recover, leader = (
+        synced, recover, leader, step_down = (
             tuple(_template(use, scope, word) for word in _items(_child(tree, "replication").get(key)))
-            for key in ("synced", "recover", "leader")
+            for key in ("synced", "recover", "leader", "step_down")
         )
         provision = replace(
             provision,
@@ -329,6 +344,8 @@ def _build(
             synced=synced,
             recover=recover,
             leader=leader,
+            step_down=step_down,
+            route=definition.provision.route,
         )
     units = [(section, name, _with_service_name(unit, use.name)) for section, name, unit in units]
     return Expansion(recipe, pin, provision, units)
@@ -367,6 +384,7 @@ def _parse(use: Use, recipe: Recipe, *, replicated: bool = False) -> _Parsed | N
         if enabled:
             tree = _merge_layers(tree, _child(options, name))
     declared = {**_child(tree, "vars").entries, **_child(tree, "ports").entries}
+    declared |= _child(_child(tree, "replication"), "leader_ports").entries
     for name in use.overrides.keys() - declared:
         location, hint = _child(use.node, "vars").keys[name], did_you_mean(name, declared, "variables")
         if name in service_keys.VARIABLES:
@@ -374,21 +392,27 @@ def _parse(use: Use, recipe: Recipe, *, replicated: bool = False) -> _Parsed | N
         report.add(location, f"the recipe has no variable `{name}`", hint, width=len(name))
     scope = _scope(use, _merge_layers(_child(tree, "vars"), _child(use.node, "vars")))
     settings, invalid = validate_section(RecipeFile, tree, replace(use.context, scope=scope))
+    if not invalid and settings.replication is not None:
+        replication.check_route(settings.replication, settings.ports)
     return None if invalid else _Parsed(recipe, tree, settings)
 
 
 def _ports(use: Use, settings: RecipeFile, pin: Pin, reserved: set[int], checks: Checks) -> dict[str, int]:
     ports = {}
     for name, default in settings.ports.items():
-        if name in use.overrides:
-            port = use.constant(name)
-        else:
-            port = pin.ports.get(name) or free_port(default, reserved, probe=checks.machine)
-        if type(port) is not int or not 1 <= port <= PORT_MAX:
-            raise Refused(f"the variable `{name}` is not a port number", hint=f"allowed: 1 to {PORT_MAX}")
+        port = _port_override(use, name) or pin.ports.get(name) or free_port(default, reserved, probe=checks.machine)
         ports[name] = port
         reserved.add(port)
     return ports
+
+
+def _port_override(use: Use, name: str) -> int | None:
+    if name not in use.overrides:
+        return None
+    port = use.constant(name)
+    if type(port) is not int or not 1 <= port <= PORT_MAX:
+        raise Refused(f"the variable `{name}` is not a port number", hint=f"allowed: 1 to {PORT_MAX}")
+    return port
 
 
 def _user(use: Use, candidates: list[str], checks: Checks) -> str:

@@ -30,11 +30,20 @@ from headworks.config.schema.section import Section
 from headworks.errors import Refused
 from headworks.home import Layout
 from headworks.model.limits import NAME
+from headworks.model.provisions import LeaderRoute, RouteMember
 from headworks.model.replication import MEMBERS_MAX, STORE_URL, Definition, ReplicaMember
 
 # A hook may need the quorum, so it is retried for hours.
 PERSISTENT_TASK = {"retries": 1000, "restart": {"backoff": "1s", "backoff_max": "30s"}}
 _REFERENCE = re.compile(r"\$\$|\$\{(env:)?(\w+)(?::-[^{}]*)?\}")
+
+
+class LeaderProbe(Section):
+    """The HTTP request that identifies the leader. `port` is the name of a member's port."""
+
+    port: Constant
+    path: Constant = "/"
+    text: Constant = ""
 
 
 class Replication(Section):
@@ -46,6 +55,9 @@ class Replication(Section):
     leave: Command | None = None
     recover: Command | None = None
     leader: Command | None = None
+    step_down: Command | None = None
+    leader_ports: dict[str, Constant] = Field(default={})
+    leader_probe: LeaderProbe | None = None
     store: Boolean = False
     converts: Boolean = False
     quorum: Literal["majority", "one"] = "majority"
@@ -76,6 +88,38 @@ def with_nodes(
         if all(member.node != node for member in members):
             members.append(ReplicaMember(len(members) + len(former) + 1, node, allocate(), joined.get(node, 0.0)))
     return replace(old, members=tuple(members), founders=old.founders or tuple(members), former=former)
+
+
+def with_route(definition: Definition, settings: Replication, allocate: Callable[[str], int]) -> Definition:
+    """Keep the existing leader ports, and allocate the new ones by their variable."""
+    old, probe, route = definition.provision.route, settings.leader_probe, None
+    if settings.leader_ports and probe is not None:
+        kept = old.ports if old else {}
+        ports = {variable: kept.get(variable) or allocate(variable) for variable in settings.leader_ports}
+        members = tuple(
+            RouteMember(
+                member.node,
+                {variable: member.ports[name] for variable, name in settings.leader_ports.items()},
+                member.ports[probe.port],
+                is_former=member not in definition.members,
+            )
+            for member in (*definition.members, *definition.former[-MEMBERS_MAX:])
+        )
+        route = LeaderRoute(ports, members, probe.path, probe.text)
+    return replace(definition, provision=replace(definition.provision, route=route))
+
+
+def check_route(settings: Replication, ports: Collection[str]) -> None:
+    """Raise Refused unless the leader ports and their probe refer to the recipe's `ports`."""
+    if not settings.leader_ports:
+        return
+    if (probe := settings.leader_probe) is None or not re.fullmatch(r"/[!-~]*", probe.path):
+        hint = "for example `leader_probe: {port: api_port, path: /leader}`"
+        raise Refused("`replication.leader_ports` needs a `leader_probe` with a valid path", hint=hint)
+    if unknown := sorted({probe.port, *settings.leader_ports.values()}.difference(ports)):
+        raise Refused(f"`replication` refers to the unknown port `{unknown[0]}`", hint="declare it in `ports:`")
+    if duplicates := sorted(settings.leader_ports.keys() & ports):
+        raise Refused(f"`{duplicates[0]}` is both a port and a leader port", hint="rename one of them")
 
 
 def with_store(definition: Definition, checks: Checks) -> Definition:
@@ -128,7 +172,9 @@ def member_settings(definition: Definition, member: ReplicaMember, settings: Rep
     if settings.store:
         prefix = tenant_prefix(hosting_service(definition.store), definition.cluster_id)
         env[STORE_URL] = definition.store and definition.store + prefix
-    return {"vars": {**variables, **identity, **member.ports}, "env": env}
+    own_ports = {variable: member.ports[name] for variable, name in settings.leader_ports.items()}  # without `nodes:`
+    leader_ports = route.ports if (route := definition.provision.route) else own_ports
+    return {"vars": {**variables, **identity, **member.ports, **leader_ports}, "env": env}
 
 
 def portable_yaml(node: Node, scope: Scope, own_variables: Collection[str]) -> str:

@@ -26,8 +26,9 @@ from headworks.nodes.calls import call
 from headworks.nodes.identity import PORT as API_PORT
 from headworks.nodes.identity import Identity, Peer, host_and_port, load
 from headworks.operations.listener import Reporter
+from headworks.operations.machine.systemd_service import FRONT_NGINX
 
-SERVICE = "nginx-headworks"
+SERVICE = FRONT_NGINX
 CONFIGURATION = Path("/etc/headworks/nginx.conf")
 ACCOUNTS = ("www-data", "nginx", "nobody")  # the first that exists is used
 OPEN_FILES = 2 * front.CONNECTIONS_MAX + 100

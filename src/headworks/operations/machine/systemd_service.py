@@ -12,6 +12,7 @@ The settings in the unit file:
 * `Slice=`, with `User=`: shared with the service that holds the cgroups of runs (`host/cgroups/delegation.py`).
 * `After=` with databases: at shutdown, units can write their last records before these stop. systemd ignores unknown
   names.
+* `After=` with the front nginx: members of replicated services reach their peers until they have stopped.
 * `After=time-sync.target` without `Wants=`: it waits for NTP only on machines that are set up to wait at boot.
 * No sandboxing: all children would inherit it.
 """
@@ -39,6 +40,7 @@ from headworks.operations.platform_start import system_argv
 
 # These start before the platform and stop after it.
 DATABASES = ("postgresql", "pgbouncer", "mariadb", "mysql", "redis-server")
+FRONT_NGINX = "nginx-headworks"  # the service of `hw install-nginx`
 STOP_TIMEOUT_S = 90  # boot extends this while units are stopping
 SYSTEM_UID_MAX = 999  # logind leaves the shared memory of these users alone
 
@@ -126,9 +128,8 @@ def unit_name(platform: str) -> str:
 def unit_file(platform: str, argv: list[str], *, root: bool, user: str = "", home: Path | None = None) -> str:
     """The text of the unit file. `user` is the account to run as, if it differs from the manager's. Pure."""
     program = " ".join(quote_argument(word) for word in argv)
-    after = " ".join(
-        ["network-online.target", "time-set.target", "time-sync.target", *(f"{name}.service" for name in DATABASES)]
-    )
+    services = (f"{name}.service" for name in (*DATABASES, FRONT_NGINX))
+    after = " ".join(["network-online.target", "time-set.target", "time-sync.target", *services])
     order = f"After={after}\nWants=network-online.target\n" if root else ""
     identity = f"User={user}\n" if user else ""
     if user and home is not None:

@@ -50,6 +50,13 @@ class ReplicaExchange(msgspec.Struct, frozen=True):
     schema: str = "hw.replica-exchange/1"
 
 
+class StepDown(msgspec.Struct, frozen=True):
+    """Response of POST /v1/nodes/replicated/{name}/step-down."""
+
+    was_leader: bool
+    schema: str = "hw.step-down/1"
+
+
 class ReplicaCatalog:
     """The replicated services of the cluster, as known to this node."""
 
@@ -158,6 +165,15 @@ class ReplicaCatalog:
         response = await self.context.nodes.peers.request_long_running(node, request, RESPONSE_S)
         result: ReplicaExchange = decode_response(node, response, ReplicaExchange)
         return result
+
+    async def step_down(self, name: str, node: str) -> bool:
+        """Move the leader of a service off a node. Returns whether it was there."""
+        if node == self.node:
+            return name in self.current() and await self.local[name].step_down()
+        request = Question("POST", f"/v1/nodes/replicated/{name}/step-down")
+        response = await self.context.nodes.peers.request_long_running(node, request, RESPONSE_S)
+        result: StepDown = decode_response(node, response, StepDown)
+        return result.was_leader
 
     def _load(self) -> None:
         if self._is_loaded:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from headworks.core.cluster.replicas import serving_run
 from headworks.core.cluster.restart_order import AFTER_NODES, OTHER_MEMBERS, ROLLING_VERBS, awaited_nodes
-from headworks.errors import Conflict, Error
+from headworks.errors import NODE_UNAVAILABLE, Conflict, Error
 from headworks.model.replication import MemberReport
 from headworks.model.state import Request, State
 from headworks.names import split_node
@@ -48,6 +48,23 @@ async def protect_from_drain(catalog: ReplicaCatalog, node: str) -> None:
         drained = [name for name in seen if seen[name].member.draining and name != node]
         action = f"drain {node}" + (f" in addition to {', '.join(drained)}" if drained else "")
         await protect_quorums(catalog, action, dict.fromkeys([node, *drained]))
+
+
+async def hand_over_leaders(catalog: ReplicaCatalog, node: str, *, force: bool) -> list[str]:
+    """Move the leaders off a node before it is drained. Returns their services."""
+    moved = []
+    for name, definition in catalog.current().items():
+        nodes = [member.node for member in definition.members]
+        if not definition.provision.step_down or node not in nodes or len(nodes) == 1:
+            continue
+        try:
+            if await catalog.step_down(name, node):
+                moved.append(name)
+        except Error as error:
+            if not force and error.code != NODE_UNAVAILABLE:  # a lost node loses its leaders by a failover
+                hint = f"the node was not drained; try again, or {FORCE_HINT}"
+                raise Conflict(error.message, hint=hint, code="quorum") from error
+    return moved
 
 
 async def guarded(catalog: ReplicaCatalog, request: Request) -> Request:

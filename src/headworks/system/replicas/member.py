@@ -27,7 +27,7 @@ from headworks.config.recipes.pins import admin_secret, read_pins
 from headworks.config.secrets import referenced_secrets
 from headworks.core.cluster.replicas import pending_work, replica_units, serving_run, with_replica, without_restarts
 from headworks.core.supervision.dependencies import is_stopped
-from headworks.errors import Error, Refused
+from headworks.errors import Conflict, Error, Refused
 from headworks.host.data_directories import credentials
 from headworks.host.process_exit import wait_for_exit
 from headworks.host.service_data import check_programs
@@ -59,6 +59,7 @@ PREPARE_S = 3600.0
 CHECK_TIMEOUT_S = 60.0
 CHECK_PAUSE_S_MIN, CHECK_PAUSE_S_MAX = 10.0, 60.0
 CHECK_PAUSE_FACTOR = 20  # limits the CPU share of an expensive check
+STEP_DOWN_S = 90.0
 STUCK_S = 60.0  # after this long without any synced member, an update may be the repair
 OUTPUT_BYTES_MAX = 1000
 Units = dict[str, UnitSpec]
@@ -157,6 +158,20 @@ class LocalMember:
             return max(RETRY_S, duration_s) if run else None
         self._stuck_since = None
         return min(CHECK_PAUSE_S_MAX, max(CHECK_PAUSE_S_MIN, CHECK_PAUSE_FACTOR * duration_s))
+
+    async def step_down(self) -> bool:
+        """Hand the leader's role to another member. Returns whether this member had it. Raises Conflict."""
+        unit, run = self._state.unit(self._definition.unit), self._run
+        if not run or unit is None or unit.provides is None or not unit.provides.step_down:
+            return False
+        if unit.provides.leader and await self._run_hook(unit, unit.provides.leader, run, CHECK_TIMEOUT_S):
+            return False
+        failure = await self._run_hook(unit, unit.provides.step_down, run, STEP_DOWN_S)
+        self._check_due.set()
+        if failure:
+            reason = failure.strip().rpartition("\n")[2]
+            raise Conflict(f"cannot move the leader of {self._name} off {self._catalog.node}: {reason}")
+        return True
 
     async def acquire_restart(self) -> list[MemberReport]:
         """Try to become the one member that restarts. Returns the members that prevent it."""

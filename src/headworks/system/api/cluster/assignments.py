@@ -19,7 +19,7 @@ from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, is_set
 from headworks.system.nodes.members import not_found
 from headworks.system.nodes.membership import ONE_NODE
-from headworks.system.replicas.guards import protect_from_drain
+from headworks.system.replicas.guards import hand_over_leaders, protect_from_drain
 
 BODY_BYTES_MAX = 1000
 
@@ -44,9 +44,10 @@ class AssignmentShape(msgspec.Struct, frozen=True):
 
 
 class Assignments(msgspec.Struct, frozen=True):
-    """Response of GET /v1/shares; empty outside a cluster."""
+    """Response of GET /v1/shares; empty outside a cluster. `handed_over`: the services whose leaders a drain moved."""
 
     shares: list[AssignmentShape]
+    handed_over: list[str] | msgspec.UnsetType = msgspec.UNSET
     schema: str = "hw.shares/1"
 
 
@@ -87,10 +88,12 @@ async def drain(context: ApiContext, http: Http) -> Assignments:
     if context.nodes.apps is None:
         raise _standalone_error()
     body = await body_of(http, DrainBody, BODY_BYTES_MAX)
-    if body.draining and not is_set(http, "force"):
-        await protect_from_drain(context.replicas, http.path_params["node"])
-    await context.nodes.apps.drain(http.path_params["node"], draining=body.draining)
-    return await shares(context, http)
+    node, force = http.path_params["node"], is_set(http, "force")
+    if body.draining and not force:
+        await protect_from_drain(context.replicas, node)
+    moved = await hand_over_leaders(context.replicas, node, force=force) if body.draining else []
+    await context.nodes.apps.drain(node, draining=body.draining)
+    return msgspec.structs.replace(await shares(context, http), handed_over=moved or msgspec.UNSET)
 
 
 @endpoint("POST", "/v1/shares/{node}/accepted", nodes=True)

@@ -9,7 +9,7 @@ from headworks.model.replication import Definition, ServiceHealth, health_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, is_set
-from headworks.system.replicas.catalog import ReplicaExchange
+from headworks.system.replicas.catalog import ReplicaExchange, StepDown
 from headworks.system.replicas.changes import check_node, commit_change
 from headworks.system.replicas.guards import protect_quorums
 
@@ -60,6 +60,12 @@ async def store_definition(context: ApiContext, http: Http) -> ReplicaExchange:
     else:
         await context.replicas.accept(await _definition(http))
     return context.replicas.local_state()
+
+
+@endpoint("POST", "/v1/nodes/replicated/{name}/step-down", nodes=True)
+async def step_down(context: ApiContext, http: Http) -> StepDown:
+    """Make this node's member hand the leader's role to another one."""
+    return StepDown(await context.replicas.step_down(http.path_params["name"], context.replicas.node))
 
 
 async def _definition(http: Http) -> Definition:
