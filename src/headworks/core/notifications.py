@@ -5,20 +5,65 @@ lose it. Delivery is at least once: a crash just after sending repeats a message
 
 Every server raises the cluster-wide alerts. Before sending one, a server merges the receipts of the others and drops
 what any of them has delivered. This needs neither the cluster store nor a leader, whose loss is itself an alert.
+
+A server without `alerts.to` inherits the destinations of the others. They send its alerts too, so it names and
+coordinates its own alerts like cluster-wide ones.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from headworks.core.alerts import raised_text, reminder_text, resolved_text
 from headworks.model.alerts import Alert
-from headworks.model.notifications import Notice, Outbox, PeerOutbox, Receipt
+from headworks.model.conditions import Condition
+from headworks.model.notifications import Declarations, Notice, Outbox, PeerOutbox, Receipt
+from headworks.model.specs import AlertSettings
+from headworks.names import split_node
 
 BATCH_MAX = 10  # notices in one message; chat formats show no more
 QUEUE_MAX = 3000  # per destination: more than two for each possible alert
 RECEIPTS_MAX = 2000
 SKEW_S = 60.0  # between the clocks of servers
+
+
+def effective_declarations(declarations: Declarations, servers: Container[str]) -> Declarations:
+    """The destinations of a removed server stay in force until another server declares or withdraws its own."""
+    if current := {node: item for node, item in declarations.items() if node in servers and item.settings.to}:
+        return current
+    newest = sorted(declarations.items(), key=lambda entry: (entry[1].serial, entry[0]))[-1:]
+    return {node: item for node, item in newest if item.settings.to}
+
+
+def inherited_settings(own: AlertSettings, inherited: Declarations, usable: Container[str]) -> AlertSettings:
+    """Add the usable destinations. Delays that are left at their defaults follow the newest declaration."""
+    declared = [item.settings for item in sorted(inherited.values(), key=lambda item: item.serial)]
+    urls = tuple(dict.fromkeys(url for settings in declared for url in settings.to if url in usable))
+    if not urls:
+        return own
+    delays = {
+        name: getattr(declared[-1], name)
+        for name in ("after_s", "failed_after_s", "remind_s")
+        if getattr(own, name) == getattr(AlertSettings(), name)
+    }
+    return replace(own, to=urls, **delays)
+
+
+def as_reported(alert: Alert, node: str) -> Alert:
+    """A node's own alert as the other servers raise it from the node's check-in."""
+    if alert.problem.shared:
+        return alert
+    seen = Condition(alert.problem.about, alert.problem.text).reported_by(node)
+    problem = replace(alert.problem, about=seen.id, text=seen.text, command=seen.command, run="", shared=True)
+    return replace(alert, problem=problem)
+
+
+def as_local(alert: Alert, node: str) -> Alert:
+    """Restore the ID that `as_reported` has changed."""
+    id, owner = split_node(alert.problem.about)
+    return replace(alert, problem=replace(alert.problem, about=id)) if owner == node else alert
 
 
 def enqueue(outbox: Outbox, alerts: Mapping[str, Alert], resolution: Callable[[Alert], str], now: float) -> bool:

@@ -52,6 +52,7 @@ class Redundancy(Struct, frozen=True):
     unverified: list[str]  # dependencies that Headworks does not run
     store_unreachable: bool = False
     dependencies: list[Dependency] = []
+    can_notify: bool | None = None  # None: it knows of no alert destination
 
 
 class FaultTolerance(Struct, frozen=True):
@@ -96,6 +97,7 @@ def assess(
         risks.append(f"the cluster store is unreachable from {_join_truncated(cut_off)}")
     if len(responses.keys() & local_facts.servers) == 1:
         risks.append(f"{local_node} is the only reachable server")
+    risks += _alert_risks(servers)
     apps = _apps_at_risk([item for facts in nodes.values() for item in facts.dependencies], services)
     risks += [f"app {app} depends on {_join_truncated(causes)}" for app, causes in apps.items()]
     copies = {*essential, *(copy for facts in nodes.values() for copy in facts.single_copy)}
@@ -115,6 +117,15 @@ def assess(
     return FaultTolerance(
         not risks, summary, details, risks, services, sorted(copies), local_facts.unverified, unknown, [*apps]
     )
+
+
+def _alert_risks(servers: Mapping[str, Redundancy]) -> list[str]:
+    senders = [node for node, facts in servers.items() if facts.can_notify]
+    unable = sorted(node for node, facts in servers.items() if facts.can_notify is False)
+    if len(senders) > 1 or not unable:
+        return []
+    subject = f"only {senders[0]}" if senders else "no server"
+    return [f"{subject} can send alerts; run `hw alert test` on {_join_truncated(unable)}"]
 
 
 def _apps_at_risk(dependencies: list[Dependency], services: list[ServiceHealth]) -> dict[str, list[str]]:

@@ -14,6 +14,7 @@ from headworks.model.alerts import Alert
 from headworks.model.specs import AlertSettings
 
 NoticeKind = Literal["AlertRaised", "AlertRepeated", "AlertSolved"]
+DESTINATIONS_FILE = "alerts.destinations"  # `StoredDeclarations`, beside the definitions of replicated services
 
 
 class Notice(Struct, frozen=True):
@@ -55,6 +56,24 @@ class PeerOutbox(Struct, frozen=True):
     resolving: list[str] = []  # solved, but the notice is still queued
     acknowledged: list[str] = []
     schema: str = "hw.notifications.outbox/1"
+
+
+class Declaration(Struct, frozen=True):
+    """The `alerts:` of one server; without destinations, it withdraws the previous one. The highest `serial` wins."""
+
+    serial: int
+    settings: AlertSettings
+
+
+Declarations = dict[str, Declaration]  # by server
+
+
+class StoredDeclarations(Struct, frozen=True):
+    """A server's copy of all declarations."""
+
+    authority: str = ""  # identifies the cluster
+    declarations: Declarations = {}
+    has_declared: bool = False  # the declaration under this server's name was made by this home
 
 
 def destination_id(url: str) -> str:

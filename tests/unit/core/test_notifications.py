@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from headworks.core import notifications
 from headworks.core.alerts import Findings, Memory, judge
 from headworks.model.alerts import Alert, Problem
-from headworks.model.notifications import Outbox, Receipt
+from headworks.model.notifications import Declaration, Outbox, Receipt
 from headworks.model.specs import AlertSettings
 from headworks.model.state import Now
 
@@ -147,3 +147,30 @@ def test_an_acknowledgement_does_not_cover_later_dead_letters() -> None:
 def test_reminders_continue_after_the_clock_was_set_back() -> None:
     problem = Problem("x", "x is down")
     assert reminders(Alert(problem, 2e9, 2e9, 2e9), problem, 1e9) == 1
+
+
+def test_the_destinations_of_a_removed_server_last_until_the_next_declaration() -> None:
+    first, second = Declaration(1, AlertSettings(to=("x",))), Declaration(2, AlertSettings(to=("y",)))
+    withdrawn, effective = Declaration(3, AlertSettings()), notifications.effective_declarations
+    assert effective({"a": first, "b": second}, ["a", "b"]) == {"a": first, "b": second}
+    assert effective({"a": first, "b": withdrawn}, ["a", "b"]) == {"a": first}
+    assert effective({"a": first}, ["b"]) == {"a": first}
+    assert effective({"a": second, "b": first}, ["b"]) == {"b": first}
+    assert effective({"a": first, "b": withdrawn}, ["b"]) == {}
+
+
+def test_a_server_inherits_usable_destinations_and_unset_delays() -> None:
+    own = AlertSettings(remind_s=60.0, heartbeat="mine")
+    inherited = {
+        "a": Declaration(2, AlertSettings(after_s=5.0, remind_s=0.0, to=("x", "unusable"))),
+        "b": Declaration(1, AlertSettings(after_s=9.0, to=("x", "y"))),
+    }
+    assert notifications.inherited_settings(own, inherited, {"x", "y"}) == replace(own, after_s=5.0, to=("x", "y"))
+    assert notifications.inherited_settings(own, inherited, ()) == own
+
+
+def test_an_own_alert_is_named_as_the_other_servers_name_it() -> None:
+    reported = notifications.as_reported(Alert(Problem("main/pump", "pump has failed"), 0, 30, 30), "b")
+    assert (reported.problem.about, reported.problem.shared) == ("main/pump@b", True)
+    assert notifications.as_reported(reported, "c") == notifications.as_local(reported, "c") == reported
+    assert notifications.as_local(reported, "b").problem.about == "main/pump"

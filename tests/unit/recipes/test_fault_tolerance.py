@@ -34,6 +34,16 @@ def test_only_three_synced_members_tolerate_a_loss() -> None:
             assert verdict.services[0].depends_on({"a"}) == (synced == 2 and states[0] == "synced")
 
 
+def test_alerts_need_two_servers_that_can_send_them() -> None:
+    def risks(*abilities: bool | None) -> list[str]:
+        responses = zip(healthy().items(), abilities, strict=True)
+        return assess({node: replace(item, can_notify=can) for (node, item), can in responses}, "a", ALL).risks
+
+    assert risks(None, None, None) == risks(True, True, False) == risks(True, None, None) == []
+    assert risks(True, False, False) == ["only a can send alerts; run `hw alert test` on b, c"]
+    assert risks(False, False, None) == ["no server can send alerts; run `hw alert test` on a, b"]
+
+
 def test_a_former_member_does_not_count() -> None:
     newer = replace(SERVICE, members=(*MEMBERS[:2], ReplicaMember(4, "c", {})), revision=1)
     assert not assess({**healthy(), "d": facts(service=newer)}, "a", ALL).survives_node_loss

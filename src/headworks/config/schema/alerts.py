@@ -48,7 +48,8 @@ class Alerts(AppAlerts):
     to: Annotated[list[Text], one_or_many, StoredIn(AlertSettings, "to")] = Field(
         default=[],
         description="A URL or a list of URLs that receive every alert, reminder and recovery: `https://HOST/PATH` for "
-        "a webhook, or `smtp://USER:${secret:NAME}@HOST?to=ADDRESS` for mail. `${secret:NAME}` can hold a whole URL.",
+        "a webhook, or `smtp://USER:${secret:NAME}@HOST?to=ADDRESS` for mail. `${secret:NAME}` can hold a whole URL. "
+        "In a cluster, servers without this key use the destinations of the others.",
     )
     heartbeat: Annotated[Text | None, StoredIn(AlertSettings, "heartbeat")] = Field(
         default=None,

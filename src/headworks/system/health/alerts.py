@@ -66,7 +66,8 @@ class AlertWatch:
         """Report the changes, and return the delay before the next check if nothing else changes."""
         snapshot = await self._survey.update()
         state, spec, now = snapshot.state, snapshot.state.spec, snapshot.now
-        if state.shutting_down or spec is None:
+        settings = self._notifier.cluster.settings
+        if state.shutting_down or (spec is None and not self._notifier.has_destinations):
             return None
         conditions = {condition.id: condition for condition in self._controller.conditions.all()}
 
@@ -77,11 +78,11 @@ class AlertWatch:
         problems = [_problem(condition) for condition in conditions.values() if not condition.pending]
         known = dict.fromkeys(self._memory.wrong, "") | {id: alert.problem.text for id, alert in alerts.items()}
         resolved = {id: reason for id, text in known.items() if (reason := resolution(id, text))}
-        if (seen := judge(alerts, Findings(problems, resolved), self._memory, spec.alerts, now)) is not None:
+        if (seen := judge(alerts, Findings(problems, resolved), self._memory, settings, now)) is not None:
             self._report(replace(seen, at=now.wall), alerts)
             alerts = self._open_alerts()
         self._notifier.update(alerts, lambda alert: resolution(alert.problem.about, alert.problem.text))
-        delays = next_check_s(alerts, self._memory, spec.alerts, now), self._survey.next_update_s()
+        delays = next_check_s(alerts, self._memory, settings, now), self._survey.next_update_s()
         return min((delay_s for delay_s in delays if delay_s is not None), default=None)
 
     def _report(self, seen: AlertsSeen, alerts: dict[str, Alert]) -> None:

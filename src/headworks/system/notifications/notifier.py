@@ -2,6 +2,9 @@
 
 The outboxes are kept in memory and saved to a file when the disk allows it. Servers exclude each other by declaring
 that they are about to send, and backing off if another one has declared the same.
+
+A server that has inherited its destinations (`cluster_destinations.py`) lets the declaring server send first: a
+firewall, or a receiver on that server's loopback interface, may admit no other.
 """
 
 from __future__ import annotations
@@ -26,19 +29,23 @@ from headworks.model.alerts import Alert, Problem
 from headworks.model.conditions import Condition, Kind
 from headworks.model.notifications import Notice, Outbox, PeerOutbox, destination_id
 from headworks.model.specs import AlertSettings
-from headworks.names import split_node
+from headworks.names import on_node, split_node
 from headworks.notifications.delivery import Undelivered
 from headworks.system.context import SystemContext
 from headworks.system.loop.tasks import repeat, start_task
 from headworks.system.nodes.peers import Question, decode_response
 from headworks.system.notifications.attempts import attempt
+from headworks.system.notifications.cluster_destinations import ClusterDestinations
 
 FIRST_RETRY_S, LAST_RETRY_S = 1.0, 60.0
 CONTENDED_S = 2.0  # the longest random backoff while another server is sending
 CONNECT_S = 15.0
+STANDBY_S = 15.0  # the head start of the declaring server, which learns of an alert from a check-in
 SAVE_RETRY_S = 5.0
 FAILURES_TOLERATED = 2
 ID_PREFIX = "notification:"
+UNUSABLE = "this server lacks a secret or file of the cluster's destination"
+UNUSABLE_HINT = "share the secret with `hw secret set NAME --force`, or copy the file to this server"
 
 
 @dataclass
@@ -59,6 +66,7 @@ class Notifier:
 
     def __init__(self, context: SystemContext, secrets: KnownSecrets) -> None:
         self._context, self._secrets, self._home = context, secrets, Path(context.home)
+        self.cluster = ClusterDestinations(context)
         self._destinations: dict[str, _Destination] = {}
         self._workers: dict[str, asyncio.Task[None]] = {}
         self._saved = _load(self._home)
@@ -71,8 +79,25 @@ class Notifier:
 
     @property
     def _settings(self) -> AlertSettings:
-        spec = self._context.controller.state.spec
-        return spec.alerts if spec is not None else AlertSettings()
+        return self.cluster.settings
+
+    @property
+    def _standby_node(self) -> str:
+        """The name of this server if its destinations are inherited, otherwise empty."""
+        identity = self._context.nodes.identity
+        return identity.name if identity is not None and self.cluster.inherited else ""
+
+    @property
+    def has_destinations(self) -> bool:
+        """Whether any destination is configured, or still has to be removed."""
+        return bool(self._settings.to or self._destinations)
+
+    @property
+    def can_notify(self) -> bool | None:
+        """Whether this node has a destination whose last attempt, if any, succeeded. None if it needs none."""
+        if not self._settings.to:
+            return False if self.cluster.inherited else None
+        return any(destination.error is None for destination in self._destinations.values()) or not self._destinations
 
     @property
     def is_busy(self) -> bool:
@@ -83,11 +108,19 @@ class Notifier:
     def update(self, alerts: Mapping[str, Alert], resolution: Callable[[Alert], str]) -> None:
         """Queue the notices for the open alerts. `resolution` explains why an alert is no longer among them."""
         self._configure()
+        node = self._standby_node
+
+        def local_resolution(alert: Alert) -> str:
+            return resolution(notifications.as_local(alert, node) if node else alert)
+
         for id, destination in self._destinations.items():
             own_alerts = {
                 subject: alert for subject, alert in alerts.items() if self._is_responsible(id, alert.problem)
             }
-            if notifications.enqueue(destination.outbox, own_alerts, resolution, time.time()):
+            if node:
+                reported = (notifications.as_reported(alert, node) for alert in own_alerts.values())
+                own_alerts = {alert.problem.about: alert for alert in reported}
+            if notifications.enqueue(destination.outbox, own_alerts, local_resolution, time.time()):
                 self._unsaved.set()
                 destination.wake.set()
 
@@ -159,13 +192,20 @@ class Notifier:
         try:
             peers = await self._query_servers(id) if destination.is_sending else []
             listed = {condition.id for condition in self._context.controller.conditions.all()}
+            listed |= {on_node(id, self._standby_node) for id in listed}
             queued, batch = len(outbox.queue), notifications.next_batch(outbox, peers, self._settings.remind_s, listed)
+            if self.cluster.is_declarer_up and all(0 <= time.time() - notice.at < STANDBY_S for notice in batch):
+                batch = []
             if batch:
                 await self._send(destination, batch)
         finally:
             destination.is_sending = False
         if len(outbox.queue) != queued:
             self._unsaved.set()
+        if self._standby_node and not outbox.queue and not batch:  # another server has delivered the notices
+            destination.failures = 0
+            self._untested.discard(id)
+            self._report()
         return 0.0 if batch or not outbox.queue else random.uniform(CONTENDED_S / 10, CONTENDED_S)
 
     def _is_connecting(self) -> bool:
@@ -201,12 +241,13 @@ class Notifier:
         self._report()
 
     async def _attempt(self, url: str, batch: Sequence[Notice], reached: set[str]) -> Undelivered | None:
-        spec = self._context.controller.state.spec
+        spec, identity = self._context.controller.state.spec, self._context.nodes.identity
+        platform = spec.name if spec else identity.platform if identity else ""
 
         def work() -> None:
             from headworks.system.notifications import sender
 
-            message = sender.compose(self._home, spec.name if spec else "", batch, self._secrets.redactor())
+            message = sender.compose(self._home, platform, batch, self._secrets.redactor())
             sender.send(self._home, url, message, reached)
 
         if (error := await attempt(work)) is None:
@@ -215,16 +256,21 @@ class Notifier:
 
     async def test(self) -> list[Undelivered | None]:
         """Send a sample alert to every destination, and return the failures in their order."""
+        await self.cluster.refresh()
         now = time.time()
         problem = Problem("test:notifications", "this is a test of the notifications", command="hw status")
         sample = [Notice("AlertRaised", Alert(problem, now, now, now, taken_by="test"), problem.text, now)]
-        errors = await asyncio.gather(*(self._attempt(url, sample, set()) for url in self._settings.to))
-        for url, error in zip(self._settings.to, errors, strict=False):
-            if error is None and (destination := self._destinations.get(destination_id(url))):
-                destination.failures, destination.retry_at, destination.error = 0, 0.0, None
+        urls = self._settings.to
+        errors = await asyncio.gather(*(self._attempt(url, sample, set()) for url in urls))
+        for url, error in zip(urls, errors, strict=True):
+            if (destination := self._destinations.get(destination_id(url))) is None:
+                continue
+            destination.error = error
+            if error is None:
+                destination.failures, destination.retry_at = 0, 0.0
                 destination.wake.set()
         self._report()
-        return errors
+        return [*errors, *(Undelivered(UNUSABLE, hint=UNUSABLE_HINT) for _ in self.cluster.unusable)]
 
     def describe(self, id: str) -> PeerOutbox:
         """This server's view of a destination, for the other servers."""

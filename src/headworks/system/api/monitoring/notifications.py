@@ -8,6 +8,8 @@ from headworks.errors import Refused
 from headworks.model.notifications import PeerOutbox
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.request_body import body_of
+from headworks.system.notifications.cluster_destinations import DestinationExchange
 
 
 class DeliveryResult(msgspec.Struct, frozen=True):
@@ -43,3 +45,9 @@ async def send_test(context: ApiContext, http: Http) -> NotificationTest:
 async def outbox(context: ApiContext, http: Http) -> PeerOutbox:
     """Get the cluster-wide alerts that this server has delivered to a destination."""
     return context.notifier.describe(http.path_params["destination"])
+
+
+@endpoint("POST", "/v1/nodes/notifications", body=DestinationExchange, nodes=True)
+async def exchange_destinations(context: ApiContext, http: Http) -> DestinationExchange:
+    """Exchange the alert destinations between servers."""
+    return await context.notifier.cluster.respond(await body_of(http, DestinationExchange))

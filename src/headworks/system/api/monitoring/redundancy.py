@@ -44,7 +44,8 @@ def redundancy_of(context: ApiContext) -> Redundancy | None:
         essential.append(SingleCopy("topics", "", topics.node))
     services = list(catalog.health({catalog.node: catalog.local_state()}).values())
     servers, is_cut_off = [catalog.node, *catalog.servers], bool(store.trouble() or context.nodes.store_error())
-    return Redundancy(servers, services, copies, essential, unverified, is_cut_off, dependencies)
+    can_notify = context.notifier.can_notify
+    return Redundancy(servers, services, copies, essential, unverified, is_cut_off, dependencies, can_notify)
 
 
 async def protect_data(context: ApiContext, name: str) -> None:
