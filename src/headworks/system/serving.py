@@ -78,6 +78,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
         alerts.wake()
         context.distribution.wake.set()
         context.replicas.wake.set()
+        context.notifier.cluster.wake.set()
 
     context.nodes.on_members_changed = members_changed
     closing.callback(start_task(context.distribution.follow()).cancel)
@@ -96,6 +97,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
         health.history.run(),
         context.survey.follow(),
         context.notifier.run(),
+        context.notifier.cluster.follow(context.distribution),
         heartbeat.run(),
         alerts.run(),
         VolumeExpiry(context.installation.home, context.controller).run(),
