@@ -8,6 +8,7 @@ partition a healthy quorum.
     store/store_routes.py  the routes to a store that is itself behind a published port
     nginx_control.py       reloads, and why one failed
     dead_peers.py          connections to nodes that have died
+    leader_routes.py       the ports that lead to the leader of a replicated service
 
 Used by `membership.py`. The nginx configuration is in `headworks/nodes/published.py`.
 """
@@ -38,6 +39,7 @@ from headworks.host.process_log import log, log_error
 from headworks.host.process_sockets import unix_connections
 from headworks.host.processes import process_tree
 from headworks.model.conditions import Condition, ConditionRegistry
+from headworks.model.provisions import LeaderRoute
 from headworks.model.proxy import PRIVATE_PORTS, ServiceProxy, certificate_secret
 from headworks.model.specs import Publish
 from headworks.model.state import Instance, State, Status
@@ -50,7 +52,8 @@ from headworks.system.nodes.edge.edge_grants import EdgeGrants
 from headworks.system.nodes.mirror import Mirror, decode, encode
 from headworks.system.nodes.ports.acme_account import account_thumbprint
 from headworks.system.nodes.ports.certificate_copies import usable_certificate
-from headworks.system.nodes.ports.dead_peers import close_connections, disconnect_dead_peers
+from headworks.system.nodes.ports.dead_peers import Peer, close_connections, disconnect_dead_peers
+from headworks.system.nodes.ports.leader_routes import LeaderRoutes
 from headworks.system.nodes.ports.nginx_control import NginxControl
 from headworks.system.nodes.store import store_routes
 from headworks.system.nodes.store.cluster_store import ClusterStore
@@ -122,6 +125,8 @@ class PublishedPorts:
         self.on_change: Callable[[], None] = lambda: None
         self._certificate_problems: dict[str, str] = {}  # by host name
         self._nginx = NginxControl(self._nginx_directory)
+        self._leaders = LeaderRoutes(self._nginx_directory, self._nginx.pid)
+        self._incoming: dict[str, Peer] = {}  # the node behind each socket of `published.incoming_sockets`
         self._installed: tuple[str, tuple[int, int]] | None = None  # nginx's stream module and version, once needed
         self._missing: NotFound | None = None  # set while nginx is needed but not installed
         self._failure = ""  # why nginx does not have the desired configuration
@@ -152,6 +157,7 @@ class PublishedPorts:
             self._mirror.follow(),
             repeat(reporting_errors(self._turn, self._node.controller.conditions, "nginx"), self._wake),
             repeat(self._disconnect_dead_peers, self._check_peers),
+            self._leaders.follow(),
             self._supervise(),
         )
 
@@ -182,6 +188,7 @@ class PublishedPorts:
         ready = self._ready_services(state)
         before, self._ports = self._ports, await self._all_ports(state, self._local_services, ready)
         self._ports_known.set()
+        self._leaders.update(_leader_routes(state) if self._ports is not None else {})
         if (announced := published.announcements(self._ports) if self._ports else []) != self.announcements:
             self.announcements = announced
             self.on_change()
@@ -245,14 +252,16 @@ class PublishedPorts:
         edge_ports = self._edge_ports(state, local_services)
         routes = self._routes({**others, identity.name: Neighbour(identity.address, identity.serial, ready)})
         routes = store_routes.to_other_machines(routes, identity.name)
-        if (
-            host_and_port(identity.address)[1] == host_and_port(identity.listen)[1]
-            and not routes
-            and not _needs_tunnels(identity, others)
-        ):  # no nginx is in front
-            return None
         others = store_routes.with_routes(others, routes)
-        if not local_services and not any(node.served for node in others.values()):
+        is_fronted = bool(
+            host_and_port(identity.address)[1] != host_and_port(identity.listen)[1]
+            or routes
+            or _needs_tunnels(identity, others)
+        )
+        if not is_fronted:
+            local_services, ready, others, edge_ports = {}, {}, {}, None
+        leader_routes = tuple(_leader_routes(state).values())
+        if not local_services and not leader_routes and not any(node.served for node in others.values()):
             return None
         try:
             module, version = self._installed = self._installed or await asyncio.to_thread(_find_nginx)
@@ -261,13 +270,13 @@ class PublishedPorts:
             return None
         self._node_ports |= {host_and_port(node.address)[1] for node in others.values()}
         desired = {publish.port for node in others.values() for publish in node.served.values() if not publish.proxy}
-        taken = await asyncio.to_thread(
-            self._nginx.taken_ports, desired - {publish.port for publish in local_services.values()}
-        )
+        desired -= {publish.port for publish in local_services.values()}
+        taken = await asyncio.to_thread(self._nginx.taken_ports, desired | published.leader_ports(leader_routes))
         for port in sorted(taken - self._ports_in_use):
             log(f"cannot forward 127.0.0.1:{port} to other nodes: the port is in use; retrying")
         self._ports_in_use = taken
         ports = Ports(identity, local_services, frozenset(ready), others, {}, module, taken, version, edge_ports)
+        ports = ports._replace(routes=leader_routes, is_fronted=is_fronted)
         return ports._replace(certificates=await asyncio.to_thread(self._certificates, ports))
 
     def _certificates(self, ports: Ports) -> dict[str, str]:
@@ -330,7 +339,9 @@ class PublishedPorts:
         if self._ports is None or not self._node_ports:
             return None
         pid = self._nginx.pid()
-        return RETRY_S if pid is None else await disconnect_dead_peers(pid, self._node_ports, edge=self._node.edge)
+        if pid is None:
+            return RETRY_S
+        return await disconnect_dead_peers(pid, self._node_ports, self._incoming, edge=self._node.edge)
 
     def _wanted(self) -> ProcessSpec | None:
         if self._ports is None:
@@ -360,6 +371,11 @@ class PublishedPorts:
             resolved = dict(zip(serving, threads.map(_with_number, serving.values()), strict=True))
         self._has_addresses = all(is_confirmed for _, is_confirmed in resolved.values())
         others = {**ports.others, **{name: node for name, (node, _) in resolved.items()}}
+        self._incoming = {
+            str(self._nginx_directory / name): host_and_port(node.address)
+            for node, _ in resolved.values()
+            for name in published.incoming_sockets(ports, node)
+        }
         try:
             self._is_loaded = self._nginx.load(ports._replace(others=others))
         except OSError as error:
@@ -423,6 +439,8 @@ def _is_for_clients(state: State, entry: str) -> bool:
         return False
     if (unit := state.unit(name)) is None or not port or int(port) not in unit.peer_ports:
         return unit is not None
+    if unit.provides is not None and unit.provides.route is not None:  # an older release may list the members
+        return int(port) in unit.provides.published
     addresses = (unit.provides.address, *unit.provides.env.values()) if unit.provides is not None else ()
     return port in re.findall(r"\d+", " ".join(addresses))
 
@@ -442,7 +460,7 @@ def _published(state: State, identity: Identity | None) -> Served:
     units = [unit for unit in (state.spec.units.values() if state.spec is not None else ()) if unit.instance_names()]
     entries = {}
     for unit in units:
-        ports = (*unit.more_ports, *unit.peer_ports)
+        ports = (*unit.more_ports, *unit.peer_ports, *(unit.provides.leader_ports if unit.provides else ()))
         if unit.provides is not None and unit.provides.remote_clients:
             ports += unit.provides.published
         unit_ports = {unit.full_name: unit.publish} if unit.publish is not None else {}
@@ -455,6 +473,12 @@ def _published(state: State, identity: Identity | None) -> Served:
             used = {publish.port for publish in entries.values()}
             entries[unit.full_name + PROXY_ENTRY] = _proxy_entry(unit.full_name, unit.proxy, used, Path(identity.home))
     return entries
+
+
+def _leader_routes(state: State) -> dict[str, LeaderRoute]:
+    """The routes by service. An edge node has no definitions, and uses the leader ports of the members' nodes."""
+    units = state.spec.units.values() if state.spec is not None else ()
+    return {unit.name: unit.provides.route for unit in units if unit.provides and unit.provides.route}
 
 
 def _proxy_entry(unit: str, proxy: ServiceProxy, used: set[int], home: Path) -> Publish:
