@@ -45,6 +45,11 @@ commit_interval: 10s            # MQTT, Modbus and polling stages commit this of
 #   drill_every: 7d             # restores the latest backup and starts its servers
 #   drill_directory: /mnt/spare
 
+# outbound:                     # for alerts, stages, backups and downloads; commented out, because it needs a proxy
+#   proxy: "http://plant:${secret:proxy}@proxy.example.com:3128"
+#   no_proxy: [plant.example, 10.0.0.0/8]
+#   ca: [/etc/ssl/private-ca.pem]
+
 volumes:                        # named storage, used as ${volume:NAME}
   exports:
     size: null                  # a plain directory; a size such as 20GB is enforced after `sudo hw volume apply`
@@ -104,6 +109,9 @@ classes:                        # settings that units inherit and can override
         directory: https://localhost:14000/dir
         email: ops@example.com
         ca: /etc/ssl/private-ca.pem
+        # profile: shortlived
+        # eab_key_id: kid-1     # external account binding
+        # eab_hmac_key: "${secret:acme-hmac}"
       redirect: 8080            # the HTTP port; default: 80
       rate_limit: 100           # requests per second and client
       log: true                 # for `hw logs NAME-requests`
