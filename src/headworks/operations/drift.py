@@ -135,15 +135,23 @@ def older_system(home: Path, pid: int | None) -> str:
     Empty if it runs the installed code, or a version that `hw self-update` installed for this platform.
     """
 
-    directory = home / Layout.SYSTEM_FOLDER
-    if (
-        pid is None
-        or is_of_another_installation(home)
-        or _is_young(directory / "pid")
-        or installed_code.is_current(directory, installed_code.EVERYTHING, str(pid))
-    ):
+    if pid is None or is_of_another_installation(home) or not _runs_other_code(home / Layout.SYSTEM_FOLDER, pid):
         return ""
     return "the system process runs older code than this `hw`: run `hw self-update --installed` (units keep running)"
+
+
+def _runs_other_code(directory: Path, pid: int) -> bool:
+    """A process records its digest after it has started, which takes arbitrarily long on an overloaded machine.
+
+    Without a record, it is outdated only if Headworks was installed after its start.
+    """
+    code, owner = installed_code.recorded(directory)
+    if owner == str(pid):
+        return code != installed_code.digest(installed_code.EVERYTHING)
+    try:
+        return (directory / "pid").stat().st_mtime < Path(headworks.__file__).stat().st_mtime
+    except OSError:
+        return False
 
 
 def other_version(home: Path) -> str:
