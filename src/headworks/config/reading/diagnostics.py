@@ -19,6 +19,7 @@ from headworks.errors import Error, Refused
 ERRORS_MAX = 200  # further errors are dropped
 HINT_COLUMNS, WIDTH_MIN = 110, 20
 SOURCE_CHARS_MAX, SOURCE_BEFORE = 400, 100  # characters shown of a line, and of the part before the error
+SCANNED_CHARS_MAX = 2000  # searched for passwords on each side of the error
 
 
 class Location(Struct, frozen=True, order=True):
@@ -146,8 +147,14 @@ class Report(Struct):
             raise ConfigError(sorted(self.errors, key=lambda error: (order.get(error.file, -1), error.line, error.col)))
 
     def _make_diagnostic(self, location: Location, message: str, hint: str, width: int) -> Diagnostic:
+        from headworks.config.inline_secrets import mask_line, mask_message  # imports the model, which is slow
+
         rows = self.lines.get(location.file, [])
-        source = rows[location.line - 1] if 0 < location.line <= len(rows) else ""
+        line = rows[location.line - 1] if 0 < location.line <= len(rows) else ""
+        scanned_from = max(0, location.col - SCANNED_CHARS_MAX)
+        masked, secrets = mask_line(line[scanned_from : location.col + SCANNED_CHARS_MAX])
+        source = line[:scanned_from] + masked
+        message, hint = mask_message(message, secrets), mask_message(hint, secrets)
         start = location.col - SOURCE_BEFORE if location.col > SOURCE_CHARS_MAX - SOURCE_BEFORE else 1
         excerpt = source[start - 1 : start - 1 + SOURCE_CHARS_MAX]
         return Diagnostic(location.file, location.line, location.col, message, hint, excerpt, width, start)
