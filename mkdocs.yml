@@ -129,6 +129,7 @@ nav:
           - reference/events.md
           - reference/metrics.md
           - reference/secrets.md
+          - reference/outbound.md
       - Migration:
           - reference/compatibility.md
           - reference/third-party.md

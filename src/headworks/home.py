@@ -43,6 +43,8 @@ class Layout:
     RESTORED = "runtime/restored"  # in a restored home: the backup's report and configuration files
     RESTORE_ID = "runtime/restore-id"  # in a restored home: a random id of the restore
     OFFSITE = "runtime/offsite"  # off-site backups: their status, restic's cache and scratch space; not backed up
+    OUTBOUND = "runtime/outbound"  # CA bundles for the programs that download and upload
+    OUTBOUND_SETTINGS = "runtime/outbound/settings.json"  # the applied `outbound:`, for stages and commands
     UNIT_PYTHON = "runtime/python"  # the virtual environment of `python` in units
     STAGE_WORKERS = "runtime/workers"  # a socket for each process that stages share
     SEEN_FILES = "runtime/files"  # the files that have already triggered a task, once there are many

@@ -45,7 +45,7 @@ def scripted(
             self.wfile.write(sent := respond(requests[-1]))
             self.close_connection = not sent
 
-        do_GET = do_POST = do_PUT = handle_request
+        do_GET = do_HEAD = do_POST = do_PUT = handle_request
 
     with ThreadingHTTPServer((host, 0), Handler) as server:
         if tls:

@@ -43,7 +43,7 @@ DRIVERS: dict[str, str | tuple[str, ...]] = {
         "src/headworks/host/queries/database.py",
     ),
     "asyncpg": "src/headworks/store/postgres",
-    "urllib3": "src/headworks/stage/web/http_session.py",
+    "urllib3": "src/headworks/foundation/http_session.py",
     "kazoo": "src/headworks/store/zookeeper",
     "etcd3": "src/headworks/store/etcd",
     "redis": "src/headworks/values/redis",

@@ -33,12 +33,14 @@ from headworks.config.building.data import DEFAULT_DATA_DIR, check_data, data_di
 from headworks.config.building.data_triggers import check_topics
 from headworks.config.building.declared import Declared, NamedCalendars
 from headworks.config.building.host_checks import Checks, check_host
+from headworks.config.building.outbound import build_outbound
 from headworks.config.building.policies import time_zone
 from headworks.config.building.proxy import detect_stateful
 from headworks.config.building.stages import check_stages, with_commit_interval, with_wiring
 from headworks.config.building.topics import build_topics, check_partitions, check_shared_topics
 from headworks.config.building.values import build_values
 from headworks.config.building.volumes import DeclaredVolume, attach_volumes, build_volumes, volume_reference
+from headworks.config.inline_secrets import has_literal_password
 from headworks.config.node_name import node_name
 from headworks.config.reading.applied_from import AppliedFrom, applied_from
 from headworks.config.reading.diagnostics import ConfigError, Diagnostic, Location, Report
@@ -68,6 +70,7 @@ from headworks.model.specs import (
     ConsoleSpec,
     HealthSettings,
     Kind,
+    OutboundSettings,
     PlatformSpec,
     TopicSpec,
     UnitSpec,
@@ -188,6 +191,7 @@ class Loading:
         self.streams = self.store = self.values = "embedded"  # set when the main file is read
         self.health = HealthSettings()
         self.alerts = AlertSettings()
+        self.outbound = OutboundSettings()
         self.disk_limit: int | None = None
         self.commit_interval_s: float | None = None
         self.apps_directory = ""
@@ -259,6 +263,7 @@ class Loading:
         spec = msgspec.structs.replace(spec, shared_topics=self.shared_topics, health=self.health, alerts=self.alerts)
         spec = msgspec.structs.replace(spec, console=self.console, disk_limit_bytes=self.disk_limit, zone=self.zone)
         spec = msgspec.structs.replace(spec, apps_directory=self.apps_directory, broker=self.broker, pools=self.pools)
+        spec = msgspec.structs.replace(spec, outbound=self.outbound)
         spec = msgspec.structs.replace(spec, digest=config_digest(spec))
         warnings = tuple(sorted(self.report.warnings))
         return Loaded(
@@ -324,6 +329,8 @@ class Loading:
             self.pools = build_pools(declared, settings.pools)
             self.pool_names = set(_mapping(rest.get("pools")).entries)
             self.alerts = build_alerts(declared, settings.alerts)
+            _note_literal_passwords(_mapping(rest.get("backup")).only(["to"]), self.report)
+            self.outbound = build_outbound(declared, settings.outbound, self.checks)
             self.console = build_console(declared, settings.console)
             self.streams = build_streams(declared, settings.engines.streams, self.checks)
             self.store = build_store(declared, settings.engines.store, self.checks)
@@ -434,6 +441,8 @@ class Loading:
             hint = "did you mean `node`?" if stray == "nodes" else "remove it; it configures a service from a recipe"
             self.report.add(unit.keys[stray], f"`{stray}` requires `use`", hint, width=len(stray))
             unit = unit.only(unit.entries.keys() - {stray})
+        if section == "stages":
+            _note_literal_passwords(unit.only(["from", "to", "lookups"]), self.report)
         settings, invalid = validate_section(model, unit, context)
         declared = Declared(
             app.name, name, kind, location, unit, settings, invalid, zone, context, self.calendars[app.name]
@@ -540,6 +549,16 @@ class Loading:
                 location, message, "rename one of the units; names must be unique within an app", width=len(name)
             )
         self.names.add(f"{app.name}/{name}")
+
+
+def _note_literal_passwords(addresses: MappingNode, report: Report) -> None:
+    """Other addresses reject a literal password. These have always accepted one, so only `hw validate` reports it."""
+    for _, leaf in _leaves(addresses, ()):
+        for node in leaf.items if isinstance(leaf, SequenceNode) else [leaf]:
+            if has_literal_password(text_of(node)):
+                message = "a literal password is deprecated because the configuration is stored"
+                hint = "run `hw secret set NAME`, and write ${secret:NAME} in its place"
+                report.deprecate(node.location, message, hint)
 
 
 def _not_a_map_error(kind: Kind, name: str, node: Node) -> tuple[str, str]:

@@ -32,8 +32,10 @@ class ClientTls(NamedTuple):
         ca, certificate, key = (options.get(name) or renamed.get(name, "") for name in ("ca", "certificate", "key"))
         return cls(ca, certificate, key, options.get("check_host") != "false")
 
-    def context(self, server: str, *, with_system_cas: bool = False) -> ssl.SSLContext:
+    def context(self, server: str, *, with_system_cas: bool = False, additional_cas: str = "") -> ssl.SSLContext:
         """Load the files. `ca` replaces the system CAs unless `with_system_cas` is set. Raises Refused.
+
+        `additional_cas` are PEM certificates that count as system CAs.
 
         Avoids `create_default_context`, which since Python 3.13 rejects the CAs that `openssl req -x509` creates.
         """
@@ -44,6 +46,8 @@ class ClientTls(NamedTuple):
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if with_system_cas or not self.ca:
             context.load_default_certs()
+            if additional_cas:
+                context.load_verify_locations(cadata=additional_cas)
         files = self.ca
         try:
             if self.ca:

@@ -33,6 +33,7 @@ from headworks.model.specs import (
     BrokerSpec,
     ConsoleSpec,
     HealthSettings,
+    OutboundSettings,
     PlatformSpec,
     TopicSpec,
     UnitSpec,
@@ -58,6 +59,7 @@ class AppliedConfig(msgspec.Struct, frozen=True):
     apps_directory: str = ""
     broker: BrokerSpec | None = None
     pools: dict[str, int] = {}
+    outbound: OutboundSettings = OutboundSettings()
 
 
 def _platform_settings(source: AppliedConfig | PlatformSpec) -> dict[str, Any]:

@@ -454,6 +454,14 @@ class AlertSettings(msgspec.Struct, frozen=True):
     heartbeat_every_s: Annotated[float, Since("0.3.0", restarts=False, ignorable=True)] = 60.0
 
 
+class OutboundSettings(msgspec.Struct, frozen=True):
+    """How this node reaches other machines (`config/outbound.py`)."""
+
+    proxy: str = ""  # a URL, which may hold `${secret:…}`
+    no_proxy: tuple[str, ...] = ()
+    ca: str = ""  # certificates in PEM format
+
+
 class PlatformSpec(msgspec.Struct, frozen=True):
     """An applied configuration. If `digest`, the hash of its content, is unchanged, there is nothing to apply."""
 
@@ -479,6 +487,7 @@ class PlatformSpec(msgspec.Struct, frozen=True):
     pools: Annotated[dict[str, int], Since("0.1.0", restarts=False, ignorable=False)] = {}
     # also of times without an offset in CSV files and charts
     zone: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = "UTC"
+    outbound: Annotated[OutboundSettings, Since("0.4.0", restarts=False, ignorable=False)] = OutboundSettings()
 
 
 @lru_cache(maxsize=32)

@@ -16,6 +16,7 @@ from email.utils import formatdate, make_msgid
 from typing import NoReturn
 
 from headworks.errors import Refused
+from headworks.foundation.outbound import DIRECT, Outbound
 from headworks.notifications.delivery import Undelivered
 from headworks.notifications.destinations import MAIL_ADDRESS, MailServer
 from headworks.notifications.message import Alert, text_of
@@ -27,7 +28,10 @@ AUTH_CONTINUE, AUTH_SUCCEEDED = 334, 235
 class Mail:
     """One message to several addresses."""
 
-    def __init__(self, server: MailServer, sender: str | None, to: tuple[str, ...], alert: Alert) -> None:
+    def __init__(
+        self, server: MailServer, sender: str | None, to: tuple[str, ...], alert: Alert, *, outbound: Outbound = DIRECT
+    ) -> None:
+        self._outbound = outbound  # only its CAs apply
         sender = sender or f"headworks@{socket.gethostname()}"
         for address in (*to, sender):
             if not MAIL_ADDRESS.fullmatch(address):
@@ -89,18 +93,21 @@ class Mail:
     def _connect(self, timeout_s: float) -> Iterator[smtplib.SMTP]:
         server = self._server
         connection = (
-            smtplib.SMTP_SSL(server.host, server.port, timeout=timeout_s, context=client_context(server.ca))
+            smtplib.SMTP_SSL(server.host, server.port, timeout=timeout_s, context=self._tls_context())
             if server.encryption == "tls"
             else smtplib.SMTP(server.host, server.port, timeout=timeout_s)
         )
         with closing(connection):
             if server.encryption == "starttls":
-                connection.starttls(context=client_context(server.ca))
+                connection.starttls(context=self._tls_context())
             try:
                 yield connection
             finally:
                 with suppress(OSError):  # the reply to QUIT does not change whether the mail was accepted
                     connection.quit()
+
+    def _tls_context(self) -> ssl.SSLContext:
+        return client_context(self._server.ca, self._outbound)
 
     def _refuse(self, refused: dict[str, tuple[int, bytes]]) -> NoReturn:
         """Report the rejected recipients, and limit the next attempt to them."""

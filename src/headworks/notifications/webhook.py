@@ -6,19 +6,20 @@ The URLs of chat services are secrets, so errors name only the host.
 from __future__ import annotations
 
 import re
-import ssl
 from collections.abc import Callable, Mapping
-from http.client import HTTPException
+from contextlib import closing
+from http.client import responses
 from typing import Any, NamedTuple
-from urllib.error import HTTPError, URLError
 from urllib.parse import urlsplit
-from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener
 
 import msgspec
 
+from headworks.errors import Unavailable
+from headworks.foundation.http_session import HttpSession, Response, Untrusted, split_url
+from headworks.foundation.outbound import DIRECT, Outbound
 from headworks.notifications.delivery import Undelivered
 from headworks.notifications.message import Alert, details, short_forms, text_of
-from headworks.notifications.trust import client_context, untrusted
+from headworks.notifications.trust import TRUST_HINT, client_context
 
 RESPONSE_BYTES_MAX = 300
 TEMPORARY = {408, 425, 429}
@@ -92,50 +93,57 @@ FORMATS: Mapping[str, Format] = {
 }
 
 
-class _NoRedirect(HTTPRedirectHandler):
-    """A redirected POST would arrive without its body."""
-
-    def redirect_request(self, *_: Any, **__: Any) -> None:
-        """Follow no redirect."""
-
-
 class Webhook:
     """One message to one URL. Without an alert, it is the GET request of a heartbeat."""
 
-    def __init__(self, url: str, headers: Mapping[str, str], form: str, alert: Alert | None, *, ca: str = "") -> None:
-        self._host, body = urlsplit(url).netloc, None if alert is None else FORMATS[form].encode(alert)
+    def __init__(
+        self,
+        url: str,
+        headers: Mapping[str, str],
+        form: str,
+        alert: Alert | None,
+        *,
+        ca: str = "",
+        outbound: Outbound = DIRECT,
+    ) -> None:
+        self._url, self._ca, self._outbound = url, ca, outbound
+        self._host = urlsplit(url).netloc
+        self._body = None if alert is None else FORMATS[form].encode(alert)
         content = {} if alert is None else {"Content-Type": FORMATS[form].content_type}
-        self._request = Request(url, body, {**content, "User-Agent": "headworks", **headers})
-        self._opener = build_opener(_NoRedirect, *([HTTPSHandler(context=client_context(ca))] if ca else []))
+        all_headers = {**content, "User-Agent": "headworks", **headers}
+        self._headers = {name.title(): value for name, value in all_headers.items()}
 
     def send(self, timeout_s: float) -> None:
-        """Make one attempt."""
+        """Make one attempt. Redirects are not followed, because a redirected POST would arrive without its body."""
+        server, resource = split_url(self._url)
+        session = HttpSession(
+            server,
+            timeout_s,
+            lambda: self._outbound,
+            tls=lambda: client_context(self._ca, self._outbound),
+            trust_hint=TRUST_HINT,
+        )
+        method = "GET" if self._body is None else "POST"
         try:
-            with self._opener.open(self._request, timeout=timeout_s):
-                return
-        except HTTPError as error:
-            with error:
-                raise self._refused(error) from None
-        except (OSError, HTTPException) as error:
-            reason = error.reason if isinstance(error, URLError) else error
-            if isinstance(reason, ssl.SSLCertVerificationError):
-                raise untrusted(self._host, reason) from None
-            cause = getattr(reason, "strerror", None) or str(reason) or type(reason).__name__
-            raise Undelivered(f"cannot reach {self._host}: {cause}", again=True) from None
+            with closing(session):
+                response = session.request(method, resource, self._headers, self._body, RESPONSE_BYTES_MAX)
+        except Unavailable as error:
+            message = error.message.replace(server, self._host)
+            raise Undelivered(message, hint=error.hint, again=not isinstance(error, Untrusted)) from None
+        if response.status >= 300:
+            raise self._refused(response)
 
-    def _refused(self, error: HTTPError) -> Undelivered:
-        if 300 <= error.code < 400:
+    def _refused(self, response: Response) -> Undelivered:
+        status = response.status
+        if status < 400:
             return Undelivered(
-                f"{self._host} returned HTTP {error.code}: the URL has moved",
+                f"{self._host} returned HTTP {status}: the URL has moved",
                 hint="use the new URL; redirects are not followed",
             )
-        try:
-            excerpt = " ".join(error.read(RESPONSE_BYTES_MAX).decode("utf-8", "replace").split())
-        except (OSError, HTTPException):
-            excerpt = ""
-        after = error.headers.get("Retry-After", "")
+        excerpt = " ".join(response.body[:RESPONSE_BYTES_MAX].decode("utf-8", "replace").split())
+        after = response.headers.get("Retry-After", "")
         return Undelivered(
-            f"{self._host} returned HTTP {error.code} {excerpt or error.reason}".rstrip(),
-            again=error.code >= 500 or error.code in TEMPORARY,
+            f"{self._host} returned HTTP {status} {excerpt or responses.get(status, '')}".rstrip(),
+            again=status >= 500 or status in TEMPORARY,
             wait_s=min(WAIT_S_MAX, float(after)) if after.isdecimal() else 0.0,
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from headworks.config.outbound import outbound_variables
 from headworks.errors import Refused
 from headworks.home import Layout
 from headworks.host.containers import network
@@ -19,7 +20,7 @@ def pull_images(home: str, units: Iterable[UnitSpec], progress: Callable[[str], 
     """Pull the images of the units that this machine can run, and check the units against them."""
     local = [unit for unit in units if unit.container is not None and _can_run(unit)]
     if local:
-        store = ImageStore(home)
+        store = ImageStore(home, outbound_variables)
         store.ensure(images_of(local), progress)
         for unit in local:
             _check_unit(store, unit, progress)

@@ -7,12 +7,14 @@ import shutil
 import sys
 import tempfile
 import zipfile
+from collections.abc import Mapping
 from importlib.util import find_spec
 from pathlib import Path
 
 import headworks
 from headworks import plugins
 from headworks.client import Client, find_home, name_of
+from headworks.config.outbound import outbound_variables
 from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.foundation.files import sync, sync_tree
 from headworks.home import Layout
@@ -36,7 +38,7 @@ def add_package(home: Path, package: str) -> list[plugins.InstalledPlugin]:
     new = ReleaseFolder.create(home)
     try:
         remove_interrupted(home)
-        _install(new, package)
+        _install(home, new, package)
         name = _validate_package(home, new.path, package)
         _run([*PYTHON, "-B", "-m", "headworks.stage.plugin", str(new.path), name], new, package)
         destination = home / Layout.PLUGINS / name
@@ -64,7 +66,7 @@ def restart_waiting(report: Reporter, client: Client, names: set[str]) -> None:
         report(f"starting {', '.join(map(short, waiting))}")
 
 
-def _install(directory: ReleaseFolder, package: str) -> None:
+def _install(home: Path, directory: ReleaseFolder, package: str) -> None:
     """Install the package with pip, or else uv, using their configuration on this machine."""
     if find_spec("pip") is not None:
         installer = [*PYTHON, "-m", "pip", "install", "--no-input", "--disable-pip-version-check"]
@@ -84,6 +86,7 @@ def _install(directory: ReleaseFolder, package: str) -> None:
             [*installer, "--quiet", "--target", str(directory.path), *constraint, *find_links, "--", source],
             directory,
             package,
+            outbound_variables(home, os.environ),
         )
     for dist_info in directory.path.glob(f"{OWN_PACKAGE}-*.dist-info"):
         shutil.rmtree(dist_info)
@@ -108,8 +111,8 @@ def _own_constraint(directory: Path) -> Path:
     return constraint
 
 
-def _run(command: list[str], directory: ReleaseFolder, package: str) -> None:
-    context = BuildContext(Path.cwd(), {"PATH": os.defpath, **os.environ, "PIP_USER": "0"}, directory.lock)
+def _run(command: list[str], directory: ReleaseFolder, package: str, variables: Mapping[str, str] = {}) -> None:
+    context = BuildContext(Path.cwd(), {"PATH": os.defpath, **os.environ, **variables, "PIP_USER": "0"}, directory.lock)
     lines: list[str] = []
     try:
         run_command(command, context, lines.append)

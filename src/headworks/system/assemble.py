@@ -39,6 +39,7 @@ from headworks.system.loop.state_store import StateStore
 from headworks.system.loop.tasks import start_task
 from headworks.system.nodes.membership import Nodes
 from headworks.system.nodes.topics.topics_start import NodeTopics
+from headworks.system.outbound_copy import OutboundCopy
 from headworks.system.processes.app_tree import AppTree
 from headworks.system.processes.broker import Broker
 from headworks.system.processes.console import Console
@@ -147,7 +148,9 @@ async def start(context: SystemContext, closing: AsyncExitStack) -> None:
     await follow_topics(context, arrivals, closing)
     naming = partial(save_platform_name, context.installation)
     naming(state, {PLATFORM_KEY})
-    controller.on_commit.append(naming)
+    outbound = OutboundCopy(Path(context.home), controller)
+    outbound.on_commit(state, {PLATFORM_KEY})
+    controller.on_commit += [naming, outbound.on_commit]
     stage_history.create(Path(context.home), state.spec.units.values() if state.spec else ())
     apply_next_config(context)
     releases = follow_releases(context)

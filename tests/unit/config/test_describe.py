@@ -77,8 +77,9 @@ def test_the_walk_finds_the_models() -> None:
 @pytest.mark.parametrize("shape", SHAPES, ids=lambda shape: shape.__name__)
 def test_every_key_is_described_and_stands_in_the_example(shape: type[Section]) -> None:
     shown = {key for name in FILES for key in keys(plain(document(name)))}
-    shown |= {"image", "entrypoint", "mounts", "devices", "shm_size", "fields"}
-    if shape.__name__ in ("UnitLimits", "ContainerMount", "Backup"):  # in comments, so that the example runs anywhere
+    shown |= {"image", "entrypoint", "mounts", "devices", "shm_size", "fields", "outbound"}
+    in_comments = ("UnitLimits", "ContainerMount", "Backup", "OutboundConnections", "AcmeSettings")
+    if shape.__name__ in in_comments:  # so that the example runs anywhere
         shown |= set((EXAMPLE / "platform.yaml").read_text().replace(":", " ").split())
     for name, field in fields_of(shape).items():
         assert field.description and field.description.endswith("."), f"{shape.__name__}.{name} has no description"

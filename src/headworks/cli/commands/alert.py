@@ -15,6 +15,7 @@ from headworks.client.responses import Alerts, AlertShape, NotificationTest
 from headworks.errors import Error
 from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import strip_controls
+from headworks.foundation.outbound import DIRECT, Outbound
 from headworks.notifications.message import Alert, Record
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -135,7 +136,7 @@ def mail(cli: CliContext, /, to: tuple[str, ...], server: str, sender: str | Non
 
     relay = parse_server(server, **{name: options[name] for name in ("starttls", "tls", "user", "password_file")})
     message, records = _input(cli, is_test=options["is_test"])
-    recipients = send_mail(Mail(relay, sender, to, message), records, options["timeout_s"])
+    recipients = send_mail(Mail(relay, sender, to, message, outbound=_outbound(cli)), records, options["timeout_s"])
     cli.message(f"sent to {', '.join(recipients)}" if recipients else "all recipients already have this alert")
 
 
@@ -167,8 +168,20 @@ def webhook(cli: CliContext, /, url: str | None, url_file: str | None, **options
 
     url, headers = read_url(url, url_file), read_headers(options["headers"], options["header_file"])
     message, _ = _input(cli, is_test=options["is_test"])
-    deliver(Webhook(url, headers, options["form"] or format_for(url), message).send, options["timeout_s"])
+    form = options["form"] or format_for(url)
+    deliver(Webhook(url, headers, form, message, outbound=_outbound(cli)).send, options["timeout_s"])
     cli.message("sent")
+
+
+def _outbound(cli: CliContext) -> Outbound:
+    """The setting of the selected platform. These commands also work without one."""
+    from headworks.client.find_home import find_home
+    from headworks.config.outbound import read_outbound
+
+    try:
+        return read_outbound(find_home(cli.home_given))
+    except (Error, OSError):
+        return DIRECT
 
 
 def _input(cli: CliContext, *, is_test: bool) -> tuple[Alert, list[Record]]:

@@ -284,9 +284,11 @@ def apply(cli: CliContext, path: str | None, more: tuple[str, ...], token: str |
 
 def prepare_home(cli: CliContext, loaded: Loaded) -> None:
     """Install the programs, pin the recipes and generate the secrets of a configuration that is about to be applied."""
+    from headworks.config.outbound import pending_outbound
     from headworks.config.recipes.provisioning import provision
 
-    install_programs(cli.message, cli.home, loaded)
+    with pending_outbound(loaded.spec.outbound):
+        install_programs(cli.message, cli.home, loaded)
     provision(cli.home, loaded.provisioning)
 
 
@@ -436,11 +438,13 @@ def explain(field: str, json_schema: bool) -> None:
 def config(cli: CliContext, path: str | None, more: tuple[str, ...], origin: bool) -> None:
     """Show the applied configuration.
 
-    With PATH or --origin, shows the merged configuration files instead.
+    With PATH or --origin, shows the merged configuration files instead. Literal passwords are hidden.
     """
+    from headworks.config.inline_secrets import mask_settings, mask_value
+
     if not (path or more or origin):
         cli.show(
-            cli.client().config(everything=True),
+            mask_settings(cli.client().config(everything=True)),
             _applied_lines,
             lambda response: sorted((response.get("spec") or {}).get("units") or {}),
         )
@@ -454,7 +458,10 @@ def config(cli: CliContext, path: str | None, more: tuple[str, ...], origin: boo
     if not path and not more and find_home.file_above(find_home.here()) is None:
         path = (cli.client().config().get("spec") or {}).get("root")  # the directory of the applied configuration
     loaded = read(cli, path, more)
-    rows = [{"path": setting.path, "value": setting.value, "origin": setting.origin} for setting in settings(loaded)]
+    rows = [
+        {"path": item.path, "value": mask_value(item.path.rpartition(".")[2], item.value), "origin": item.origin}
+        for item in settings(loaded)
+    ]
     shown = rows if origin else [row for row in rows if row["origin"] != "default"]
     cli.show({"schema": "hw.settings/1", "settings": shown}, _settings, lambda _: [row["path"] for row in shown])
 

@@ -45,6 +45,7 @@ from headworks.config.schema.field_lookup import (
 from headworks.config.schema.field_types import Duration, Lifetime, Percentage, Size
 from headworks.config.schema.history import history_of
 from headworks.config.schema.limits import UnitLimits
+from headworks.config.schema.outbound import OutboundConnections
 from headworks.config.schema.placement import ONLY_DEPLOYED, Access, Needs
 from headworks.config.schema.platform import Application, Engines, MachineHealth, Platform
 from headworks.config.schema.proxy import AcmeSettings, HttpProxy
@@ -361,7 +362,8 @@ def page() -> str:
         ("`engines.streams.tls`", Tls, None), ("`engines.streams.sasl`", Sasl, None),
         ("`broker`", Broker, None), ("`broker.tls`", ListenerTls, None), ("`broker.users.*`", BrokerUser, None),
         ("`health`", MachineHealth, None), ("`alerts`", Alerts, None), ("`alerts.rules.*`", AlertRule, None),
-        ("`backup`", Backup, None), ("`console`", Console, None), ("`console.proxy`", Proxy, None),
+        ("`backup`", Backup, None), ("`outbound`", OutboundConnections, None),
+        ("`console`", Console, None), ("`console.proxy`", Proxy, None),
         ("`topics.*`", Topic, None), ("`topics.*.retention`", Retention, None),
         ("`topics.*.schema`", RecordSchema, None), ("`volumes.*`", Volume, None),
         ("`calendars.*`", Calendar, None), ("`blackouts.*`", Blackout, None),

@@ -34,7 +34,8 @@ from headworks.config.schema.field_types import (
     one_of,
     typed,
 )
-from headworks.config.schema.history import Added
+from headworks.config.schema.history import Added, StoredIn
+from headworks.config.schema.outbound import OutboundConnections
 from headworks.config.schema.section import Section, one_or_many
 from headworks.config.schema.stages import Stage
 from headworks.config.schema.streams import AnyStreams, Streams
@@ -44,6 +45,7 @@ from headworks.config.schema.units import Class, EnvFiles, Service, Task
 from headworks.config.schema.upgrade import ReleaseSettings
 from headworks.config.schema.volumes import Volume
 from headworks.model.limits import POOL_SLOTS_MAX
+from headworks.model.specs import PlatformSpec
 
 MISPLACED_KEYS = {  # hints for valid keys in the wrong file
     "app": "to declare a separate app, move this key to a file listed in `include:`",
@@ -200,6 +202,10 @@ class Platform(ConfigFile):
     )
     backup: Annotated[Backup | None, Added("0.3.0")] = Field(
         default=None, description="Off-site backups. Default: none."
+    )
+    outbound: Annotated[OutboundConnections, StoredIn(PlatformSpec, "outbound")] = Field(
+        default=OutboundConnections.defaults(),
+        description="The HTTP proxy and additional certificate authorities for this node's outbound connections.",
     )
     apps_directory: Constant | None = Field(
         default=None,

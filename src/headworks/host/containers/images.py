@@ -62,9 +62,15 @@ class StoredImage(msgspec.Struct, frozen=True):
 
 
 class ImageStore:
-    """The images of one home. Changes are serialized across processes."""
+    """The images of one home. Changes are serialized across processes.
 
-    def __init__(self, home: str) -> None:
+    `outbound_variables` returns the proxy and CA variables for pulls, given the home and the inherited ones.
+    """
+
+    def __init__(
+        self, home: str, outbound_variables: Callable[[str, dict[str, str]], dict[str, str]] = lambda *_: {}
+    ) -> None:
+        self._outbound_variables = outbound_variables
         self.podman = Podman(home)
         self._home, self._pins = home, Path(home, Layout.IMAGE_PINS)
         self._records = self.podman.directory / "images"
@@ -77,7 +83,7 @@ class ImageStore:
         argv = ["skopeo", "inspect", "--raw", *self._registry_options(reference), f"docker://{reference.canonical}"]
         with _wrap_pull_errors(image):
             # Without XDG_RUNTIME_DIR, skopeo looks for credentials in a directory that only root may read.
-            env = tool_environment() | _network_environment() | {"XDG_RUNTIME_DIR": str(self.podman.directory)}
+            env = tool_environment() | self._network_environment() | {"XDG_RUNTIME_DIR": str(self.podman.directory)}
             return f"{image}@sha256:{hashlib.sha256(run_tool(argv, env)).hexdigest()}"
 
     def find(self, image: str) -> StoredImage | None:
@@ -149,7 +155,7 @@ class ImageStore:
         temporary = self.podman.directory / "tmp"
         shutil.rmtree(temporary, ignore_errors=True)
         temporary.mkdir(exist_ok=True)
-        env = _network_environment() | {"TMPDIR": str(temporary)}
+        env = self._network_environment() | {"TMPDIR": str(temporary)}
         return self.podman.call(*arguments, env=env, timeout_s=PULL_TIMEOUT_S).decode()
 
     def _inspect(self, image_id: str) -> StoredImage:
@@ -192,6 +198,10 @@ class ImageStore:
         pinned = image if "@" in image else read_pins(self._pins).get(image, "")
         return self._records / f"{pinned.partition('@sha256:')[2] or 'unpinned'}.json"
 
+    def _network_environment(self) -> dict[str, str]:
+        inherited = {name: value for name, value in os.environ.items() if name.upper() in _NETWORK_VARIABLES}
+        return inherited | self._outbound_variables(self._home, inherited)
+
     def _registry_options(self, reference: ImageReference) -> list[str]:
         credentials = Path(self._home, Layout.SECRETS, AUTH_SECRET)
         options = [f"--authfile={credentials}"] if credentials.exists() else []
@@ -213,10 +223,6 @@ def _read_record(path: Path) -> StoredImage | None:
         return msgspec.json.decode(path.read_bytes(), type=StoredImage)
     except (FileNotFoundError, msgspec.DecodeError):
         return None
-
-
-def _network_environment() -> dict[str, str]:
-    return {name: value for name, value in os.environ.items() if name.upper() in _NETWORK_VARIABLES}
 
 
 @contextmanager

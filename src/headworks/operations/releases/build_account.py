@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from headworks.config.building.host_checks import closed_to
+from headworks.config.outbound import outbound_variables
 from headworks.config.run_environment import release_bin_path, search_path, user_path
 from headworks.errors import Denied, Refused
 from headworks.home import Layout
@@ -102,7 +103,8 @@ def build_environment(home: Path, release: Path, account: BuildAccount, extra_en
     env["PATH"] = search_path(release_bin_path(str(release)), user_path(env.get("PATH", ""), *own))
     if account.user:
         env |= {"HOME": pwd.getpwnam(account.user).pw_dir, "USER": account.user, "LOGNAME": account.user}
-    return {**env, **extra_env}
+    env |= extra_env
+    return env | outbound_variables(home, env)
 
 
 def network_settings(environment: Mapping[str, str]) -> dict[str, str]:

@@ -26,6 +26,7 @@ from headworks.config.building.build_env import expand_build_env
 from headworks.config.building.host_checks import Checks
 from headworks.config.deployed_app import APP_FILES, LoadedApp, PlatformContext, app_name, load_app, with_content
 from headworks.config.node_name import node_name
+from headworks.config.outbound import outbound_variables
 from headworks.config.reading.diagnostics import ConfigError, Diagnostic
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.run_environment import release_bin_path, search_path
@@ -245,7 +246,7 @@ class _Preparation:
 
     def _pull_images(self, spec: PlatformSpec) -> None:
         """Resolve the tags once for all nodes, and pull the images that this node may need."""
-        store, given = ImageStore(self.around.home), self.source.images
+        store, given = ImageStore(self.around.home, outbound_variables), self.source.images
         pins = {image: given.get(image) or store.resolve(image) for image in images_of(spec.units.values())}
         self.source = replace(self.source, images=pins)
         local = filter(self.around.may_run_here, with_pins(spec, pins).units.values())

@@ -12,16 +12,17 @@ import re
 import subprocess
 import tarfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import cached_property
-from http.client import HTTPException
 from pathlib import Path
 from typing import Any
-from urllib.request import urlopen
+from urllib.parse import unquote_to_bytes, urlsplit
 
 from headworks.config.recipes.architecture import SUBDIRS, architecture
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
+from headworks.foundation.outbound import DIRECT, Outbound
 from headworks.foundation.sizes import size
 from headworks.operations.services.tested_versions import with_tested_versions
 
@@ -66,7 +67,8 @@ def native_subdir() -> str:
 class CondaChannel:
     """A package source. Methods raise Unavailable or OSError, and keep their temporary files in `scratch`."""
 
-    def __init__(self, source: str, scratch: Path, progress: Progress) -> None:
+    def __init__(self, source: str, scratch: Path, progress: Progress, outbound: Outbound = DIRECT) -> None:
+        self._outbound = outbound
         self._url = source if "://" in source else Path(source).as_uri()
         self._scratch, self._progress = scratch, progress
         self._downloads = scratch / "downloads"
@@ -129,9 +131,10 @@ class CondaChannel:
         """Run `micromamba create`, isolated from the user's conda settings and caches."""
         command = [str(self._micromamba), "create", "--yes", "--no-rc", "--override-channels", "--prefix", str(prefix)]
         command += ["--root-prefix", str(self._scratch / "root")]
-        if certificates := os.environ.get("SSL_CERT_FILE"):
-            command += ["--ssl-verify", os.path.abspath(certificates)]
         env = {name: value for name, value in os.environ.items() if not name.startswith(("CONDA", "MAMBA", "XDG_"))}
+        env |= self._outbound.variables(env, self._scratch)
+        if certificates := env.get("SSL_CERT_FILE"):
+            command += ["--ssl-verify", os.path.abspath(certificates)]
         try:
             result = subprocess.run(
                 [*command, *arguments],
@@ -168,31 +171,49 @@ class CondaChannel:
             self._progress(f"fetching {len(missing)} packages")
         durable = not directory.is_relative_to(self._scratch)
         for record in missing:
+            url, target = f"{self._url}/{_path(record)}", directory / _path(record)
             try:
-                download_file(
-                    f"{self._url}/{_path(record)}", record, directory / _path(record), advance, durable=durable
-                )
-            except (OSError, HTTPException, ValueError) as error:
-                raise Unavailable(f"cannot fetch {record['fn']} ({getattr(error, 'reason', error)})") from None
+                download_file(url, record, target, advance, durable=durable, outbound=self._outbound)
+            except (OSError, Unavailable, ValueError) as error:
+                raise Unavailable(f"cannot fetch {record['fn']} ({failure_reason(error)})") from None
 
 
 def download_file(
-    url: str, record: PackageRecord, target: Path, advance: Callable[[int], None], *, durable: bool
+    url: str, record: PackageRecord, target: Path, advance: Callable[[int], None], *, durable: bool, outbound: Outbound
 ) -> None:
-    """Create `target` only if the content has the record's checksum. Raises OSError, HTTPException or ValueError."""
+    """Create `target` only if the content has the record's checksum. Raises OSError, Unavailable or ValueError."""
     target.parent.mkdir(parents=True, exist_ok=True)
     digest, remaining = hashlib.sha256(), record["size"]
     with (
-        urlopen(url, timeout=READ_TIMEOUT_S) as response,
+        _reader(url, outbound) as read,
         files.replacing(target, durable=durable, mode=0o644) as file,
     ):
-        while chunk := response.read(min(CHUNK_BYTES, remaining)):
+        while chunk := read(min(CHUNK_BYTES, remaining)):
             file.write(chunk)
             digest.update(chunk)
             remaining -= len(chunk)
             advance(len(chunk))
         if digest.hexdigest() != record.get("sha256"):
             raise ValueError("the file is truncated" if remaining else "SHA-256 checksum mismatch")
+
+
+def failure_reason(error: Exception) -> str:
+    """The text of an error from `download_file`."""
+    return error.message if isinstance(error, Unavailable) else str(error)
+
+
+@contextmanager
+def _reader(url: str, outbound: Outbound) -> Iterator[Callable[[int], bytes]]:
+    from headworks.foundation.http_session import open_url  # slow to import
+
+    if url.startswith("file:"):
+        with open(unquote_to_bytes(urlsplit(url).path), "rb") as file:
+            yield file.read
+        return
+    with open_url(url, READ_TIMEOUT_S, outbound) as response:
+        if response.status >= 300:
+            raise Unavailable(response.status_text)
+        yield response.read
 
 
 def _micromamba_record(subdir: str) -> PackageRecord:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from http.client import HTTPException
 from pathlib import Path
 
 from headworks.config.recipes.jars import Jar
 from headworks.errors import Unavailable
 from headworks.foundation import files
+from headworks.foundation.outbound import DIRECT, Outbound
 from headworks.foundation.sizes import size
 from headworks.operations.services import conda
 
@@ -27,18 +27,19 @@ def configured_source() -> str:
 
 def export(source: str, jars: Sequence[str], directory: Path, progress: conda.Progress) -> None:
     """Add jars to an offline package directory. Raises Unavailable."""
-    _download(source, {directory / SUBDIRECTORY / jar.path: jar for jar in map(Jar.parse, jars)}, progress)
+    _download(source, {directory / SUBDIRECTORY / jar.path: jar for jar in map(Jar.parse, jars)}, progress, DIRECT)
 
 
-def unpack(source: str, jars: Sequence[str], directory: Path, progress: conda.Progress) -> None:
+def unpack(source: str, jars: Sequence[str], directory: Path, progress: conda.Progress, outbound: Outbound) -> None:
     """Create a directory with the jars and the command `classpath`. Raises Unavailable or OSError."""
-    _download(source, {directory / f"{jar.group}.{jar.name}.jar": jar for jar in map(Jar.parse, jars)}, progress)
+    targets = {directory / f"{jar.group}.{jar.name}.jar": jar for jar in map(Jar.parse, jars)}
+    _download(source, targets, progress, outbound)
     files.replace(directory / "classpath", _CLASSPATH_SCRIPT, durable=False)
     for path in (directory, *directory.iterdir()):
         path.chmod(0o644 if path.suffix == ".jar" else 0o755)  # a service may run as another user
 
 
-def _download(source: str, targets: dict[Path, Jar], progress: conda.Progress) -> None:
+def _download(source: str, targets: dict[Path, Jar], progress: conda.Progress, outbound: Outbound) -> None:
     url = source if "://" in source else Path(source).as_uri()
     missing = {path: jar for path, jar in targets.items() if not conda.is_intact(path, {"sha256": jar.sha256})}
     if missing:
@@ -46,10 +47,10 @@ def _download(source: str, targets: dict[Path, Jar], progress: conda.Progress) -
     for path, jar in missing.items():
         record = {"size": jar.size_bytes, "sha256": jar.sha256}
         try:
-            conda.download_file(f"{url}/{jar.path}", record, path, lambda _: None, durable=True)
-        except (OSError, HTTPException, ValueError) as error:
+            conda.download_file(f"{url}/{jar.path}", record, path, lambda _: None, durable=True, outbound=outbound)
+        except (OSError, Unavailable, ValueError) as error:
             raise Unavailable(
-                f"cannot fetch {jar.name}.jar from {source}: {getattr(error, 'reason', error)}",
+                f"cannot fetch {jar.name}.jar from {source}: {conda.failure_reason(error)}",
                 hint=f"set {SOURCE_VARIABLE} to a mirror of Maven Central, "
                 f"or {conda.SOURCE_VARIABLE} to a directory from `hw service fetch`",
             ) from None

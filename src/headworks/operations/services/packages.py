@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from headworks.config.outbound import read_outbound
 from headworks.config.recipes.pins import PREFIX_FILE, PinnedPrograms
 from headworks.config.recipes.programs import download_alternative
 from headworks.errors import Unavailable
@@ -34,7 +35,7 @@ def install_pinned(home: Path, programs: PinnedPrograms, progress: Progress, *, 
         target.parent.chmod(0o755)
         with scratch_in(target.parent, progress) as scratch:
             if not programs.has_jars(home):
-                maven.unpack(maven.configured_source(), programs.jars, scratch / "jars", progress)
+                maven.unpack(maven.configured_source(), programs.jars, scratch / "jars", progress, read_outbound(home))
                 files.sync_tree(scratch / "jars")
                 (scratch / "jars").rename(target)
                 files.sync(target.parent)
@@ -97,7 +98,7 @@ def _channel(home: Path, programs: PinnedPrograms, progress: Progress) -> Iterat
         directory.mkdir(parents=True, exist_ok=True)
         directory.chmod(0o755)
         with scratch_in(directory, progress) as scratch:
-            yield CondaChannel(source, scratch, progress), scratch
+            yield CondaChannel(source, scratch, progress, read_outbound(home)), scratch
     except (Unavailable, OSError) as error:
         cause = error.message if isinstance(error, Unavailable) else error
         manual = download_alternative(programs.packages, programs.apt)

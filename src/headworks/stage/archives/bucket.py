@@ -22,7 +22,9 @@ from obstore.store import S3Store
 from headworks.connectors.s3 import LOCATION
 from headworks.errors import Conflict, Unavailable
 from headworks.foundation.durations import backoff_s
+from headworks.foundation.outbound import Outbound
 from headworks.model.stages import Address
+from headworks.stage.tls import current_outbound
 
 TIMEOUT = "60s"
 TRANSFER_TIMEOUT = "15m"  # for a data file
@@ -42,6 +44,7 @@ class Bucket:
     def __init__(self, address: Address) -> None:
         self.shown, self._address = address.shown, address
         self._stores: dict[str, S3Store] = {}  # by timeout
+        self._outbound = Outbound()  # of the stores
         self._sends_checksums = False  # Object Lock requires them, but not every store accepts them
         self._strips_quotes = False  # Ceph compares If-Match with the unquoted ETag
 
@@ -114,10 +117,12 @@ class Bucket:
         raise Conflict(f"cannot write to {self.shown}: the store does not support conditional writes", hint=hint)
 
     def _request(self, operation: str, send: Callable[[S3Store], T], timeout: str = TIMEOUT) -> T:
+        if (outbound := current_outbound()) != self._outbound:
+            self._outbound, self._stores = outbound, {}
         for attempt in range(1, ATTEMPTS_MAX + 1):
             try:
                 if timeout not in self._stores:
-                    self._stores[timeout] = _connect(self._address, timeout, checksums=self._sends_checksums)
+                    self._stores[timeout] = _connect(self._address, timeout, outbound, checksums=self._sends_checksums)
                 return send(self._stores[timeout])
             except (BaseError, OSError, ValueError) as error:
                 text = str(error)
@@ -140,6 +145,8 @@ class Bucket:
         if message := re.search(r"<Message>([^<]+)</Message>", text):
             reason += ": " + "".join(filter(str.isprintable, html.unescape(message[1][:MESSAGE_CHARS_MAX])))
         hint = "check the endpoint, the region, the credentials, and that the bucket exists"
+        if self._outbound.proxy and not cause:
+            hint += ", and `outbound.proxy`"
         if reason.startswith("AccessDenied"):
             hint = "allow s3:ListBucket on the bucket, and s3:GetObject, s3:PutObject and s3:DeleteObject on the prefix"
         elif "credentials" in self._address.options and re.search(r"api/token|security-credentials", text):
@@ -148,7 +155,7 @@ class Bucket:
         return Unavailable(f"cannot access {self.shown} to {operation}: {reason}", hint=hint)
 
 
-def _connect(address: Address, timeout: str, *, checksums: bool) -> S3Store:
+def _connect(address: Address, timeout: str, outbound: Outbound, *, checksums: bool) -> S3Store:
     match = LOCATION.fullmatch(address.place)
     assert match is not None
     region = address.options.get("region", "us-east-1")
@@ -159,8 +166,11 @@ def _connect(address: Address, timeout: str, *, checksums: bool) -> S3Store:
         credentials = keys | {"token": address.options.get("session_token"), "expires_at": None}
         settings |= keys | {"credential_provider": lambda: credentials}
     client: Any = {"allow_http": endpoint.startswith("http:"), "timeout": timeout, "connect_timeout": "20s"}
-    if "ca" in address.options:
-        client["root_certificate"] = Path(address.options["ca"]).read_bytes()
+    own_cas = Path(address.options["ca"]).read_bytes() if "ca" in address.options else b""
+    if "ca" in address.options or outbound.ca:
+        client["root_certificate"] = outbound.ca.encode() + own_cas
+    if proxy := outbound.proxy_for(endpoint):
+        client |= {"proxy_url": proxy, "proxy_excludes": ",".join(outbound.exceptions)}
     return S3Store(
         match["bucket"],
         prefix=unquote(match["prefix"]).strip("/") or None,

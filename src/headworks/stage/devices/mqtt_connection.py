@@ -92,7 +92,7 @@ class MqttConnection:
         try:
             self._client.connect(url.hostname or "", url.port or (8883 if is_tls else 1883), KEEPALIVE_S, **settings)
         except OSError as error:
-            raise unreachable(self._address.shown, error) from error
+            raise unreachable(self._address.shown, error, self._address.options) from error
         if isinstance(connection := self._client.socket(), socket.socket):
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         sent_at = time.monotonic()

@@ -13,20 +13,19 @@ import json
 from contextlib import suppress
 from datetime import date, time
 from functools import lru_cache
-from http.client import HTTPException
 from math import isfinite
 from typing import Any, NamedTuple
-from urllib.error import HTTPError
 from urllib.parse import quote
-from urllib.request import Request, urlopen
 from uuid import UUID
 
 from fastavro import parse_schema, schemaless_reader
 from fastavro.schema import SchemaParseException
 
 from headworks.errors import NotFound, Refused, Unavailable
+from headworks.foundation.http_session import open_url
 from headworks.model.field_types import JSON, FieldType, Kind, decimal_type
 from headworks.model.wire_format import HEAD, KEY_ID_HEADER, VALUE_ID_HEADER
+from headworks.stage.tls import current_outbound
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.streams.typed_records import TYPES_HEADER, binary_field, field_text, types_header
 
@@ -122,25 +121,29 @@ class AvroDecoder:
         return parse_schema(json.loads(entry["schema"]), named)
 
     def _get(self, path: str) -> dict[str, Any]:
-        request = Request(f"{self._url}/{path}")
-        if self._authorization:
-            request.add_unredirected_header("Authorization", self._authorization)
+        failure, url = f"cannot use the schema registry at {self._url}", f"{self._url}/{path}"
         try:
-            with urlopen(request, timeout=TIMEOUT_S) as response:
-                entry = json.loads(response.read(RESPONSE_BYTES_MAX))
-            if not isinstance(entry, dict) or "schema" not in entry:
-                raise ValueError("the response contains no schema")
-        except (OSError, HTTPException, ValueError) as error:
-            if isinstance(error, HTTPError) and _error_code(error) in _NOT_FOUND_CODES:
-                raise NotFound(f"cannot find {path} in the schema registry at {self._url}") from error
-            raise Unavailable(f"cannot use the schema registry at {self._url}: {error}") from error
+            with open_url(url, TIMEOUT_S, current_outbound(), authorization=self._authorization) as response:
+                entry = _json_object(response.read(RESPONSE_BYTES_MAX))
+        except Unavailable as error:
+            raise Unavailable(f"{failure}: {error.message}", hint=error.hint) from error
+        except ValueError as error:
+            raise Unavailable(f"{failure}: {error}") from error
+        if response.status >= 300:
+            if entry.get("error_code") in _NOT_FOUND_CODES:
+                raise NotFound(f"cannot find {path} in the schema registry at {self._url}")
+            raise Unavailable(f"{failure}: {response.status_text}")
+        if "schema" not in entry:
+            raise Unavailable(f"{failure}: the response contains no schema")
         return entry
 
 
-def _error_code(response: HTTPError) -> object:
-    with response, suppress(OSError, HTTPException, ValueError, LookupError, TypeError):
-        return json.loads(response.read(RESPONSE_BYTES_MAX))["error_code"]
-    return None
+def _json_object(body: bytes) -> dict[str, Any]:
+    """Empty for any other body."""
+    with suppress(ValueError):
+        if isinstance(value := json.loads(body), dict):
+            return value
+    return {}
 
 
 def _unframe(data: bytes, header: bytes | None) -> tuple[str, bytes] | None:

@@ -1,6 +1,8 @@
 """The server of an HTTP poller or target: its credentials, and the meaning of its statuses.
 
-Requests take only a path and a query, so credentials cannot reach another origin. Read next: `http_session.py`.
+Requests take only a path and a query, so credentials cannot reach another origin.
+
+Read next: `foundation/http_session.py`.
 """
 
 from __future__ import annotations
@@ -10,7 +12,6 @@ import re
 import time
 from collections.abc import Mapping
 from contextlib import closing
-from email.utils import mktime_tz, parsedate_tz
 from http.client import responses
 from math import inf
 from string import punctuation
@@ -20,24 +21,16 @@ import msgspec
 
 from headworks.connectors.http import extra_headers, outcome_of
 from headworks.errors import Refused, Unavailable
+from headworks.foundation.durations import duration
+from headworks.foundation.http_session import REDIRECT_STATUSES, HttpSession, Response, retry_after_s
 from headworks.model.stages import Address
-from headworks.stage.web.http_session import HttpSession, Response
+from headworks.stage.tls import client_context, current_outbound, trust_hint
 
-RETRY_AFTER_S_MAX = 3600.0
 REDIRECTS_MAX = 5
 REPLY_BYTES_MAX = 1 << 16  # of the response to a record or to a token request
 EXPLANATION_CHARS_MAX = 300
 SECRET_CHARS_MIN = 4  # redacting shorter values would garble an explanation
 HEADERS = {"User-Agent": "headworks", "Accept": "application/json, */*;q=0.5", "Accept-Encoding": "gzip"}
-
-
-def retry_after_s(header: str, now: float) -> float:
-    """The delay in a `Retry-After` header, which has seconds or a date; 0 if it is invalid."""
-    try:
-        date = parsedate_tz(header)
-        return min(max(0.0, mktime_tz(date) - now if date else float(header)), RETRY_AFTER_S_MAX)
-    except (ValueError, OverflowError):
-        return 0.0
 
 
 class _Grant(msgspec.Struct):
@@ -52,7 +45,7 @@ class HttpEndpoint:
 
     def __init__(self, address: Address) -> None:
         self._options, url = address.options, urlsplit(address.place)
-        self._session = HttpSession(address.shown, address.options)
+        self._session = _new_session(address.shown, address.options)
         self.resource, self.retry_at = quote(address.resource, safe=punctuation), 0.0
         self._headers = {**HEADERS}
         if url.username is not None:
@@ -75,7 +68,7 @@ class HttpEndpoint:
                 if response.defect:
                     raise Unavailable(response.defect)
                 return resource, response
-            if response.status not in (301, 302, 303, 307, 308) or "Location" not in response.headers:
+            if response.status not in REDIRECT_STATUSES or "Location" not in response.headers:
                 raise self._outage(response)
             resource = self.resolve(resource, response.headers["Location"])
         raise Unavailable(f"{self._session.server} redirected more than {REDIRECTS_MAX} times")
@@ -134,7 +127,7 @@ class HttpEndpoint:
             form |= login
         else:
             headers["Authorization"] = _basic(":".join(map(quote_plus, login.values())).encode())
-        session, requested_at = HttpSession(f"{url.scheme}://{url.netloc}", options), time.monotonic()
+        session, requested_at = _new_session(f"{url.scheme}://{url.netloc}", options), time.monotonic()
         resource = (url.path or "/") + (url.query and f"?{url.query}")
         with closing(session):
             response = session.request("POST", resource, headers, urlencode(form).encode(), REPLY_BYTES_MAX)
@@ -170,6 +163,13 @@ class HttpEndpoint:
                 text = text.replace(secret, "***")
         text = _printable(re.sub(r"<[^<>]*>", " ", text) if text.lstrip().startswith("<") else text)
         return f"{message}: {text}" if text else message
+
+
+def _new_session(server: str, options: Mapping[str, str]) -> HttpSession:
+    timeout_s = duration(options.get("timeout", "30s"))
+    return HttpSession(
+        server, timeout_s, current_outbound, tls=lambda: client_context(options), trust_hint=trust_hint(options)
+    )
 
 
 def _basic(login: bytes) -> str:

@@ -11,8 +11,8 @@ import msgspec
 
 from headworks.connectors.http import PAGES
 from headworks.errors import Refused, Unavailable
+from headworks.foundation.http_session import Response
 from headworks.stage.web.http_endpoint import HttpEndpoint
-from headworks.stage.web.http_session import Response
 from headworks.stage.web.json_bodies import records_in
 from headworks.streams.log.record_batch import Record
 

@@ -9,6 +9,7 @@ import socket
 from collections.abc import Sequence
 from pathlib import Path
 
+from headworks.config.outbound import read_outbound
 from headworks.config.secrets import expand_url
 from headworks.core.alerts import event_data
 from headworks.errors import Refused
@@ -43,11 +44,9 @@ def send(home: Path, url: str, message: Alert, reached: set[str]) -> None:
     """
     destination = _resolve(home, url)
     if isinstance(destination, WebDestination):
-        Webhook(destination.url, destination.headers, destination.format, message, ca=destination.ca).send(
-            ATTEMPT_TIMEOUT_S
-        )
+        _call_webhook(home, destination, message)
         return
-    mail = Mail(destination.server, destination.sender, destination.recipients, message)
+    mail = Mail(destination.server, destination.sender, destination.recipients, message, outbound=read_outbound(home))
     mail.leave_out(reached)
     try:
         if mail.pending:
@@ -61,7 +60,12 @@ def ping(home: Path, url: str) -> None:
     destination = _resolve(home, url)
     if not isinstance(destination, WebDestination):
         raise Undelivered("the URL must begin with http:// or https://")
-    Webhook(destination.url, destination.headers, destination.format, None, ca=destination.ca).send(ATTEMPT_TIMEOUT_S)
+    _call_webhook(home, destination, None)
+
+
+def _call_webhook(home: Path, destination: WebDestination, message: Alert | None) -> None:
+    url, headers, form = destination.url, destination.headers, destination.format
+    Webhook(url, headers, form, message, ca=destination.ca, outbound=read_outbound(home)).send(ATTEMPT_TIMEOUT_S)
 
 
 def _resolve(home: Path, url: str) -> MailDestination | WebDestination:

@@ -67,9 +67,10 @@ class ImageKeeper:
         return images_of(unit for unit in spec.units.values() if unit.here != ()) if spec else []
 
     def _reconcile(self) -> list[Condition]:
+        from headworks.config.outbound import outbound_variables
         from headworks.host.containers.images import ImageStore
 
-        store = ImageStore(self._home)
+        store = ImageStore(self._home, outbound_variables)
         faults = [fault for image in self._active_images() if (fault := self._pull(store, image))]
         if not faults and time.monotonic() >= self._next_sweep:
             self._next_sweep = time.monotonic() + SWEEP_S
