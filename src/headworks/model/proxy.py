@@ -13,6 +13,7 @@ PORT_VARIABLE = "$PORT"  # replaced in the commands and checks of a run
 PRIVATE_PORTS = range(61000, 65536)  # above the ephemeral ports of Linux
 BODY_BYTES_MAX = 100 * 1024 * 1024
 ACCOUNT_SECRET = "acme-account.key"
+LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 NO_SERVER_ERROR = 0  # as `Probe.status`: accept any status below 500
 
 
@@ -22,6 +23,15 @@ class Acme(msgspec.Struct, frozen=True):
     directory: str
     email: str = ""
     ca: str = ""  # a PEM file that verifies the directory's server; empty: the public roots
+    profile: Annotated[str, Since("0.4.0", restarts=True, ignorable=True)] = ""
+    # external account binding; the HMAC key is a reference to a secret
+    eab_key_id: Annotated[str, Since("0.4.0", restarts=True, ignorable=True)] = ""
+    eab_hmac_key: Annotated[str, Since("0.4.0", restarts=True, ignorable=True)] = ""
+
+    @property
+    def source(self) -> str:
+        """One line that is stored with each certificate. A change makes the certificate obsolete."""
+        return " ".join(f"{self.directory} {self.profile}".split())
 
 
 class ServiceProxy(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -54,12 +64,17 @@ class ServiceProxy(msgspec.Struct, frozen=True, omit_defaults=True):
         return (self.name, *self.aliases)
 
     @property
+    def local_host(self) -> str:
+        """The address at which this machine reaches the listener."""
+        return {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self.host, self.host)
+
+    @property
     def origins(self) -> list[str]:
         """`SCHEME://HOST[:PORT]` for each name. Without a name, a wildcard address is shown as loopback."""
-        address = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self.host, self.host)
         scheme, default_port = ("https", ":443") if self.tls else ("http", ":80")
         return [
-            f"{scheme}://{join_host_port(name or address, self.port)}".removesuffix(default_port) for name in self.names
+            f"{scheme}://{join_host_port(name or self.local_host, self.port)}".removesuffix(default_port)
+            for name in self.names
         ]
 
     @property

@@ -43,6 +43,8 @@ def service(directory: Path, settings: str) -> UnitSpec:
         ("proxy: {name: '*.a.test', tls: auto}", "cannot obtain a certificate"),
         ("proxy: {name: a.test, tls: auto, redirect: 0}", "requires an HTTP port"),
         ("proxy: {name: a.test, tls: auto, redirect: 9000}", "already uses port 9000"),
+        ("proxy: {name: a.test, tls: auto, acme: {eab_key_id: a}}", "needs `eab_key_id` and `eab_hmac_key`"),
+        ("proxy: {name: a.test, tls: auto, acme: {eab_key_id: a, eab_hmac_key: b}}", "a literal password"),
         ("proxy: {name: a.test, tls: auto, acme: {directory: 'http://localhost'}}", "must be an HTTPS URL"),
         ("proxy: 80, instances: 101", "too many instances"),
         ("proxy: 9000", "already uses port 9000"),

@@ -12,8 +12,10 @@ from msgspec.structs import replace
 from headworks.config.building.addresses import is_host
 from headworks.config.building.data import mentions
 from headworks.config.building.declared import Declared
-from headworks.config.schema.proxy import LETS_ENCRYPT, AcmeSettings, HttpProxy
-from headworks.model.proxy import NO_SERVER_ERROR, PORT_VARIABLE, Acme, ServiceProxy
+from headworks.config.building.host_checks import Checks
+from headworks.config.building.private_files import secret_reference
+from headworks.config.schema.proxy import AcmeSettings, HttpProxy
+from headworks.model.proxy import LETS_ENCRYPT, NO_SERVER_ERROR, PORT_VARIABLE, Acme, ServiceProxy
 from headworks.model.routes import Route, proxy_routes, redirect_routes
 from headworks.model.specs import Probe, UnitSpec
 
@@ -89,7 +91,12 @@ def _acme(declared: Declared, proxy: HttpProxy, names: list[str]) -> Acme:
     if not settings.directory.startswith("https://"):
         declared.refuse(("proxy", "acme", "directory"), "the directory must be an HTTPS URL", f"such as {LETS_ENCRYPT}")
     ca = settings.ca and os.path.join(declared.folder("proxy", "acme", "ca"), settings.ca)
-    return Acme(settings.directory, settings.email, ca)
+    hmac_key, at = "", ("proxy", "acme", "eab_hmac_key")
+    if bool(settings.eab_key_id) != bool(settings.eab_hmac_key):
+        declared.refuse(at[:2], "external account binding needs `eab_key_id` and `eab_hmac_key`", "set both")
+    elif settings.eab_hmac_key:
+        hmac_key = secret_reference(declared, settings.eab_hmac_key, at, Checks(), "acme-hmac-key")
+    return Acme(settings.directory, settings.email, ca, settings.profile, settings.eab_key_id, hmac_key)
 
 
 def detect_stateful(units: dict[str, tuple[Declared, UnitSpec]], data_dir: str) -> None:

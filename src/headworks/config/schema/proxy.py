@@ -6,12 +6,10 @@ from typing import Annotated, Any
 
 from pydantic import BeforeValidator, Field, WithJsonSchema
 
-from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Size
+from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Size, Text
 from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.section import Section
-from headworks.model.proxy import BODY_BYTES_MAX, ServiceProxy
-
-LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
+from headworks.model.proxy import BODY_BYTES_MAX, LETS_ENCRYPT, Acme, ServiceProxy
 
 
 def _as_list(value: Any) -> Any:
@@ -21,9 +19,20 @@ def _as_list(value: Any) -> Any:
 class AcmeSettings(Section):
     """The certificate authority for `tls: auto`. Using it accepts its terms of service."""
 
-    directory: Constant = Field(default=LETS_ENCRYPT, description="URL of the ACME directory.")
+    directory: Constant = Field(
+        default=LETS_ENCRYPT, description="URL of the ACME directory. A change renews the certificates."
+    )
     email: Constant = Field(default="", description="Contact address, registered when the account is created.")
     ca: Constant = Field(default="", description="PEM file that verifies the server of a private authority.")
+    profile: Annotated[Constant, StoredIn(Acme, "profile")] = Field(
+        default="", description="A certificate profile that the authority offers, such as `shortlived`."
+    )
+    eab_key_id: Annotated[Constant, StoredIn(Acme, "eab_key_id")] = Field(
+        default="", description="The key ID for an authority that requires external account binding."
+    )
+    eab_hmac_key: Annotated[Text, StoredIn(Acme, "eab_hmac_key")] = Field(
+        default="", description="The HMAC key that belongs to `eab_key_id`, as `${secret:NAME}`."
+    )
 
 
 class HttpProxy(Section):

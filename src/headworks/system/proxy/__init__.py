@@ -15,7 +15,7 @@ all nodes (`nodes/published.py`). Both render the same routes (`model/routes.py`
     configuration.py   nginx.conf, and the router
     holds.py           requests that wait for a stateful service
     traffic.py         request logs and metrics
-    renewal.py         `tls: auto`; `acme_order.py` talks to the authority
+    renewal.py         `tls: auto`; `acme_order.py` talks to the authority, `acme_failures.py` delays retries
 
 The decisions are in `core/supervision/routing.py` and `core/supervision/standby.py`.
 """

@@ -66,6 +66,7 @@ class AutomaticName(NamedTuple):
     acme: Acme
     is_shared: bool  # by all servers of the cluster
     may_order: bool  # this node is responsible, and the challenge can be answered
+    address: tuple[str, int]  # where this node serves it
 
 
 class _Snapshot(NamedTuple):
@@ -156,15 +157,19 @@ class ProxyReconciler:
 
     def _automatic_names(self, snapshot: _Snapshot, selection: Selection) -> dict[str, AutomaticName]:
         served_names = {route.name for route in selection.routes if route.thumbprint}
-        names = {}
+        names, front = {}, ("127.0.0.1", snapshot.front_port)
         for unit, proxy in selection.accepted:
             if proxy.acme is not None:
                 is_shared = is_fronted(proxy, snapshot.front_port)
                 for name in proxy.names:
-                    names[name] = AutomaticName(unit, proxy.acme, is_shared, not is_shared and name in served_names)
+                    may_order = not is_shared and name in served_names
+                    address = front if is_shared else (proxy.local_host, proxy.port)
+                    names[name] = AutomaticName(unit, proxy.acme, is_shared, may_order, address)
         for name, item in acme_orderers(snapshot.cluster).items():
             assert item.proxy.acme is not None
-            names[name] = AutomaticName(item.unit, item.proxy.acme, is_shared=True, may_order=item.is_local)
+            names[name] = AutomaticName(
+                item.unit, item.proxy.acme, is_shared=True, may_order=item.is_local, address=front
+            )
         return names
 
     def _set_automatic(self, names: dict[str, AutomaticName]) -> None:
