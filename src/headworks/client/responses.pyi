@@ -21,6 +21,9 @@ class Acme(TypedDict):
     directory: str
     email: str
     ca: str
+    profile: str
+    eab_key_id: str
+    eab_hmac_key: str
 
 class Alarm(TypedDict):
     key: str
@@ -659,6 +662,13 @@ class ReleaseShape(TypedDict):
 class Releases(TypedDict):
     app: str
     releases: list[ReleaseShape]
+    schema: str
+
+class RenewedCertificate(TypedDict):
+    name: str
+    issuer: str
+    serial: str
+    expires_at: float
     schema: str
 
 class ReplicatedServices(TypedDict):

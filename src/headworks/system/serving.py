@@ -63,6 +63,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
         distribution=distribution,
         replicas=replicas,
         readers=ReaderWatch(context),
+        renewal=CertificateRenewal(home, controller, context.proxy, distribution),
     )
 
 
@@ -92,7 +93,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
         ReserveKeeper(Path(context.home), context.controller).run(),
         context.replicas.follow(),
         context.readers.follow(),
-        CertificateRenewal(Path(context.home), context.controller, context.proxy, context.distribution).follow(),
+        context.renewal.follow(),
         context.damage.run(),
         health.history.run(),
         context.survey.follow(),

@@ -14,12 +14,17 @@ from itertools import count
 
 import pytest
 
+from headworks.errors import NotFound, Unavailable
 from headworks.home import Layout
 from support.certificates import self_signed
 from support.cli import SLEEPER, Site, site
 from support.debian_programs import unpacked
+from support.http_proxy import PASSWORD, behind_proxy, http_proxy, private_ca
 from support.pebble import ISSUED, ORDERED, pebble
 from support.ports import free_port
+from support.scripted_authority import refusing_authority
+from support.scripted_server import scripted
+from support.secret_commands import set_secret
 from support.waiting import TIMEOUT_S, wait_for
 from support.web_app import COMMAND, PROGRAM, fetch
 
@@ -144,6 +149,58 @@ def test_a_certificate_is_obtained_renewed_and_backed_up(here: Site) -> None:
     here.hw("backup", str(archive := here.root / "backup.tar.gz")).good()
     with tarfile.open(archive) as backup:
         assert {"secrets/shop.test.pem", "secrets/acme-account.key"} <= set(backup.getnames())
+
+
+def test_a_certificate_follows_its_authority_and_is_renewed_on_demand(here: Site) -> None:
+    port, pem, hmac_key = free_port(), here.home / "secrets/shop.test.pem", "c2VjcmV0" * 6
+    binding = {"externalAccountBindingRequired": True, "externalAccountMACKeys": {"kid": hmac_key}}
+    with pebble(here.root / "a") as staging, pebble(here.root / "b", staging.http_port, **binding) as production:
+        keys = f"listen: {port}, name: shop.test, tls: auto, redirect: {staging.http_port}, acme: "
+        here.up(services(web=keys + staging.acme))
+        wait_for(lambda: fetch(port, "shop.test/", tls=staging.browser), "the certificate")
+
+        here.hw("down").good()
+        pem.write_text(pem.read_text().partition("ACME directory")[0])  # as 0.3.0 stores it
+        here.hw("up", "-d").good()
+        wait_for(lambda: staging.directory in pem.read_text(), "the adoption")
+        first = wait_for(lambda: fetch(port, "shop.test/", tls=staging.browser), "the proxy")
+        assert staging.count(ORDERED) == 1
+
+        here.hw("secret", "renew", "shop.test").good()
+        assert fetch(port, "shop.test/", tls=staging.browser).certificate != first.certificate
+        assert here.hw("secret", "renew", "other.test").code == NotFound.exit_code
+
+        here.up(services(web=keys + production.acme))
+        wait_for(lambda: "set `acme.eab_key_id`" in " ".join(here.hw("status").out.split()), "the refusal")
+        refused = here.hw("secret", "renew", "shop.test")
+        assert refused.code == Unavailable.exit_code and "externalAccountRequired" in refused.err
+        set_secret(here, "hmac", hmac_key).good()
+        here.up(services(web=keys + production.acme[:-1] + ", eab_key_id: kid, eab_hmac_key: '${secret:hmac}'}"))
+        wait_for(lambda: fetch(port, "shop.test/", tls=production.browser), "the new authority's certificate")
+        wait_for(lambda: "all healthy" in here.hw("status").out, "the conditions to end")
+        assert (staging.count(ISSUED), production.count(ISSUED)) == (2, 1)
+
+
+@pytest.mark.nightly
+def test_a_rate_limit_outlasts_a_restart_and_a_revocation_is_noticed(here: Site) -> None:
+    """Pebble 2.4 has neither rate limits nor renewal information."""
+    here.up()
+    with http_proxy(here.root) as proxy, scripted(refusing_authority, proxy.tls) as (url, requests):
+        set_secret(here, "proxy", PASSWORD).good()
+        set_secret(here, "shop.test.pem", private_ca(here.folder, "shop.test")[1].read_text()).good()
+        keys = f"listen: {free_port()}, name: shop.test, tls: auto, redirect: {free_port()}"
+        keys += f", acme: {{directory: '{behind_proxy(url)}/dir'}}"
+        here.up(services(web=keys) + f"outbound: {proxy.setting}\n")
+        for _ in range(2):
+            status = wait_for(lambda: "rateLimited" in (out := here.hw("status").out) and out, "the refusal")
+            assert "as the authority requests" in " ".join(status.split()) and "resolve" not in status
+            assert "accepts no order for 23 h" in " ".join(here.hw("secret", "renew", "shop.test").err.split())
+            here.hw("down").good()
+            failures = json.loads((file := here.home / Layout.ACME_FAILURES).read_text())
+            failures["shop.test"]["at"] -= 600  # beyond the backoff
+            file.write_text(json.dumps(failures))
+            here.hw("up", "-d").good()
+    assert [seen.method for seen in requests].count("POST") == 1
 
 
 def test_an_update_cannot_take_over_the_name_of_another_app(here: Site) -> None:

@@ -45,6 +45,12 @@ def test_every_node_serves_a_name_with_one_certificate(tmp_path: Path, monkeypat
         assert fetch(authority.http_port, "shop.test/a").headers["Location"] == f"https://shop.test:{ports[0]}/a"
         assert fetch(ports[0], "shop.test/", tls=authority.browser, headers={"Host": "other.test"}).status == 404
 
+        assert "another node orders it" in " ".join(entry.hw("secret", "renew", "shop.test").err.split())
+        server.hw("secret", "renew", "shop.test").good()
+        renewed = request(ports[1]).certificate
+        assert renewed != responses[1].certificate
+        wait_for(lambda: request(ports[0]).certificate == renewed, "the other server")
+
         (entry.home / "secrets/shop.test.pem").write_text(self_signed("other.test", -1, 30))
         wait_for(lambda: "issued for other.test" in " ".join(entry.hw("status").out.split()), "the rejection")
         assert fetch(ports[0], "shop.test/", tls=authority.browser).status == 200

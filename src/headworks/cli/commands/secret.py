@@ -9,6 +9,7 @@ from typing import Any, cast
 import click
 import msgspec
 
+from headworks.cli.commands.renew_certificate import renew
 from headworks.cli.commands.units import request_lines
 from headworks.cli.context import CliContext
 from headworks.cli.options import home_option, output_options, timeout
@@ -43,6 +44,9 @@ def secret() -> None:
     Units refer to a secret as `${secret:NAME}`. In a cluster, it is copied to the nodes that need it; a change exits
     with status 3 if a node has not confirmed it.
     """
+
+
+secret.add_command(renew)
 
 
 @secret.command("set", context_settings={"allow_extra_args": True})

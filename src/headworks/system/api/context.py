@@ -13,6 +13,7 @@ from headworks.system.health.survey import ConditionSurvey
 from headworks.system.journals.damage_scan import DamageScan
 from headworks.system.notifications.notifier import Notifier
 from headworks.system.processes.reader_watch import ReaderWatch
+from headworks.system.proxy.renewal import CertificateRenewal
 from headworks.system.replicas.catalog import ReplicaCatalog
 from headworks.system.secrets.distribution import SecretDistribution
 from headworks.system.views.snapshot import Snapshot
@@ -30,6 +31,7 @@ class ApiContext(SystemContext, frozen=True):
     distribution: SecretDistribution
     replicas: ReplicaCatalog
     readers: ReaderWatch
+    renewal: CertificateRenewal
 
     async def snapshot(self, *, usage: bool = False, of: Sequence[str] = ()) -> Snapshot:
         """Return the last committed state with the data that responses need. `of` limits `usage` to those units."""
