@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import os
+import re
+import signal
 import socket
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -16,6 +20,7 @@ from paho.mqtt.enums import CallbackAPIVersion
 
 from headworks.config.recipes.recipe import SHIPPED
 from support import conda
+from support.cli import Site
 from support.ports import free_port
 from support.recipes import environment_of, service_site
 from support.shipped_recipes import WORKER, assert_confined, back_up, declare, restore
@@ -46,6 +51,78 @@ def connect(url: str, session: str = "") -> Iterator[Client]:
 
 def publish(client: Client, topic: str, payload: str, *, retain: bool = False) -> None:
     poll(client, client.publish(topic, payload, qos=1, retain=retain).is_published)
+
+
+def possible_losses(here: Site) -> list[tuple[float, float]]:
+    """The time ranges that the incidents state."""
+    texts = "\n".join(condition["text"] for condition in here.hw("status", "--json").json["conditions"])
+    ranges = re.findall(r"acknowledged between (\S+ \S+) \S+ and (\S+ \S+) \S+ may be lost", texts)
+    return [
+        (datetime.fromisoformat(start).timestamp(), datetime.fromisoformat(end).timestamp()) for start, end in ranges
+    ]
+
+
+def kill_broker(here: Site, how: int) -> None:
+    """Returns when the next run is ready."""
+    pid = here.until("server", "ready")["pid"]
+    os.kill(int((here.home / "volumes/main/server/mosquitto.pid").read_text()), how)
+    wait_for(lambda: here.units()["server"]["pid"] not in (None, pid), "a new broker", timeout_s=TIMEOUT_S + 90)
+    here.until("server", "ready")
+
+
+def test_an_unclean_end_is_an_incident_with_a_time_range() -> None:
+    with service_site() as here:
+        here.up(declare("mosquitto"))
+        url = environment_of(here, "api")["MQTT_URL"]
+        here.hw("restart", "server").good()
+        assert possible_losses(here) == []
+
+        moments = []
+        for _ in range(2):
+            with connect(url) as api:
+                publish(api, "state", "unsaved", retain=True)
+            moments.append(int(time.time()))
+            wait_for(lambda: int(time.time()) > moments[-1], "the next second")
+            kill_broker(here, signal.SIGKILL)
+        wait_for(lambda: len(possible_losses(here)) == 2, "an incident for each crash")
+        for (start, end), published_at in zip(sorted(possible_losses(here)), moments, strict=True):
+            assert start <= published_at <= end
+        here.hw("topic", "ack", "server").good()
+        here.hw("restart", "server").good()
+        here.hw("status").good()
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("env", [{}, {"EXTRA_ACCOUNTS": "pump secret", "ACCOUNT_TOPICS": "pump a/#"}])
+def test_failed_saves_are_incidents_and_failed_starts_are_not(env: dict[str, str]) -> None:
+    with service_site() as here:
+        here.write(declare("mosquitto", env, config="no_such_option 1"))
+        here.hw("up", str(here.folder), "-d")
+        wait_for(lambda: here.hw("logs", "server").out.count("no_such_option") >= 2, "two failed starts")
+        here.up(declare("mosquitto", env, autosave_interval=1))
+        here.until("api", "ready")
+        assert possible_losses(here) == []
+
+        obstacle = here.home / "volumes/main/server/mosquitto.db.new"
+        wait_for(lambda: obstacle.mkdir() is None, "a pause between two saves")
+        wait_for(lambda: "cannot save them" in here.hw("status").out, "the failed save")
+        here.hw("stop", "server").good()
+        obstacle.rmdir()
+        here.hw("start", "server").good()
+        wait_for(lambda: "ended without saving" in here.hw("status").out, "the failed last save")
+        assert len(possible_losses(here)) == 1
+
+
+@pytest.mark.nightly
+def test_a_frozen_broker_is_replaced_and_keeps_its_messages() -> None:
+    with service_site() as here:
+        here.up(declare("mosquitto"))
+        with connect(environment_of(here, "api")["MQTT_URL"]) as api:
+            publish(api, "level", "7", retain=True)
+        kill_broker(here, signal.SIGSTOP)
+        assert "failed its health check" in here.hw("events").out
+        assert here.hw("service", "exec", "server", "mosquitto_sub", "-C", "1", "-t", "level").good().out == "7\n"
+        assert possible_losses(here) == []
 
 
 def test_accounts_retained_messages_and_sessions() -> None:

@@ -9,6 +9,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from headworks.config.building.declared import Declared
+from headworks.config.building.placement import EVERY
 from headworks.config.reading.layers import MAIN
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.stages import Stage
@@ -49,6 +50,8 @@ class Binder:
             binding = bindings.setdefault(service, implicit)
             if path == ("from",) and split_options(suffix, [CAPTURE])[1]:
                 bindings[service] = replace(binding, client=replace(binding.client, captures=True))
+            if path == ("from",):
+                _warn_of_unread_brokers(declared, service, provision)
             return _join(binding.client.fill(provision.address), suffix)
 
         if isinstance(settings, Stage):
@@ -149,6 +152,15 @@ class Binder:
             hint = f"{did_you_mean(name, known, 'services')}\n{hint}" if known else hint
             declared.refuse(path, f"`{name}` is not a provisioned service on this node", hint, key=path[0] == "bind")
         return provision
+
+
+def _warn_of_unread_brokers(declared: Declared, service: str, provision: Provision) -> None:
+    """The members of a replicated MQTT service are independent, and a stage reads the one on its node."""
+    node = declared.settings.node
+    is_on_every_node = node is not None and EVERY in node
+    if provision.node == REPLICATED and provision.address.startswith("mqtt:") and not is_on_every_node:
+        message = f"this stage reads only one of the brokers of `{short(service)}`"
+        declared.warn(("from",), message, "deploy it in an app with `node: every`")
 
 
 def _join(address: str, suffix: str) -> str:

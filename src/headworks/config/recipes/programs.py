@@ -40,6 +40,7 @@ class Programs(Section):
     jars: list[Constant] = Field(default=[])  # starting with the server; the other keys then describe Java
     version_option: Constant = ""  # makes the first command print its version
     version_min: Constant = ""  # an older server on the machine is ignored
+    version_tested: Constant = ""  # the newest tested version, with as many components as matter; newer ones warn
     external: dict[str, Constant] = Field(default={})  # Debian packages by command; neither downloaded nor pinned
     extra: Constant = ""  # an extra of the package `headworks`
     extensions: dict[str, Constant] = Field(default={})  # conda packages, for those that the server does not include
@@ -153,6 +154,23 @@ def find_on_machine(programs: Programs, version: str, path: str, preferred: Sequ
             qualifier = f"version {required} of " if required and is_versioned else ""
             raise NotFound(f"cannot find {qualifier}the program `{name}`", hint=hint)
     return PinnedPrograms(tuple(dict.fromkeys(directories)), version=major(server_version))
+
+
+def untested_version(programs: Programs, pinned: PinnedPrograms, checks: Checks) -> str:
+    """The version of the installed server if it is newer than the recipe's `version_tested`, otherwise empty."""
+    tested = _numbers(programs.version_tested)
+    if not tested or not checks.machine or programs.jars:
+        return ""
+    if pinned.packages:
+        server = pinned.packages[0].partition("=")[0]
+        records = (pinned.prefix(checks.home) / "conda-meta").glob(f"{server}-[0-9]*.json") if checks.home else ()
+        version = next((record.name.rsplit("-", 2)[1] for record in records), pinned.version)
+    elif programs.commands and programs.version_option:
+        executable = find_program(programs.commands[0], "/", ":".join(pinned.directories))
+        version = _reported_version(executable, programs.version_option) if executable else ""
+    else:
+        return ""
+    return version if _numbers(version)[: len(tested)] > tested else ""
 
 
 def check_external(programs: Programs, path: str) -> None:

@@ -6,6 +6,7 @@ programs:
   conda: mosquitto=2
   version_option: -h
   version_min: "2"
+  version_tested: "2.1"
 users: [mosquitto]
 ports: {port: 1883}
 vars:
@@ -30,17 +31,22 @@ service:
       max_packet_size ${max_packet_size}
       ${config}
   ready: {exec: [sh, "${recipe_dir}/server.sh", check], timeout: 10s, within: 1h}
-  health: {exec: [sh, "${recipe_dir}/server.sh", health], timeout: 10s, failures: 6}
+  health: {exec: [sh, "${recipe_dir}/server.sh", health], timeout: 10s, failures: 4}
   stop: {to: main, grace: 2m}
   reload: HUP
-  incident_log: messages (are being|were) dropped|due to oversize packet|^damaged data was set aside
+  incident_log: messages (are being|were) dropped|oversize (packet|payload)|^damaged data was set aside|^messages
+    acknowledged between (?P<incident>.+) and .+ may be lost
   data:
     snapshot:
       flush: [sh, "${recipe_dir}/server.sh", dump]
-      exclude: [mosquitto.db.new, mosquitto.pid]
+      exclude: [mosquitto.db.new, mosquitto.pid, started, started.new]
     dump: [sh, "${recipe_dir}/server.sh", dump]
     load_at_start: true
 accounts: [sh, "${recipe_dir}/server.sh", accounts]
 binding:
   MQTT_URL: &url mqtt://${username}:${password}@127.0.0.1:${port}
 address: *url
+when:
+  nodes:  # independent brokers with the same accounts; a client's address is that of the member on its node
+    ports: {port: 11883}  # leaves 1883 free for a listener on all addresses
+    replication: {quorum: one}

@@ -75,7 +75,8 @@ damaged_directory() {
 trial_start() {
     rm -rf trial
     mkdir trial
-    ln -s ../mosquitto.db trial
+    # Mosquitto 2.1 ignores a symbolic link, and saves as it exits.
+    cp mosquitto.db trial || echo "the database cannot be copied"
     printf '%s\n' "user $(id -un)" 'persistence true' 'listener 0 missing/socket' >trial/mosquitto.conf
     (cd trial && exec mosquitto -c mosquitto.conf) 2>&1 || echo "exit status $?"
     rm -rf trial
@@ -83,9 +84,15 @@ trial_start() {
 
 # The broker refuses some damaged databases, crashes on others, and skips parts of the rest with only a warning.
 set_aside_damage() {
-    messages="format version|Couldn't open database|exit status 13[459]|Unsupported chunk|file is empty"
-    case $(trial_start 2>&1 | grep -aoE "$messages" | sort -u) in
-    *"format version"* | "") return 0 ;; # not damaged, but perhaps written by a newer version
+    messages="format version [0-9-]+|Couldn't open database|exit status 13[459]|Unsupported chunk|file is empty"
+    # Once the broker opens its socket, it has loaded the database. Mosquitto 2.1 can then crash while it exits.
+    findings=$(trial_start 2>&1 | LC_ALL=C sed '\|missing/socket|,$d' | grep -aoE "$messages|cannot be copied" | sort -u)
+    case $findings in
+    *"cannot be copied"*) fail "cannot check mosquitto.db for damage: there is no space for a copy" ;;
+    "") return 0 ;;
+    *"format version"*) # perhaps written by a newer version; Mosquitto 2.1 would overwrite it as it fails
+        fail "cannot load mosquitto.db: unsupported $(echo "$findings" | grep 'format version')"
+        ;;
     *"open database"* | *status* | *empty*) action=mv lost="all" ;;
     *) action=cp lost="some" ;;
     esac
@@ -94,12 +101,47 @@ set_aside_damage() {
     "$action" mosquitto.db "$aside"
 }
 
+format_time() { date -d "@$1" '+%F %T %Z'; }
+now() { format_time "$(date +%s)"; }
+
+# Changes with each save, because a save replaces the file.
+database_stamp() { stat -c '%i %y' mosquitto.db 2>/dev/null || :; }
+
+# The file `started` holds the stamp of the database that the latest broker has loaded.
+has_saved() { [ -e mosquitto.db ] && [ "$(database_stamp)" != "$(cat started)" ]; }
+
+# The time since which the latest broker has kept its changes only in memory.
+unsaved_since() {
+    if has_saved; then format_time "$(stat -c %Y mosquitto.db)"; else format_time "$(stat -c %Y started)"; fi
+}
+
+# Byte 39 of the database is 1 if Mosquitto wrote it while shutting down.
+report_unclean_end() {
+    [ -e started ] || return 0
+    if has_saved && [ "$(od -An -tu1 -j39 -N1 mosquitto.db 2>/dev/null | tr -d ' ')" = 1 ]; then return 0; fi
+    echo "messages acknowledged between $(unsaved_since) and $(now) may be lost: the broker ended without saving" >&2
+}
+
+is_configured() { printf '%s\n' "$CONFIG" | grep -qE "^ *($1)"; }
+
+record_start() {
+    if is_configured 'persistence +false'; then
+        rm -f started
+        return
+    fi
+    database_stamp >started.new
+    sync started.new
+    mv started.new started
+    sync .
+}
+
 run() {
     PATH=$(dirname "$(command -v mosquitto_passwd)")/../sbin:$PATH # the broker's location in a conda environment
     if [ -n "${HEADWORKS_DUMP:-}" ]; then
         cp "$HEADWORKS_DUMP" mosquitto.db
-    elif [ -e mosquitto.db ]; then
-        set_aside_damage
+    else
+        report_unclean_end
+        [ ! -e mosquitto.db ] || set_aside_damage
     fi
     hash_passwords
     [ ! -e passwords ] || LC_ALL=C sed -n '/^admin:/d; /^[^[:cntrl:]]*:\$[[:print:]]*$/p' passwords >>passwords.new
@@ -130,19 +172,36 @@ CONF
     rm log
     [ -z "$ACCOUNT_TOPICS" ] || run_without_reloads
     echo $$ >mosquitto.pid
+    record_start
     exec mosquitto -c mosquitto.conf
 }
 
 # Mosquitto logs an oversized message only if it also logs every connection, including those of the health check.
+# Only lines that are known to be harmless are removed. Those about a loss get its time range.
 filter_log() {
+    set +e
     trap '' HUP INT TERM
+    first_drop="" has_served=""
+    if is_configured 'connection_messages|log_dest|log_type +none'; then has_served=unknown; fi
     while IFS= read -r line; do
         case $line in
-        "Client "*" due to oversize packet.") ;;
-        "New connection from "* | "New client connected from "* | "Client "*) continue ;;
+        "New connection from "* | "New client connected from "*) has_served=1 && continue ;;
+        "Client "*" disconnected." | "Client "*" closed its connection.") continue ;;
+        "Client "*" disconnected: connection closed by client." | "Client "*" negotiated "*" cipher "*) continue ;;
+        "Client keepalived-check "*"not authorised.") continue ;;
+        "Outgoing messages are being dropped "* | [0-9]*" messages were dropped "*)
+            first_drop=${first_drop:-$(now)}
+            line="${line%.} (between $first_drop and $(now))"
+            ;;
+        "Error saving in-memory"* | "Error during saving"* | "Error: No space left"* | "Error: Read-only file"* | \
+            "Error: Disk quota"* | "Error: Input/output"* | "Error: Is a directory"* | "Error: Permission denied"*)
+            [ -z "$has_served" ] || line="$line
+messages acknowledged between $(unsaved_since) and $(now) may be lost: the broker cannot save them"
+            ;;
         esac
-        printf '%s\n' "$line" || :
+        printf '%s\n' "$line"
     done
+    [ -n "$has_served" ] || rm -f started # a broker without clients has lost nothing
 }
 
 # Restarts the broker instead. With an access control list, a reload makes Mosquitto 2.0 silently discard the messages
@@ -152,6 +211,7 @@ run_without_reloads() {
     trap 'is_stopping=1; kill "$broker" || :' INT TERM
     is_stopping=""
     while :; do
+        record_start
         mosquitto -c mosquitto.conf &
         broker=$!
         echo "$broker" >mosquitto.pid
@@ -162,6 +222,7 @@ run_without_reloads() {
             wait "$broker" && status=0 || status=$?
         done
         [ -e restart ] && [ -z "$is_stopping" ] || exit "$status"
+        report_unclean_end
     done
 }
 

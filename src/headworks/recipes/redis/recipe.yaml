@@ -5,6 +5,7 @@ programs:
   conda: redis-server=8
   version_option: --version
   version_min: "7"
+  version_tested: "8.8"
 users: [redis]
 ports: {port: 6379}
 vars:

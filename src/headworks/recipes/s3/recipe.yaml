@@ -4,6 +4,7 @@ programs:
   conda: seaweedfs=4.18 openssl curl
   version_option: version
   version_min: "4.18"
+  version_tested: "4.18"
 users: [seaweedfs]
 ports:
   port: 8333

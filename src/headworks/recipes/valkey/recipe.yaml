@@ -4,6 +4,7 @@ programs:
   apt: valkey-server
   conda: valkey-server=9
   version_option: --version
+  version_tested: "9.1"
 users: [valkey]
 ports: {port: 6379}
 vars:

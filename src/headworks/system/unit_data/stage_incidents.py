@@ -22,6 +22,7 @@ from headworks.model.conditions import Condition, ConditionRegistry, Kind
 from headworks.names import short
 
 INCIDENTS_MAX = 10  # per stage; older ones remain only in its log
+LOG_KEY = "log"  # the first part of the key of an incident from `incident_log`
 
 
 class StageIncident(msgspec.Struct, frozen=True):
@@ -90,7 +91,7 @@ def _fault(stage: str, incident: StageIncident) -> Condition:
         f"stage:{stage}:{zlib.crc32(incident.key.encode()):08x}",
         f"{incident.about} {name} at {when}: {incident.text}",
         fix=f"check the data, then run {acknowledge} on the {incident.about}'s node",
-        command=f"hw logs {name}" if is_stage or incident.key == "log" else "hw topic lag",
+        command=f"hw logs {name}" if is_stage or incident.key.partition(":")[0] == LOG_KEY else "hw topic lag",
         affects=(stage,),
         final=True,
         kind=Kind.INCIDENT,
