@@ -9,7 +9,9 @@ import pytest
 import yaml
 from packaging.requirements import Requirement
 
-from headworks.config.recipes.programs import Programs, find_on_machine
+from headworks.config import Checks
+from headworks.config.recipes.pins import PinnedPrograms
+from headworks.config.recipes.programs import Programs, find_on_machine, untested_version
 from headworks.config.recipes.recipe import RECIPE_FILE, SHIPPED
 from headworks.errors import NotFound
 from headworks.operations.self_update.packages import DEVELOPMENT_EXTRAS
@@ -18,7 +20,7 @@ ROOT = Path(__file__).parents[3]
 REFERENCE = ROOT / "docs/reference"
 
 
-@pytest.mark.parametrize("name", ["postgresql", "redis", "valkey", "mosquitto", "s3", "prometheus"])
+@pytest.mark.parametrize("name", ["postgresql", "redis", "valkey", "mosquitto", "keepalived", "s3", "prometheus"])
 def test_all_variables_are_documented(name: str) -> None:
     recipe = yaml.safe_load((SHIPPED / name / RECIPE_FILE).read_text())
     manual = (REFERENCE / "shipped-recipes.md").read_text() + (REFERENCE / "recipes.md").read_text()
@@ -46,6 +48,22 @@ def test_a_server_below_the_minimum_version_is_ignored(tmp_path: Path) -> None:
     assert find_on_machine(programs, "", f"{tmp_path}/4.9:{tmp_path}/4.18.1").directories == (f"{tmp_path}/4.18.1",)
     with pytest.raises(NotFound, match=r"version 4\.18 or later"):
         find_on_machine(programs, "", f"{tmp_path}/4.9")
+
+
+@pytest.mark.parametrize(
+    ("version", "is_newer"), [("2.0.20", False), ("2.1.99", False), ("2.2.0", True), ("10.0", True)]
+)
+def test_a_server_above_the_tested_version_is_detected(tmp_path: Path, version: str, *, is_newer: bool) -> None:
+    settings = {"commands": ["server"], "version_option": "-V", "version_tested": "2.1"}
+    programs, checks = Programs.defaults().model_copy(update=settings), Checks.here(tmp_path)
+    (tmp_path / "server").write_text(f"#!/bin/sh\necho {version}")
+    (tmp_path / "server").chmod(0o755)
+    downloaded = PinnedPrograms.from_packages(["my-server"])
+    (records := downloaded.prefix(tmp_path) / "conda-meta").mkdir(parents=True)
+    for name in (f"my-server-{version}-h1_0.json", "my-server-tools-99.0-h1_0.json"):
+        (records / name).touch()
+    for pinned in (PinnedPrograms((str(tmp_path),)), downloaded):
+        assert untested_version(programs, pinned, checks) == (version if is_newer else "")
 
 
 def test_every_server_with_data_reports_its_version() -> None:
