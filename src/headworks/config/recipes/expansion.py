@@ -29,7 +29,14 @@ from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, S
 from headworks.config.recipes import replication, service_keys
 from headworks.config.recipes.extensions import choose_extensions
 from headworks.config.recipes.pins import PORT_MAX, Pin, PinnedPrograms, admin_secret, free_port, read_pins
-from headworks.config.recipes.programs import Programs, check_external, check_extra, resolve_programs, upgrade_programs
+from headworks.config.recipes.programs import (
+    Programs,
+    check_external,
+    check_extra,
+    resolve_programs,
+    untested_version,
+    upgrade_programs,
+)
 from headworks.config.recipes.recipe import RECIPE_FILE, Recipe, find_recipe, is_shipped
 from headworks.config.recipes.replication import Replication
 from headworks.config.recipes.versions import major
@@ -179,6 +186,7 @@ def _expand(use: Use, pinned: Pin | None, reserved: set[int], checks: Checks) ->
         return None
     ports = _ports(use, parsed.settings, pin, reserved, checks)
     pin = replace(pin, ports=pin.ports | ports, programs=_programs(use, parsed.settings, pin.programs, checks))
+    _warn_if_untested(use, parsed.settings.programs, pin.programs, checks)
     definition = replication.standalone(use.name, ports)
     return _build(use, parsed, pin, checks, (definition, definition.members[0]))
 
@@ -227,6 +235,7 @@ def _define(use: Use, old: Definition | None, reserved: set[int], checks: Checks
     if not old.members or use.name in checks.upgrades:
         with suppress(*(() if old.members else (NotFound,))):
             programs = _programs(use, settings, programs, checks)
+            _warn_if_untested(use, settings.programs, programs, checks)
     pin = Pin(name, programs=programs, member=definition.member_key(definition.members[0]))
     expansion = _build(use, parsed, pin, remote_checks, (definition, definition.members[0]))
     declaration = use.node.only(tuple(use.node.entries.keys() - {"nodes", "class"}))
@@ -298,6 +307,13 @@ def _programs(use: Use, settings: RecipeFile, pinned: PinnedPrograms, checks: Ch
     current = pinned if pinned.version else replace(pinned, version=use.version)
     choose = partial(resolve_programs, pinned=current, checks=checks)
     return choose_extensions(programs, extensions, choose, keep_server=bool(pinned.version and not pinned.packages))
+
+
+def _warn_if_untested(use: Use, programs: Programs, pinned: PinnedPrograms, checks: Checks) -> None:
+    if version := untested_version(programs, pinned, checks):
+        message = f"`{use.name}` uses version {version}, but its recipe was tested only up to {programs.version_tested}"
+        hint = f"its safeguards may not work; update Headworks, then run `hw service upgrade {use.name}`"
+        use.context.report.warn(use.location, message, hint)
 
 
 def _build(
