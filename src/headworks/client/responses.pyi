@@ -643,6 +643,7 @@ class Redundancy(TypedDict):
     unverified: list[str]
     store_unreachable: bool
     dependencies: list[Dependency]
+    can_notify: bool | None
 
 class ReleaseShape(TypedDict):
     number: int

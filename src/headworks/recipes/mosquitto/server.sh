@@ -76,7 +76,8 @@ trial_start() {
     rm -rf trial
     mkdir trial
     # Mosquitto 2.1 ignores a symbolic link, and saves as it exits.
-    cp mosquitto.db trial || echo "the database cannot be copied"
+    # A save replaces the file, so a hard link will do if there is no space for a copy.
+    cp mosquitto.db trial || ln -f mosquitto.db trial || echo "the database cannot be copied"
     printf '%s\n' "user $(id -un)" 'persistence true' 'listener 0 missing/socket' >trial/mosquitto.conf
     (cd trial && exec mosquitto -c mosquitto.conf) 2>&1 || echo "exit status $?"
     rm -rf trial
@@ -88,7 +89,7 @@ set_aside_damage() {
     # Once the broker opens its socket, it has loaded the database. Mosquitto 2.1 can then crash while it exits.
     findings=$(trial_start 2>&1 | LC_ALL=C sed '\|missing/socket|,$d' | grep -aoE "$messages|cannot be copied" | sort -u)
     case $findings in
-    *"cannot be copied"*) fail "cannot check mosquitto.db for damage: there is no space for a copy" ;;
+    *"cannot be copied"*) fail "cannot check mosquitto.db for damage: the disk is full or read-only" ;;
     "") return 0 ;;
     *"format version"*) # perhaps written by a newer version; Mosquitto 2.1 would overwrite it as it fails
         fail "cannot load mosquitto.db: unsupported $(echo "$findings" | grep 'format version')"
