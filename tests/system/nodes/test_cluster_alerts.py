@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from support.background import settle
-from support.machines import machines
+from support.cli import Site
+from support.machines import machines, power_off
 from support.receivers import http_server
 from support.tunnels import with_openssh
 from support.waiting import wait_for
@@ -14,6 +17,59 @@ RAISED, SOLVED = "AlertRaised", "AlertSolved"
 FLAKY = 'services: {pump: {command: [sh, -c, "test -e repaired && exec sleep 86400; exit 1"], ready: spawned}}\n'
 
 
+def set_chat(server: Site, url: str, option: str) -> None:
+    server.hw("secret", "set", "chat", option, before=("sh", "-c", f'printf %s "{url}" | "$@"', "sh")).good()
+
+
+def test_the_destinations_of_one_server_outlive_it() -> None:
+    with with_openssh(), http_server() as hook, machines("a", "b", "c", "box", edges=["box"]) as (a, b, c, box):
+
+        def kinds(subject: str) -> list[str]:
+            return [kind for kind, about in hook.alerts() if about == subject]
+
+        set_chat(a, f"{hook.url}/", "--local")
+        a.up("alerts: {after: 2s, to: '${secret:chat}'}")
+        for server in (b, c):
+            wait_for(lambda server=server: server.hw("alert", "test").code == 0, "the inherited destination")
+        assert not (box.home / "secrets/chat").exists() and box.hw("alert", "test").code != 0
+        assert "send alerts" not in a.hw("status").out
+
+        b.write(FLAKY)
+        b.hw("up", str(b.folder), "-d").good()
+        wait_for(lambda: kinds("main/pump@b"), "the alert of a server without destinations")
+        settle(a.home, b.home, c.home)
+
+        power_off(a)  # with the cluster store; c has no platform.yaml
+        wait_for(lambda: kinds("store:shared"), "the alert for the lost store")
+        wait_for(lambda: "store:shared" in c.hw("alert", "ls", "--json").out, "the alert of the unconfigured server")
+        (b.folder / "repaired").touch()
+        b.hw("restart", "pump")
+        wait_for(lambda: SOLVED in kinds("main/pump@b"), "the recovery")
+        a.hw("up", "-d").good()
+        wait_for(lambda: SOLVED in kinds("store:shared"), "the store's return")
+        assert_announced((a, b, c), set())
+        assert kinds("main/pump@b") == kinds("store:shared") == [RAISED, SOLVED], hook.alerts()
+
+        a.up("alerts: {after: 2s}")
+        wait_for(lambda: "no destination is configured" in c.hw("alert", "test").err, "the withdrawal")
+
+
+@pytest.mark.nightly
+def test_a_destination_that_only_one_server_can_use_is_a_risk() -> None:
+    with http_server() as hook, machines("a", "b") as (a, b):
+        set_chat(b, f"{hook.url}/unrelated", "--local")
+        set_chat(a, f"{hook.url}/", "--local")
+        a.up("alerts: {to: '${secret:chat}'}")
+        wait_for(lambda: "only a can send alerts" in a.hw("status").out, "the risk")
+        refused = b.hw("alert", "test")
+        assert refused.code != 0 and "lacks a secret" in refused.out + refused.err and not hook.alerts()
+
+        set_chat(a, f"{hook.url}/", "--force")
+        wait_for(lambda: b.hw("alert", "test").code == 0, "the shared secret")
+        assert "send alerts" not in a.hw("status").out
+
+
+@pytest.mark.nightly
 def test_each_alert_is_sent_once_also_after_the_loss_of_a_server() -> None:
     with with_openssh(), http_server() as hook, machines("a", "b", "c", "box", edges=["box"]) as (a, b, c, box):
 
