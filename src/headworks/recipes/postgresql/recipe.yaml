@@ -5,6 +5,7 @@ programs:
   apt: postgresql
   conda: postgresql=18
   version_option: --version
+  version_tested: "18"
   extensions: {vector: pgvector, postgis: postgis}
   extension_files: [/usr/share/postgresql/VERSION/extension/NAME.control, ../share/extension/NAME.control,
                     ../share/postgresql/extension/NAME.control]

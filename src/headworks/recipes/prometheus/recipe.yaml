@@ -4,6 +4,7 @@ programs:
   apt: prometheus
   conda: prometheus=2
   version_option: --version
+  version_tested: "2.42"
 users: [prometheus]
 ports: {port: 9090, exporter_port: 9464}
 vars:

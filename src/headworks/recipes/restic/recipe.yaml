@@ -5,6 +5,7 @@ programs:
   apt: restic
   conda: restic
   version_option: version
+  version_tested: "0.18"
   version_min: "0.14"
 users: [root]
 vars:
