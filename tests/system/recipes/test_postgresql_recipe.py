@@ -5,9 +5,11 @@ from __future__ import annotations
 import shutil
 from typing import Any
 
+import psutil
 import psycopg
 import pytest
 
+from headworks.home import Layout
 from support.machines import power_off
 from support.ports import free_port
 from support.recipes import CLIENT, IDLE, LOGIN, QUICK, database, deploy, environment_of, service_site
@@ -136,3 +138,22 @@ stages:
         query(url, "insert into orders default values")
         wait_for(lambda: (3,) in query(url, "select id from copies"), "the copy")
         assert query(url, "select count(*) from copies") == [(3,)]
+
+
+@pytest.mark.nightly
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("fault", ["frozen", "refusing"])
+def test_a_server_that_accepts_no_logins_is_restarted(fault: str) -> None:
+    with service_site() as here:
+        here.up(database(free_port()))
+        server = psutil.Process(here.until("db", "ready")["pid"])
+        if fault == "frozen":
+            server.suspend()
+        else:
+            (here.home / Layout.VOLUMES / "main/db/pgdata/global/pg_filenode.map").chmod(0)
+        wait_for(lambda: not server.is_running(), "the end of the server", timeout_s=300)
+        if fault == "frozen":
+            here.until("db", "ready")
+        else:
+            assert here.units()["db"]["status"] != "ready"

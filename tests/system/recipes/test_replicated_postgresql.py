@@ -11,15 +11,18 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import psutil
 import pytest
 
 from headworks.client import Client
 from headworks.config.recipes.definitions import read_definitions
 from headworks.operations.services.replicated import health, wait
+from support import conda
 from support.cli import Site
 from support.debian_programs import unpacked
 from support.etcd import program
 from support.machines import machines, power_off
+from support.nginx import wrapper_in
 from support.ports import free_ports
 from support.recipes import QUICK, deploy
 from support.waiting import wait_for
@@ -38,8 +41,8 @@ done
 
 
 @pytest.fixture
-def cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
-    monkeypatch.setenv("PATH", f"{os.environ['PATH']}:{Path(program('etcd')).parent}")
+def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Cluster]:
+    monkeypatch.setenv("PATH", f"{wrapper_in(tmp_path)}:{Path(program('etcd')).parent}")
     with machines(*"abc") as nodes:
         try:
             for node in nodes:
@@ -54,7 +57,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
 def apply(node: Site, port: int, keys: str, variables: str = "", units: str = "") -> None:
     variables = f"port: {port}, shared_buffers: 16MB{variables}"
     if "nodes" in keys:
-        variables += f", api_port: {port}, pool_port: {port}"
+        variables += f", api_port: {port}, pool_port: {port}, leader_ttl: 20"  # test machines stall
     node.write(f"services:\n  db: {{use: postgresql, {keys}, vars: {{{variables}}}}}\n{units}")
     result = node.hw("apply", str(node.folder), timeout_s=SLOW_S)
     assert result.code == 0, result.err + node.hw("logs", "db", "--node", "every").out
@@ -67,6 +70,16 @@ def query(node: Site, sql: str, database: str = "app_shop") -> list[str]:
 def primary(node: Site) -> str:
     (port,) = query(node, "SHOW port", "postgres")
     return next(item.node for item in read_definitions(node.home)["db"].members if item.ports["port"] == int(port))
+
+
+def on_member(node: Site, name: str, sql: str) -> list[str]:
+    """Query one member through its own port."""
+    port = next(item.ports["port"] for item in read_definitions(node.home)["db"].members if item.node == name)
+    return query(node, sql, f"dbname=postgres port={port} target_session_attrs=any")
+
+
+def await_sync(node: Site) -> None:
+    wait_for(lambda: len(health(Client(node.home), "db").synced) == 3, "all members", timeout_s=SLOW_S)
 
 
 def start_writer(node: Site) -> Path:
@@ -104,10 +117,16 @@ def outrun_standbys(node: Site) -> None:
 
 
 def test_acknowledged_rows_survive_the_loss_of_the_primary(cluster: Cluster) -> None:
-    apply(cluster["a"], free_ports(9), "nodes: [a, b, c]")
+    apply(cluster["a"], free_ports(12), "nodes: [a, b, c]")
     log = start_writer(cluster["b"])
     await_rows(log)
     assert len(query(cluster["c"], SYNCHRONOUS)) == 1
+    drained = primary(cluster["b"])
+    assert "moved the leader of db" in cluster["b"].hw("node", "drain", drained, timeout_s=SLOW_S).good().err
+    assert primary(cluster["b"]) != drained
+    cluster["b"].hw("node", "drain", drained, "--end").good()
+    await_sync(cluster["b"])
+    check_rows(cluster["b"], log)
     outrun_standbys(cluster["b"])
     power_off(cluster.pop(primary(cluster["b"])))
     lost_at, survivor = time.monotonic(), next(iter(cluster.values()))
@@ -180,7 +199,7 @@ def test_the_pool_follows_the_primary(cluster: Cluster) -> None:
     env = (
         f"env: {{PATH: '{node.root}:{Path(sys.executable).parent}:{os.environ['PATH']}', LD_LIBRARY_PATH: {node.root}}}"
     )
-    apply(node, free_ports(9), f"nodes: [a, b, c], {env}", ", pgbouncer: true, pool_mode: transaction")
+    apply(node, free_ports(12), f"nodes: [a, b, c], {env}", ", pgbouncer: true, pool_mode: transaction")
     log = start_writer(node)
     await_rows(log)
     node.hw("secret", "rotate", "db.admin.password", timeout_s=SLOW_S).good()
@@ -208,7 +227,7 @@ def test_a_recovered_standby_gets_new_members(cluster: Cluster) -> None:
 
 @pytest.mark.nightly
 def test_a_primary_without_a_standby_acknowledges_no_commit(cluster: Cluster) -> None:
-    apply(cluster["a"], free_ports(9), "nodes: [a, c]")
+    apply(cluster["a"], free_ports(12), "nodes: [a, c]")
     leader = primary(cluster["a"])
     node = cluster[leader]
     query(node, "CREATE TABLE kept (id int)", "postgres")
@@ -228,7 +247,7 @@ def test_a_primary_without_a_standby_acknowledges_no_commit(cluster: Cluster) ->
 
 @pytest.mark.nightly
 def test_change_capture_survives_a_switchover(cluster: Cluster) -> None:
-    node, port = cluster["a"], free_ports(9)
+    node, port = cluster["a"], free_ports(12)
     stage = "stages: {copy: {from: 'service:db?table=t&capture=changes', to: 'service:db?table=r&upsert=id'}}\n"
     apply(node, port, "nodes: [a, b, c]", units=stage)
 
@@ -248,3 +267,81 @@ def test_change_capture_survives_a_switchover(cluster: Cluster) -> None:
     node.hw("service", "exec", "db", "--", "patronictl", "switchover", "--force", "--candidate", standby).good()
     change("DELETE FROM t WHERE id = 2", "3")
     assert "failed over" in node.hw("logs", "copy").out
+
+
+@pytest.mark.nightly
+def test_change_capture_continues_with_failover_slots(cluster: Cluster) -> None:
+    conda.channel("postgresql=17")
+    node = cluster["a"]
+    stage = "stages: {copy: {from: 'service:db?table=t&capture=changes', to: 'service:db?table=r&upsert=id'}}\n"
+    apply(node, free_ports(12), "version: 17, nodes: [a, b, c]", units=stage)
+    query(node, "SET ROLE app_main; CREATE TABLE t (id serial PRIMARY KEY)", "app_main")
+
+    def insert_and_compare() -> None:
+        wait_for(lambda: query(node, "INSERT INTO t SELECT FROM generate_series(1, 9)", "app_main"), timeout_s=SLOW_S)
+        is_equal = "SELECT count(*) = 0 FROM t FULL JOIN r USING (id) WHERE t IS NULL OR r IS NULL"
+        wait_for(lambda: query(node, is_equal, "app_main") == ["t"], "the replica", timeout_s=SLOW_S)
+
+    def await_slot_copies() -> None:
+        copies = "SELECT count(*) FROM pg_replication_slots WHERE synced AND NOT temporary"
+        standbys = cluster.keys() - {primary(node)}
+        wait_for(
+            lambda: all(on_member(node, name, copies) == ["1"] for name in standbys), "the slots", timeout_s=SLOW_S
+        )
+
+    insert_and_compare()
+    await_slot_copies()
+    node.hw("node", "drain", "a", timeout_s=SLOW_S).good()
+    node.hw("node", "drain", "a", "--end").good()
+    insert_and_compare()
+    await_slot_copies()  # also on the former primary
+    await_sync(node)
+    power_off(cluster.pop(primary(node)))
+    insert_and_compare()
+    assert "copied again" not in node.hw("logs", "copy").out
+
+
+@pytest.mark.nightly
+def test_a_hung_postmaster_is_replaced(cluster: Cluster) -> None:
+    apply(cluster["a"], free_ports(12), "nodes: [a, b, c]")
+    log = start_writer(cluster["b"])
+    await_rows(log)
+    node = cluster[primary(cluster["b"])]
+    postmaster = psutil.Process(int(query(node, "SELECT split_part(pg_read_file('postmaster.pid'), E'\\n', 1)")[0]))
+    postmaster.suspend()
+    wait_for(lambda: not postmaster.is_running(), "the end of the postmaster", timeout_s=SLOW_S)
+    await_sync(node)
+    check_rows(node, log)
+
+
+@pytest.mark.nightly
+def test_the_primary_outlives_the_quorum_of_the_store(cluster: Cluster) -> None:
+    node = cluster["a"]
+    apply(node, free_ports(12), "nodes: [a, b, c]", ", keep_slots: barman")
+    query(
+        node, "SELECT pg_create_physical_replication_slot(name) FROM unnest('{barman,other}'::text[]) name", "postgres"
+    )
+    slots = "SELECT slot_name FROM pg_replication_slots WHERE slot_name IN ('barman', 'other')"
+    wait_for(lambda: query(node, slots, "postgres") == ["barman"], "the removal of the unknown slot")
+    started = query(node, "SELECT pg_postmaster_start_time()", "postgres")
+    for name in "bc":
+        cluster[name].hw("stop", "store-1", "--force", timeout_s=SLOW_S).good()
+    time.sleep(45)  # twice the lifetime of the leader lock
+    query(node, "CREATE TABLE kept AS SELECT 1", "postgres")
+    assert query(node, "SELECT pg_postmaster_start_time()", "postgres") == started
+
+
+@pytest.mark.nightly
+def test_a_standby_without_its_wal_is_copied_again(cluster: Cluster) -> None:
+    node = cluster["a"]
+    settings = "settings: {wal_keep_size: 16MB, min_wal_size: 32MB}"
+    apply(node, free_ports(12), f"nodes: [a, b, c], {settings}", ", max_slot_wal_keep_size: 32MB")
+    cluster["c"].hw("stop", "db", timeout_s=SLOW_S).good()
+    query(node, "CREATE TABLE kept (id int)", "postgres")
+    for number in range(8):
+        query(node, f"INSERT INTO kept VALUES ({number}); SELECT pg_switch_wal()", "postgres")
+    query(node, "CHECKPOINT", "postgres")
+    cluster["c"].hw("start", "db", timeout_s=SLOW_S).good()
+    await_sync(node)
+    assert "has already been removed" in cluster["c"].hw("logs", "db", "-n", "1000").out
+    assert on_member(node, "c", "SELECT count(*) FROM kept") == ["8"]

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import secrets
 import shutil
 import signal
 import subprocess
 import sys
 import time
-from base64 import b64decode
+from base64 import b64decode, b64encode
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
@@ -28,6 +29,11 @@ OWN = next(member for member in MEMBERS if member[0] == os.environ["MEMBER_ID"])
 NAME, PORT, API_PORT = f"{OWN[1]}-{OWN[0]}", OWN[2], OWN[3]
 ROLE = "headworks_patroni"  # has its own password, so that the administrator's can be rotated
 POLL_S = 1.0
+POOL_POLL_S = 0.5
+API_TIMEOUT_S = 5.0
+SWITCHOVER_S = 60.0
+LEADER_TTL_S_MIN = 7  # leaves Patroni a second for each member of the store
+FAILOVER_SLOTS_VERSION = 17
 PRIMARY_S = 60.0  # how long one attempt to update the accounts waits for a primary
 NO_RESTART = 78
 
@@ -64,24 +70,36 @@ def _shared_settings(options: tuple[str, ...]) -> dict[str, Any]:
     parameters = {name.lower(): value for name, _, value in (line.partition("=") for line in lines)}
     if parameters["shared_buffers"] == "auto":
         parameters["shared_buffers"] = f"{int(os.environ.get('HEADWORKS_MEMORY_LIMIT') or 512 << 20) // 4096}kB"
+    if _server_version() >= FAILOVER_SLOTS_VERSION and parameters["wal_level"] == "logical":
+        parameters = {"sync_replication_slots": "on", "hot_standby_feedback": "on", **parameters}
     check = ["postgres", "-C", "port", "--config-file=/dev/null", "--log_min_messages=fatal", "-D", str(PGDATA.parent)]
     check += [f"--{name}={value}" for name, value in parameters.items()]
     if subprocess.run(check, stdout=subprocess.DEVNULL, check=False).returncode:
         _refuse("correct the `settings` of the service")
+    ttl = os.environ["LEADER_TTL"]
+    if not ttl.isdecimal() or int(ttl) < LEADER_TTL_S_MIN:
+        _refuse(f"`leader_ttl` must be a number of seconds, at least {LEADER_TTL_S_MIN}")
+    kept_slots = ["headworks_backup", *os.environ["KEEP_SLOTS"].replace(",", " ").split()]
     return {
-        "ttl": 20,  # Patroni's minimum; it must be at least loop_wait + 2 * retry_timeout
-        "loop_wait": 2,
-        "retry_timeout": 9,
+        "ttl": int(ttl),  # it must be at least loop_wait + 2 * retry_timeout
+        "loop_wait": 1,
+        "retry_timeout": (int(ttl) - 1) // 2,
+        "failsafe_mode": True,  # without the store, a primary continues while it reaches all members
         "primary_start_timeout": 20,
+        "primary_stop_timeout": 30,  # then a hung server is killed
         "maximum_lag_on_failover": 2**62,  # a synchronous standby lacks only WAL that was never acknowledged
         "member_slots_ttl": 7 * 86400,  # keeps WAL for an absent standby, up to max_slot_wal_keep_size
         "synchronous_mode": True,
         "synchronous_mode_strict": True,
         "synchronous_node_count": len(MEMBERS) // 2,
         "max_timelines_history": 100,
-        "ignore_slots": [{"name": "headworks_backup"}, {"type": "logical", "plugin": "pgoutput"}],
+        "ignore_slots": [*({"name": name} for name in kept_slots), {"type": "logical", "plugin": "pgoutput"}],
         "postgresql": {"parameters": {"unix_socket_directories": "", "max_replication_slots": 20, **parameters}},
     }
+
+
+def _server_version() -> int:
+    return int(re.findall(r"\d+", subprocess.check_output(["postgres", "-V"], text=True))[0])
 
 
 def _refuse(message: str) -> NoReturn:
@@ -186,25 +204,22 @@ def run(*options: str) -> None:
     _save_password(password := _join(store, options))
     if not store.set_config_value(json.dumps(settings)):
         sys.exit("cannot write the settings to the store")
-    with suppress(OSError, ValueError, IndexError):  # after a power cut, the PID may belong to another process
-        pid = int((PGDATA / "postmaster.pid").read_text().split()[0])
-        if not Path(f"/proc/{abs(pid)}/cwd").exists() or not PGDATA.samefile(f"/proc/{abs(pid)}/cwd"):
-            (PGDATA / "postmaster.pid").unlink()
-    _exec_patroni("patroni", password)
+    if not _server_pid():
+        (PGDATA / "postmaster.pid").unlink(missing_ok=True)
+    _exec_patroni(password, str(HERE / "start_patroni.py"))
 
 
 def control(*arguments: str) -> None:
     """Run patronictl."""
     if not os.environ["STORE_URL"] or not JOINED.exists():
         sys.exit("Patroni does not run on this member")
-    _exec_patroni("patroni.ctl", JOINED.read_text(), *arguments)
+    _exec_patroni(JOINED.read_text(), "-c", "from patroni.ctl import ctl; ctl(prog_name='patronictl')", *arguments)
 
 
-def _exec_patroni(module: str, password: str, *arguments: str) -> None:
+def _exec_patroni(password: str, *arguments: str) -> None:
     env = {name: value for name, value in os.environ.items() if not name.startswith(("PG", "STORE_URL"))}
     env["PATRONI_CONFIGURATION"] = json.dumps(_configuration(password))
-    start = ["-m", module] if module == "patroni" else ["-c", f"from {module} import ctl; ctl(prog_name='patronictl')"]
-    os.execve(sys.executable, [sys.executable, *start, *arguments], env)
+    os.execve(sys.executable, [sys.executable, *arguments], env)
 
 
 def _set_admin_password() -> str:
@@ -232,13 +247,23 @@ def accounts() -> None:
     os.execvp("sh", ["sh", str(HERE / "accounts.sh")])
 
 
+def _request(path: str, body: object = None, timeout_s: float = API_TIMEOUT_S) -> tuple[int, str]:
+    """Call this member's Patroni; with a `body`, as a POST. Raises OSError or HTTPException."""
+    with closing(HTTPConnection("127.0.0.1", int(API_PORT), timeout=timeout_s)) as connection:
+        if body is None:
+            connection.request("GET", path)
+        else:
+            login = b64encode(f"{ROLE}:{JOINED.read_text()}".encode()).decode()
+            connection.request("POST", path, json.dumps(body), {"Authorization": f"Basic {login}"})
+        response = connection.getresponse()
+        return response.status, response.read().decode(errors="replace")
+
+
 def _is_primary(*, default: bool) -> bool:
     if len(MEMBERS) == 1:
         return True
     try:
-        with closing(HTTPConnection("127.0.0.1", int(API_PORT), timeout=5)) as connection:
-            connection.request("GET", "/primary")
-            return connection.getresponse().status == 200
+        return _request("/primary")[0] == 200
     except ConnectionRefusedError:
         return False
     except (OSError, HTTPException):
@@ -248,6 +273,63 @@ def _is_primary(*, default: bool) -> bool:
 def leader() -> None:
     """Succeed on the primary."""
     sys.exit(not _is_primary(default=False))
+
+
+def step_down() -> None:
+    """Hand the primary's role to a synchronous standby, and wait until this member follows it."""
+    deadline = time.monotonic() + SWITCHOVER_S
+    try:
+        status, text = _request("/switchover", {"leader": NAME}, SWITCHOVER_S)
+        if status != 200:
+            sys.exit(text)
+        while json.loads(_request("/patroni")[1]).get("replication_state") != "streaming":
+            if time.monotonic() > deadline:
+                return  # the role has moved, and the `synced` check reports this member
+            time.sleep(POLL_S)
+    except (OSError, HTTPException) as error:
+        sys.exit(f"Patroni does not respond: {error}")
+
+
+def copy_again() -> None:
+    """Replace the data of this standby with a copy of the primary's. Patroni refuses that without another leader."""
+    status, text = _request("/reinitialize", {"force": False})
+    if status != 200:
+        sys.exit(text)
+
+
+def _responds(port: str, database: str) -> bool:
+    """Whether a server responds to a login, if only with a refusal."""
+    command = ["pg_isready", "-q", "-t", "8", "-p", port, "-d", f"dbname={database} target_session_attrs=any"]
+    return subprocess.run(command, check=False).returncode <= 1
+
+
+def _server_pid() -> int:
+    """0 if no server runs. It is negative in single-user mode, in which Patroni lets a former primary recover."""
+    with suppress(OSError, ValueError, IndexError):  # after a power cut, the PID may belong to another process
+        pid = int((PGDATA / "postmaster.pid").read_text().split()[0])
+        if PGDATA.samefile(f"/proc/{abs(pid)}/cwd"):
+            return pid
+    return 0
+
+
+def health() -> None:
+    """Fail if the server or Patroni hangs. Neither has to run, because they wait for the store."""
+    if len(MEMBERS) == 1:
+        os.execvpe("sh", ["sh", str(HERE / "health.sh")], os.environ | {"PGPORT": PORT})
+    if _server_pid() > 0 and not _responds(PORT, "postgres"):
+        sys.exit("PostgreSQL does not respond")
+    try:
+        _request("/liveness")  # its status would also report a slow store
+    except TimeoutError:
+        sys.exit("Patroni does not respond")
+    except (OSError, HTTPException):
+        return
+
+
+def pool_health(port: str) -> None:
+    """Fail if this member is the primary and its PgBouncer does not respond."""
+    if _is_primary(default=False) and not _responds(port, "pgbouncer"):
+        sys.exit("PgBouncer does not respond")
 
 
 def pool() -> None:
@@ -263,7 +345,7 @@ def pool() -> None:
                 process.kill()
                 process.wait()
                 process = None
-            time.sleep(POLL_S)
+            time.sleep(POOL_POLL_S)
         sys.exit(process.returncode or 1)
     finally:
         if process is not None:

@@ -40,8 +40,7 @@ service:
     LOCALE: ${locale}
   # A login, because pg_isready would also accept another server on this port.
   ready: {exec: [psql, -Xqw, -c, ""], timeout: 10s, within: 1h}
-  # Status 1 means crash recovery, which a restart would only prolong.
-  health: {exec: [sh, -c, "pg_isready -q -t 9; test $? -le 1"], timeout: 10s, failures: 6}
+  health: {exec: [sh, "${recipe_dir}/health.sh"], every: 5s, timeout: 10s, failures: 4}
   stop: {signal: INT, to: main, grace: 5m}
   restart: {prevent: [78]}
   reload: HUP
@@ -65,16 +64,21 @@ when:
       commands: [postgres, initdb, psql, pg_isready, pg_dumpall, pg_ctl, pg_controldata, pg_basebackup, pg_rewind]
       extra: patroni
     ports: {api_port: 8008, pool_port: 6432}
+    vars: {leader_ttl: 9, keep_slots: ""}
     replication:
       store: true
       converts: true
-      lists:
+      leader_ports: {primary_port: port}
+      # Patroni responds with status 200 as soon as it has the lock, which is before the promotion.
+      leader_probe: {port: api_port, path: /primary, text: '"role": "primary"'}
+      lists:  # for settings that address the members
         hosts: 127.0.0.1
         ports: "{port}"
         servers: "127.0.0.1:{port}"
         pools: "127.0.0.1:{pool_port}"
       synced: [sh, "${recipe_dir}/synced.sh", "${port}"]
       leader: [python, -S, "${recipe_dir}/member.py", leader]
+      step_down: [python, -S, "${recipe_dir}/member.py", step_down]
       recover: [python, "${recipe_dir}/member.py", recover]
     service:
       command:
@@ -86,28 +90,34 @@ when:
         - --wal_level=${wal_level}
         - --shared_buffers=${shared_buffers}
       # Every client with this environment connects to the primary.
-      env: {PGHOST: "${hosts}", PGPORT: "${ports}", PGTARGETSESSIONATTRS: read-write, PGCONNECT_TIMEOUT: "3"}
+      env:
+        PGPORT: ${primary_port}
+        PGTARGETSESSIONATTRS: read-write
+        PGCONNECT_TIMEOUT: "10"
+        LEADER_TTL: ${leader_ttl}
+        KEEP_SLOTS: ${keep_slots}
       # Patroni supervises the server, and starts it only while the store has a quorum.
-      ready: {exec: [sh, -c, 'case $PGPORT in *,*) ;; *) psql -Xqw -c "" ;; esac']}
-      health: null
+      ready: {exec: [sh, -c, '[ "$(printenv MEMBERS | wc -l)" -gt 1 ] || psql -Xqw -p ${port} -c ""']}
+      health: {exec: [python, -S, "${recipe_dir}/member.py", health]}
       data:
         snapshot:
           command: [env, PGHOST=127.0.0.1, "PGPORT=${port}", PGTARGETSESSIONATTRS=any, sh, "${recipe_dir}/snapshot.sh"]
         load: [env, PGHOST=127.0.0.1, "PGPORT=${port}", sh, "${recipe_dir}/load.sh"]
     accounts: [python, -S, "${recipe_dir}/member.py", accounts]
     binding:
-      DATABASE_URL: &primary "postgresql://app_${username}:${password}@${servers}/app_${namespace}\
-        ?target_session_attrs=read-write&connect_timeout=3"
+      DATABASE_URL: &primary postgresql://app_${username}:${password}@127.0.0.1:${primary_port}/app_${namespace}
     address: *primary
     when:
       pgbouncer:
+        replication:
+          leader_ports: {primary_pool_port: pool_port}
         services:
           pool:
             command: [python, -S, "${recipe_dir}/member.py", pool]
             ready: spawned
-            health: null
+            health: {exec: [python, -S, "${recipe_dir}/member.py", pool_health, "${pool_port}"]}
         binding:
-          DATABASE_URL: postgresql://app_${username}:${password}@${pools}/app_${namespace}?connect_timeout=3
+          DATABASE_URL: postgresql://app_${username}:${password}@127.0.0.1:${primary_pool_port}/app_${namespace}
           DIRECT_DATABASE_URL: *primary
   pgbouncer:
     programs: {external: {pgbouncer: pgbouncer}}
@@ -126,7 +136,7 @@ when:
             max_client_conn = ${max_client_conn}
         depends_on: ["${service}"]
         ready: {exec: [psql, -Xqw, -p, "${pool_port}", -c, ""], timeout: 10s}
-        health: {exec: [psql, -Xqw, -p, "${pool_port}", -c, SHOW VERSION, pgbouncer], timeout: 10s, failures: 6}
+        health: {exec: [psql, -Xqw, -p, "${pool_port}", -c, SHOW VERSION, pgbouncer], every: 5s, timeout: 10s, failures: 4}
         stop: {signal: INT, to: main, grace: 30s}
         restart: {prevent: [78]}
     binding:

@@ -1,0 +1,37 @@
+"""Starts Patroni with two changes that shorten the pause of writes. Neither affects which commits survive.
+
+* `ttl` may be below 20 seconds. That limit leaves time for a watchdog to fence the old primary, and for a slow store.
+  Here, a primary cannot acknowledge a commit without its synchronous standby, and failsafe mode covers a slow store.
+  `member.py` keeps the rule between the timeouts.
+* A primary releases its lock when it has stopped. Patroni would do so a second after the shutdown checkpoint, which is
+  sooner only if the server still has WAL to archive.
+
+A Patroni whose internals differ ignores these changes, and only fails over later.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+
+def main() -> None:
+    """Run Patroni."""
+    from patroni import __main__ as patroni
+    from patroni.config import Config
+    from patroni.postgresql import Postgresql
+
+    stop = Postgresql.stop
+
+    def stop_without_early_release(*arguments: Any, **options: Any) -> Any:
+        options.pop("on_shutdown", None)
+        return stop(*arguments, **options)
+
+    Config._validate_and_adjust_timeouts = lambda *_: None
+    if "archive_mode" not in os.environ["SETTINGS"].lower():
+        Postgresql.stop = stop_without_early_release
+    patroni.main()
+
+
+if __name__ == "__main__":  # Patroni starts the server through `multiprocessing`, which imports this file again
+    main()
