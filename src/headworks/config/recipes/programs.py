@@ -9,6 +9,7 @@ import os
 import re
 import subprocess
 from collections.abc import Sequence
+from functools import partial
 from glob import glob
 from pathlib import Path
 
@@ -46,6 +47,7 @@ class Programs(Section):
     extensions: dict[str, Constant] = Field(default={})  # conda packages, for those that the server does not include
     extension_files: list[Constant] = Field(default=[])  # one exists for an installed extension NAME of VERSION
     extension_apt: Constant = ""  # the usual name of its Debian package
+    versions_fixed: list[Constant] = Field(default=[])  # earlier releases of their series are the last choice
 
     def packages(self, version: str = "") -> tuple[str, ...]:
         """The conda packages, optionally with another version of the server. Raises Refused."""
@@ -137,7 +139,10 @@ def find_on_machine(programs: Programs, version: str, path: str, preferred: Sequ
     server_version = ""
     for name in programs.commands:
         is_versioned = bool(programs.version_option) and not directories
-        for directory in dict.fromkeys([*directories, *preferred, *matches, *path.split(":")]):
+        candidates = list(dict.fromkeys([*directories, *preferred, *matches, *path.split(":")]))
+        if is_versioned and programs.versions_fixed:
+            candidates.sort(key=partial(_has_known_bugs, programs))
+        for directory in candidates:
             if not (executable := find_program(name, "/", directory)):
                 continue
             if is_versioned:
@@ -187,6 +192,14 @@ def check_extra(programs: Programs, checks: Checks) -> None:
     if programs.extra and checks.machine and not extras.is_installed(programs.extra):
         hint = f"run `{extras.install_command(programs.extra)}` on each of its nodes"
         raise Refused(f"the service needs the extra `{programs.extra}`", hint=hint)
+
+
+def _has_known_bugs(programs: Programs, directory: str) -> bool:
+    """Whether the server in a directory predates the fixed release of its series."""
+    if not (executable := find_program(programs.commands[0], "/", directory)):
+        return False
+    version = _numbers(_reported_version(executable, programs.version_option))
+    return any(version[:2] == fixed[:2] and version < fixed for fixed in map(_numbers, programs.versions_fixed))
 
 
 def _reported_version(executable: str, option: str) -> str:

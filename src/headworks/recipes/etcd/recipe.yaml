@@ -1,11 +1,12 @@
 description: etcd server
 programs:
   commands: [etcd]
-  path: [/usr/local/bin]
+  path: [/usr/local/bin, "/opt/etcd*"]
   apt: etcd-server
   conda: etcd
   version_option: --version
   version_min: 3.4.16
+  versions_fixed: [3.4.42, 3.5.28, 3.6.9]
 users: [root]  # member.py needs the platform's Python, which other users may be unable to read
 ports: {port: 2379, peer: 2479}
 vars: {cluster_store: false}
