@@ -127,8 +127,8 @@ def test_an_option_cannot_be_set_in_both_spellings(tmp_path: Path) -> None:
 
 def test_a_hint_does_not_quote_a_password(tmp_path: Path) -> None:
     text = HEAD + STAGE.replace("OPTIONS", "cert=a.pem").replace("//", "//user:hunter2@")
-    (notice,) = loaded_from(tmp_path, text).deprecations
-    assert "hunter2" not in notice.render()
+    notices = "\n".join(notice.render() for notice in loaded_from(tmp_path, text).deprecations)
+    assert "`cert`" in notices and "a literal password" in notices and "hunter2" not in notices
 
 
 @pytest.mark.parametrize("old", COMMANDS)
