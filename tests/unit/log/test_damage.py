@@ -12,6 +12,7 @@ from headworks.streams.log.log import Log
 from headworks.streams.log.reader import Reader
 from headworks.streams.log.record_batch import Record, read_header, unpack
 from headworks.streams.log.recovery.damage_search import check_topics, find_damage
+from headworks.streams.log.recovery.inventory import POINT_NAME, STATE_NAME, Inventory
 from headworks.streams.log.recovery.repair import REQUEST_NAME
 from support.log_batches import NOW_MS, values
 
@@ -237,3 +238,18 @@ def test_a_segment_that_was_cut_short_is_damaged(tmp_path: Path) -> None:
     segment.write_bytes(segment.read_bytes()[:cut])
     (error,) = check_topics(tmp_path, lambda: False).damaged
     assert error.detail["position"] == cut
+
+
+def test_synced_records_beyond_the_snapshot_are_intact_after_a_power_cut(tmp_path: Path) -> None:
+    with Log.open(tmp_path) as log:
+        folder = fill(log, "a", 5)
+    snapshot = (folder / STATE_NAME).read_bytes()
+    with Log.open(tmp_path) as log:
+        log.partition("a").write(values("newer", "records"), now_ms=NOW_MS)
+    (folder / STATE_NAME).write_bytes(snapshot)
+    point = Inventory(folder).point
+    (folder / POINT_NAME).write_bytes(point._replace(written=point.synced + 100, boot_id=bytes(16)).encode())
+    assert Reader(folder).check_segment(0)[1] is None
+    (segment,) = folder.glob("*.log")
+    damage(segment, point.synced - 5)
+    assert isinstance(Reader(folder).check_segment(0)[1], Corrupt)

@@ -158,7 +158,8 @@ class Reader:
         promised = segments[base].size if base in segments else 0
         end = inventory.end_offset if following is None else following
         expected, position = base, 0
-        batches = scan_past_damage(reading(self._file(base)), 0, base, end if end > base else -1)
+        is_bounded = end > base and (following is not None or inventory.knows_end)
+        batches = scan_past_damage(reading(self._file(base)), 0, base, end if is_bounded else -1)
         for batch in batches:
             if isinstance(batch, DamagedBatch):
                 if following is None and batch.position >= promised:

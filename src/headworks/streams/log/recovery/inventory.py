@@ -80,6 +80,11 @@ class Inventory:
         point = self.point.promised_end(boot_id()) if self.point else -1
         return max(0, point, int(self.state["offset"]) if self.state else 0)
 
+    @property
+    def knows_end(self) -> bool:
+        """Whether the segments' promised bytes end at `end_offset`. After a power cut, they may reach beyond it."""
+        return self.point is None or self.point.promised_end(boot_id()) >= 0
+
     def expected(self) -> dict[int, ExpectedSegment]:
         """The segments that must exist, by base offset, oldest first."""
         sizes = {int(base): int(size) for base, size in self.state["sizes"].items()} if self.state else {}
