@@ -23,6 +23,7 @@ class StageHome(msgspec.Struct, frozen=True):
     placement: Literal["", "every", "chosen"] = ""  # chosen: `node:` names, selects or allows any node
     legacy_change: SourceChange | None = None  # of `from`, since a version without claims ran the stage here
     has_own_topics: bool = False
+    has_own_source: bool = False  # `from` is a service of this home, so a copy of the home has its own
     shared_problem: str = ""  # why `shared:` must not be used now
 
 

@@ -87,8 +87,15 @@ def stage_home(home: Path, history: StageHistory, platform: str, unit: UnitSpec)
         placement="" if unit.node is None else "every" if unit.node.every else "chosen",
         legacy_change=_legacy_change(history, unit),
         has_own_topics=is_embedded and location.role == "own",
+        has_own_source=_reads_own_service(unit),
         shared_problem=DETACHED if is_detached else "",
     )
+
+
+def _reads_own_service(unit: UnitSpec) -> bool:
+    """The address of `from: service:NAME` refers to the password of the stage's account."""
+    assert unit.stage is not None
+    return any(not binding.node and binding.client.secret in unit.stage.source for binding in unit.bindings)
 
 
 def _legacy_change(history: StageHistory, unit: UnitSpec) -> SourceChange | None:

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from headworks.errors import Unavailable
+from headworks.model.stage_home import StageHome
 from headworks.model.stages import StageSpec
 from headworks.stage import live_source
 from headworks.stage.delivery import Delivery
@@ -283,6 +284,16 @@ def test_a_cloned_home_gets_its_own_session(hub: Mosquitto) -> None:
     source = source_at(f"{hub.url}/#", report=incidents.append)
     assert "original" not in source.resume({0: Position(5, "client=original&machine=other&filter=a")})[0].note
     assert "client_id=original" in incidents[0]
+
+
+def test_a_home_that_was_restored_with_its_broker_keeps_its_session(
+    hub: Mosquitto, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("headworks.stage.devices.mqtt.fetch_home", lambda: StageHome(has_own_source=True))
+    incidents = list[str]()
+    source = source_at(f"{hub.url}/#", report=incidents.append)
+    assert "client=original" in source.resume({0: Position(5, "client=original&machine=other&filter=a")})[0].note
+    assert not incidents
 
 
 def test_oversized_messages_become_dead_letters(broker: Running, hub: Mosquitto, topic: str, tmp_path: Path) -> None:

@@ -19,6 +19,7 @@ from urllib.parse import parse_qsl, urlencode
 from headworks.connectors.mqtt import filters_in, without_share
 from headworks.errors import Error
 from headworks.foundation import files
+from headworks.model.stage_home import StageHome
 from headworks.stage import memory
 from headworks.stage.devices.mqtt_connection import QOS_0_WARNING, MqttConnection, new_client_id
 from headworks.stage.interface import Position
@@ -55,7 +56,7 @@ class MqttSource(LiveSource):
         stored = dict(parse_qsl(known[0].note if known else memory.recall(memory.SESSION)))
         machine = digest(*files.lines_of(Path("/etc/machine-id")))
         previous = stored.get("client", "")
-        is_copy = previous and stored.get("machine") != machine and fetch_home().placement != "chosen"
+        is_copy = previous and stored.get("machine") != machine and _may_share_broker(fetch_home())
         client_id = self._address.options.get("client_id") or ("" if is_copy else previous) or new_client_id()
         if previous and client_id != previous:
             self._report(f"the MQTT client id has changed; messages queued for `client_id={previous}` are not read")
@@ -143,3 +144,8 @@ class MqttSource(LiveSource):
         if self._connection is not None:
             self._connection.close()
             self._connection = None
+
+
+def _may_share_broker(home: StageHome) -> bool:
+    """Whether the stage of the original home may still use the session that this one has inherited."""
+    return home.placement != "chosen" and not home.has_own_source
