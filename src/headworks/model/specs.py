@@ -489,6 +489,16 @@ class PlatformSpec(msgspec.Struct, frozen=True):
     zone: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = "UTC"
     outbound: Annotated[OutboundSettings, Since("0.4.0", restarts=False, ignorable=False)] = OutboundSettings()
 
+    def service_of(self, unit: UnitSpec) -> UnitSpec | None:
+        """The main unit of the recipe that defines this unit. Companions are named `SERVICE-SUFFIX`."""
+        name = unit.full_name
+        while name:
+            main = unit if name == unit.full_name else self.units.get(name)
+            if main is not None and main.provides is not None and unit.full_name in main.provides.units:
+                return main
+            name = name.rpartition("-")[0]
+        return None
+
 
 @lru_cache(maxsize=32)
 def _numbered(unit: str, count: int) -> tuple[str, ...]:

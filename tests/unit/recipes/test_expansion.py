@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,8 @@ from headworks.config.recipes import recipe
 from headworks.config.recipes.provisioning import provision
 from headworks.config.run_environment import RunFacts, expand_unit
 from headworks.model.provisions import ACCOUNT_NAME_MAX, Client
+from headworks.system.runs.spawn_request import Installation, expand
+from headworks.system.stage_history import StageHistory, stage_home
 from support.config import loaded_from
 from support.ports import free_port
 
@@ -124,6 +127,33 @@ def test_clients_get_the_port_even_with_a_custom_path(tmp_path: Path, name: str,
     provision(tmp_path / "home", loaded.provisioning)
     env = expand_unit(loaded.spec.units["main/db"], RunFacts(str(tmp_path / "home"), "main/db#1", 0)).env
     assert subprocess.check_output([client, "x"], env=env) == b"-p 7 x\n"
+
+
+def test_built_in_tasks_run_the_platforms_own_version(tmp_path: Path) -> None:
+    """After `hw self-update`, the `hw` of a project's environment is older."""
+    (older := tmp_path / "hw").touch(mode=0o755)
+    loaded = load(tmp_path, f"backup: {{to: {tmp_path}/repository}}\ntasks: {{job: {{command: [hw, status]}}}}")
+    provision(tmp_path / "home", loaded.provisioning)
+    installation = Installation(str(tmp_path / "home"), b"secret", interpreter_dir=str(tmp_path))
+    programs = {
+        name: Path(expand(installation, loaded.spec, unit, f"{name}#1").executable)
+        for name, unit in loaded.spec.units.items()
+    }
+    own = Path(sys.executable).with_name("hw")
+    assert programs == {"main/backup": own, "main/backup-drill": own, "main/job": older}
+
+
+@pytest.mark.parametrize(
+    ("stage", "expected"),
+    [
+        ("{from: 'service:hub/plant/#', to: t}", True),
+        ("{from: 'mqtt://127.0.0.1/plant/#', to: t, bind: hub}", False),
+    ],
+)
+def test_a_stage_learns_whether_its_source_belongs_to_its_home(tmp_path: Path, stage: str, expected: bool) -> None:
+    text = f"services: {{hub: {{use: mosquitto}}}}\ntopics: {{t: {{}}}}\nstages: {{read: {stage}}}"
+    unit = load(tmp_path, text).spec.units["main/read"]
+    assert stage_home(tmp_path / "home", StageHistory([]), "p", unit).has_own_source is expected
 
 
 def test_long_account_names_stay_distinct() -> None:

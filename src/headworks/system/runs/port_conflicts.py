@@ -72,21 +72,11 @@ def port_conflict(home: str, state: State, unit: UnitSpec) -> str:
     return ""
 
 
-def service_of(state: State, unit: UnitSpec) -> UnitSpec | None:
-    """The main unit of the recipe that defines this unit. Companions are named `SERVICE-SUFFIX`."""
-    name = unit.full_name
-    while name:
-        main = unit if name == unit.full_name else state.unit(name)
-        if main is not None and main.provides is not None and unit.full_name in main.provides.units:
-            return main
-        name = name.rpartition("-")[0]
-    return None
-
-
 def _services(state: State, unit: UnitSpec) -> Iterator[UnitSpec]:
     """A bound service that runs has passed the check itself."""
     if (
-        (own_service := service_of(state, unit)) is not None
+        state.spec is not None
+        and (own_service := state.spec.service_of(unit)) is not None
         and own_service.provides is not None
         and own_service.provides.ports
     ):

@@ -38,7 +38,7 @@ from headworks.system.loop.tasks import start_task
 from headworks.system.runs import spawn_request
 from headworks.system.runs.data_directories import DataDirectories
 from headworks.system.runs.log_subscriptions import Line, LogSubscriptions
-from headworks.system.runs.port_conflicts import port_conflict, service_of
+from headworks.system.runs.port_conflicts import port_conflict
 
 FAST_S = 0.1  # between probes while a unit starts
 FAST_ATTEMPTS = 100
@@ -203,7 +203,7 @@ class Probes:
         state = self._state
         instance = state.instances.get(instance_of(run))
         spec = state.spec_of(instance) if instance is not None else None
-        if spec is None or service_of(state, spec) is None:
+        if spec is None or state.spec is None or state.spec.service_of(spec) is None:
             return ""
         return await asyncio.to_thread(port_conflict, self._installation.home, state, spec)
 

@@ -163,6 +163,8 @@ def expand(
     engine = location.engine(spec.streams, shared=moves) if spec.uses_topics else spec.streams
     shared_cluster = _cluster(installation.home, location.kafka_url, run) if shared else None
     shared = shared_cluster.bootstrap if shared_cluster else shared
+    own_dir = "" if installation.modules_dir else os.path.dirname(sys.executable)
+    is_built_in = own_dir and _is_from_shipped_recipe(platform, spec)
     facts = RunFacts(
         home=installation.home,
         run=run,
@@ -178,10 +180,10 @@ def expand(
         shared_cluster=shared_cluster,
         socket=installation.open_socket if spec.user or spec.container else installation.socket,
         token=installation.token(run),
-        interpreter_dir=installation.interpreter_dir_for(spec.user),
+        interpreter_dir=own_dir if is_built_in else installation.interpreter_dir_for(spec.user),
         path=installation.path,
         modules_dir=installation.modules_dir,
-        stage_dir="" if installation.modules_dir else os.path.dirname(sys.executable),
+        stage_dir=own_dir,
         account=_account(spec, run),
     )
     launch = expand_unit(spec, facts)
@@ -218,6 +220,12 @@ def check(launch: Launch, run: str) -> None:
             else f"PATH is {launch.env['PATH']}"
         )
         raise Refused(f"cannot start {run}: program `{program}` not found", hint=hint)
+
+
+def _is_from_shipped_recipe(platform: PlatformSpec, spec: UnitSpec) -> bool:
+    """Such a unit needs this version of Headworks, while a user's unit keeps the environment of its project."""
+    service = platform.service_of(spec)
+    return service is not None and service.provides is not None and "/" not in service.provides.recipe
 
 
 def note_private(installation: Installation, spec: UnitSpec, launch: Launch) -> None:
