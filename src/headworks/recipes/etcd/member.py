@@ -5,11 +5,12 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import ssl
 import sys
 import time
 from contextlib import closing, suppress
 from datetime import datetime
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -164,6 +165,16 @@ def run() -> None:
 def standalone(port: str) -> None:
     """Serve a copy of a member's data without its peers."""
     _exec_server(port, "--force-new-cluster", "--listen-peer-urls=unix://localhost:0")
+
+
+def alive() -> None:
+    """The peer port responds even without a quorum."""
+    context = ssl.create_default_context(cafile="peer.crt")
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the certificate is its own authority
+    context.load_cert_chain("peer.crt", "peer.key")
+    with closing(HTTPSConnection("127.0.0.1", int(_own().peer), timeout=TIMEOUT_S, context=context)) as connection:
+        connection.request("GET", "/version")
+        connection.getresponse().read()
 
 
 def synced() -> None:

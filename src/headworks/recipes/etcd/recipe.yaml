@@ -20,6 +20,7 @@ service:
     DATA_DIR: ${data_dir}
     PASSWORD: ${admin_password}
   ready: {tcp: "${port}", within: 10m}
+  health: {exec: [python, -S, "${recipe_dir}/member.py", alive], every: 20s, timeout: 10s, failures: 4}
   data: {backup: false}
 when:
   cluster_store:

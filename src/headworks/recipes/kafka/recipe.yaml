@@ -16,6 +16,7 @@ service:
     KAFKA_CONFIG: ${config}
   # The broker's port opens only with a quorum.
   ready: {tcp: "${controller_port}", within: 1h}
+  health: {exec: [python, -S, "${recipe_dir}/alive.py"], every: 20s, timeout: 10s, failures: 4}
   stop: {grace: 30s}
   success_exit: [143]
   restart: {prevent: [78]}

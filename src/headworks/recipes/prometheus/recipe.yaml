@@ -48,6 +48,6 @@ services:
     command: [hw, metrics, --listen, "127.0.0.1:${exporter_port}"]
     user: null  # only the platform's user can read the metrics
     ready: {http: "http://127.0.0.1:${exporter_port}/metrics", timeout: 10s}
-    health: {tcp: "${exporter_port}", timeout: 10s, failures: 6}
+    health: {http: "http://127.0.0.1:${exporter_port}/alive", status: 404, timeout: 10s, failures: 6}
 binding:
   PROMETHEUS_URL: http://127.0.0.1:${port}

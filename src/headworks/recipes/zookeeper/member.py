@@ -75,12 +75,21 @@ def standalone(port: str) -> None:
     _exec_server(port)
 
 
-def synced() -> None:
-    """A member reports its mode only after it has caught up with the leader."""
+def _server_status() -> bytes:
     with socket.create_connection(("127.0.0.1", int(os.environ["PORT"])), TIMEOUT_S) as connection:
         connection.sendall(b"srvr")
-        if b"Mode: " not in connection.makefile("rb").read():
-            sys.exit("this member is not part of a quorum")
+        return connection.makefile("rb").read()
+
+
+def alive() -> None:
+    """A member responds even without a quorum."""
+    _server_status()
+
+
+def synced() -> None:
+    """A member reports its mode only after it has caught up with the leader."""
+    if b"Mode: " not in _server_status():
+        sys.exit("this member is not part of a quorum")
 
 
 if __name__ == "__main__":

@@ -28,6 +28,7 @@ service:
     PORT: ${port}
     HEAP: ${heap}
   ready: {tcp: "${port}", within: 10m}
+  health: {exec: [python, -S, "${recipe_dir}/member.py", alive], every: 20s, timeout: 10s, failures: 4}
   data: {backup: false}
 when:
   cluster_store:
