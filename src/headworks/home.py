@@ -87,6 +87,7 @@ class Layout:
     READER_LOSSES = "runtime/system/reader-losses.json"  # the missed records that were already reported as incidents
     STAGE_MEMORY = "runtime/system/stage-memory.json"  # the MQTT sessions of stages, and which have had a position
     LOGGED_INCIDENTS = "runtime/system/logged-incidents.json"  # the last log lines that were reported as incidents
+    PROCESS_FAILURES = "runtime/system/process-failures.json"  # the crashes and hangs of the last hour
     NOTIFICATIONS = "runtime/system/notifications.json"  # the alerts that each destination has or awaits
     STAGE_HISTORY = "runtime/system/stages.json"  # the epochs by which stages recognize this home
     SYSTEM_CLOCK = "runtime/system/clock"  # the clock that all durations are measured on

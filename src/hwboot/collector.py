@@ -28,7 +28,7 @@ sys.path[0] = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))  # the
 from hwboot import proc  # noqa: E402
 from hwboot.collector_standby import Standby  # noqa: E402
 from hwboot.extra_collector import ExtraCollector  # noqa: E402
-from hwboot.fifos import ENDED, PIPE_BYTES_MAX, SUFFIXES, TARGET, Pair, names  # noqa: E402
+from hwboot.fifos import ENDED, PING, PIPE_BYTES_MAX, SUFFIXES, TARGET, Pair, names  # noqa: E402
 from hwboot.look_queue import LookQueue  # noqa: E402
 from hwboot.write_order import ERR, MARK_S_MAX, NONE, OUT  # noqa: E402
 from hwboot.write_packets import PACKET_BYTES_MAX  # noqa: E402
@@ -188,6 +188,9 @@ class Collector:
         *lines, self._control_input = (self._control_input + data).split(b"\n")
         opened, ended = [], []
         for name in map(bytes.decode, lines):
+            if name == PING:
+                (self._extra.announce if self._extra else self.send)(PING)
+                continue
             if name.startswith(ENDED):
                 if ended_pair := self._pairs.get(name.removeprefix(ENDED)):
                     ended.append(ended_pair)

@@ -5,6 +5,7 @@ line-based:
 
     boot → collector    <name>         a new pair of FIFOs exists
                         ended <name>   its run has ended; move its last lines now
+                        ping           send this back
     collector → boot    up <pid>       it has started, or its standby has taken over with this PID
                         <name>         it has opened this pair
                         EOF            it has exited, and no standby holds the socket
@@ -21,7 +22,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from hwboot.fifos import ENDED
+from hwboot.fifos import ENDED, PING
 from hwboot.loop import Loop, log
 from hwboot.run_states import wait_before_restart_s
 from hwboot.spawn import start_auxiliary
@@ -29,6 +30,7 @@ from hwboot.spawn import start_auxiliary
 FAILURES_MAX = 3  # consecutive failed starts, after which new programs write directly to files
 RESTART_S_MAX, END_S_MAX = 1.0, 1.0
 STEADY_S = 10.0  # after this much uptime, it is restarted without backoff
+PINGS_MAX = 2  # unanswered ones
 
 
 class CollectorClient:
@@ -45,6 +47,8 @@ class CollectorClient:
         self._unresponsive = False  # a wait for it timed out, and it has sent nothing since
         self._closing = False
         self._write_blocked = False  # waiting for the socket to become writable
+        self._pings = 0  # unanswered
+        self.failure: dict[str, float] | None = None  # its last crash or hang
 
     @property
     def is_usable(self) -> bool:
@@ -57,7 +61,7 @@ class CollectorClient:
         parent_end, child_end = socket.socketpair()
         parent_end.setblocking(False)
         self._unsent = self._received = b""  # it scans the directory at startup
-        self._started_at = time.monotonic()
+        self._started_at, self._pings = time.monotonic(), 0
         script = os.path.dirname(os.path.abspath(__file__)) + "/collector.py"
         try:
             with child_end:
@@ -68,7 +72,7 @@ class CollectorClient:
             parent_end.close()
             self._schedule_restart()
             return
-        self._socket, self._group = parent_end, pid
+        self._socket, self._group, self.successor = parent_end, pid, 0
         self._write_blocked = False
         self._loop.listen(parent_end, self._handle_io)
 
@@ -79,7 +83,25 @@ class CollectorClient:
         self._socket = None
         if not self._closing:
             log("the output collector exited; restarting it")
+            self._record_crash()
             self._schedule_restart()
+
+    def _record_crash(self) -> None:
+        if self._pings <= PINGS_MAX and time.monotonic() - self._started_at > STEADY_S:
+            self.failure = {"at_mono": time.monotonic(), "hung": False}
+
+    def check(self) -> int:
+        """Ping the collector, and return its PID. One that has ignored the previous pings is killed."""
+        if not self._socket:
+            return 0
+        self._pings += 1
+        if self._pings > PINGS_MAX:
+            log("the output collector is unresponsive; replacing it")
+            self.failure = {"at_mono": time.monotonic(), "hung": True}
+            with suppress(ProcessLookupError):
+                os.killpg(self._group, signal.SIGKILL)
+        self.announce([PING])
+        return self.successor or self._group
 
     def _schedule_restart(self) -> None:
         self._failures += 1
@@ -121,8 +143,10 @@ class CollectorClient:
         self._unresponsive = False
         *lines, self._received = (self._received + data).split(b"\n")
         for name in (line.decode() for line in lines):
-            if name.startswith("up "):
-                self._failures = 0
+            if name == PING:
+                self._pings = 0
+            elif name.startswith("up "):
+                self._failures = self._pings = 0
                 self._record_successor(int(name.removeprefix("up ")))
             else:
                 self._opened.add(name)
@@ -131,6 +155,7 @@ class CollectorClient:
         if pid != self._group:
             log("the output collector was killed; its standby took over")
             self.successor = pid
+            self._record_crash()
 
     def wait_until_open(self, name: str, timeout_s: float) -> None:
         """Wait until the collector has opened a pair, or until the timeout."""

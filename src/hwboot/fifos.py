@@ -31,6 +31,7 @@ from hwboot.write_packets import PACKET_BYTES_MAX
 SUFFIXES = (".out", ".err")
 TARGET, ORDER = ".to", ".order"
 ENDED = "ended "  # prefix of a pair's name in a message from boot to the collector
+PING = "ping"  # a message from boot, which the last collector sends back
 RECORD = struct.Struct("dQQ")
 BLOCK_BYTES = 4096  # of a disk
 PIPE_BYTES_MAX = 1 << 20  # what Linux allows without privileges

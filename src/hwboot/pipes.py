@@ -50,7 +50,7 @@ class Pipes:
         self._descriptors = FifoDescriptors(descriptors_max)
         self._spares: deque[str] = deque()
         self._draining_since: dict[str, float] = {}  # ended runs with uncollected output, and since when
-        self._collecting = CollectorClient(loop, lambda: self.folder)
+        self.collector = CollectorClient(loop, lambda: self.folder)
         self._is_collecting = False
         os.makedirs(self.folder, 0o700, exist_ok=True)
 
@@ -58,7 +58,7 @@ class Pipes:
         """Follow a moved home. The collector is unaffected, because it uses a directory descriptor."""
         self._home, self.folder = home, home + "/runtime/boot/output"
         if home == MISSING_PATH:  # nothing will read further output
-            self._collecting.end()
+            self.collector.end()
 
     def start(self) -> None:
         """Initialise after `adopt`, and remove the FIFOs that belong to no run."""
@@ -78,23 +78,23 @@ class Pipes:
         """
         if not self._is_collecting:
             self._is_collecting = True
-            self._collecting.start()
+            self.collector.start()
 
     @property
     def own(self) -> tuple[int, ...]:
         """The PIDs of orphans that are boot's own helpers and belong to no run."""
-        return (self._collecting.successor,)
+        return (self.collector.successor,)
 
     def end(self) -> None:
         """Stop the collector at shutdown, after all runs have ended."""
-        self._collecting.end()
+        self.collector.end()
 
     def make_room(self) -> None:
         """Free up the main descriptor table. Must not be called between `take` and the spawn of its run."""
         self._descriptors.hand_over(self._spares)
 
     def _make_spares(self, count: int = SPARES) -> None:
-        if len(self._spares) >= count or not self._collecting.is_usable:
+        if len(self._spares) >= count or not self.collector.is_usable:
             return
         new = []
         umask = os.umask(0)
@@ -108,7 +108,7 @@ class Pipes:
             self._drop(new.pop())
         finally:
             os.umask(umask)
-        self._collecting.announce(new)
+        self.collector.announce(new)
 
     def _make(self, name: str) -> None:
         for suffix in SUFFIXES:
@@ -124,10 +124,10 @@ class Pipes:
             return {}
         if not self._spares:
             self._make_spares(SPARES_MAX)
-        if not self._spares or not self._collecting.is_usable:
+        if not self._spares or not self.collector.is_usable:
             return {}
         name = self._spares.popleft()
-        self._collecting.wait_until_open(name, OPEN_S_MAX)
+        self.collector.wait_until_open(name, OPEN_S_MAX)
         merged = spec["stdout"] == spec["stderr"]
         paths = {stream: f"{self.folder}/{name}{suffix}" for stream, suffix in zip(STREAMS, SUFFIXES, strict=True)}
         try:
@@ -171,11 +171,11 @@ class Pipes:
 
     def taken(self, run: Run) -> bool:
         """Whether all output of an ended run has reached its files, or the wait has timed out."""
-        if not self._collecting.is_usable or not any(map(_has_pending_bytes, set(run.spec["pipes"].values()))):
+        if not self.collector.is_usable or not any(map(_has_pending_bytes, set(run.spec["pipes"].values()))):
             return True
         if run.name not in self._draining_since:
             self._draining_since[run.name] = time.monotonic()
-            self._collecting.request_drain(_name(run))
+            self.collector.request_drain(_name(run))
         return time.monotonic() - self._draining_since[run.name] > DRAIN_S_MAX
 
     def wait_s(self, run: Run) -> float:

@@ -79,6 +79,11 @@ class RequestHandler:
             "cloexec": True,  # units do not inherit sockets that were passed with a request; older boots leaked them
         }  # fmt: skip
 
+    def _op_check(self, client: Client, message: Fields) -> Fields:
+        collector = self._runs.pipes.collector
+        pid, failures = collector.check(), {"system": self._system.failure, "collector": collector.failure}
+        return {"collector": pid, "failures": {name: failure for name, failure in failures.items() if failure}}
+
     def _op_spawn(self, client: Client, message: Fields) -> Fields:
         (result,) = self._spawn([message])
         if isinstance(result, RequestError):

@@ -58,6 +58,7 @@ class System:
         self._timer: list[Any] | None = None
         self._backlog_timer: list[Any] | None = None  # the timer of `_limit_backlog`
         self._failure_reason = ""
+        self.failure: dict[str, float] | None = None  # its last crash or hang
         self._backlog_bytes = int(SYSTEM_SETTINGS["backlog_bytes"])
 
     @property
@@ -125,6 +126,7 @@ class System:
             self._restarts += 1
             self._failure_reason = self._log_tail() or f"exited with code {run.code}, signal {run.signal}"
             if "ready" in run.events and time.monotonic() - run.started_mono >= STEADY_S:
+                self.failure = {"at_mono": time.monotonic(), "hung": run.misses >= 2}
                 self._failures = 0
                 self.start()
             else:

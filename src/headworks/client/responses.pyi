@@ -897,6 +897,7 @@ class TargetState(TypedDict):
     batch_s: float
     fallback: str
     alarms: Alarms | None
+    stalled: bool
 
 class Topics(TypedDict):
     bootstrap: str

@@ -352,11 +352,19 @@ def _stop_command_failed(draft: Draft, event: e.StopCommandFailed, now: Now) -> 
 def _watchdog(draft: Draft, event: e.WatchdogMissed, now: Now) -> None:
     if (current := owner(draft, event.run)) is not None and current[1].stop_at is None:
         instance = current[0]
+        if not event.asked and _is_tolerated(draft.spec_of(instance), instance, event.misses):
+            return
         cause = "watchdog triggered by the program (WATCHDOG=trigger)" if event.asked else "watchdog timed out"
         run = msgspec.structs.replace(current[1], stop_at=now.steady, stop_cause=cause, stop_kind="watchdog")
         change_status(draft, instance, "stop", cause, now, run=run)
         description = "triggered its watchdog (WATCHDOG=trigger)" if event.asked else "missed its watchdog heartbeat"
         record_event(draft, "WatchdogMissed", instance.name, now, f"{run.id} {description}", run=run.id)
+
+
+def _is_tolerated(spec: UnitSpec | None, instance: Instance, misses: int) -> bool:
+    """The built-in watchdog of a stage tolerates a slow start, and the one miss that a paused machine causes."""
+    is_built_in = spec is not None and spec.stage is not None and not spec.watchdog_s
+    return is_built_in and (misses < 2 or instance.status is Status.STARTING)
 
 
 def _load_failed(draft: Draft, event: e.LoadFailed, now: Now) -> None:

@@ -18,10 +18,10 @@ WATCHDOG_MARGIN_S = 3.0  # the margin before the watchdog timeout, at most half 
 
 
 class Notify:
-    """Sends to the socket in NOTIFY_SOCKET. Without that variable it does nothing."""
+    """Sends to a socket, by default the one in NOTIFY_SOCKET. Without an address it does nothing."""
 
-    def __init__(self) -> None:
-        address = os.environ.pop("NOTIFY_SOCKET", "")
+    def __init__(self, address: str = "") -> None:
+        address = address or os.environ.pop("NOTIFY_SOCKET", "")
         self._address = "\0" + address[1:] if address.startswith("@") else address
         usec = os.environ.pop("WATCHDOG_USEC", "")
         timeout_s = int(usec) / 1e6 if usec.isdigit() else 0.0
@@ -48,3 +48,7 @@ class Notify:
     def end(self) -> None:
         """Stop sending heartbeats."""
         self._interval_s = 0.0
+
+    def close(self) -> None:
+        """Release the socket."""
+        self._socket.close()

@@ -7,6 +7,7 @@ implementation in `hwboot/proc.py`.
 from __future__ import annotations
 
 import os
+from collections.abc import Container
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -90,11 +91,11 @@ def all_pids() -> list[int]:
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]
 
 
-def process_tree(*pids: int) -> set[int]:
-    """These processes and their descendants, across all threads."""
+def process_tree(*pids: int, skip: Container[int] = ()) -> set[int]:
+    """These processes and their descendants, across all threads. The subtrees of `skip` are left out."""
     members, pending = set[int](), list(pids)
     while pending:
-        if (pid := pending.pop()) not in members:
+        if (pid := pending.pop()) not in members and pid not in skip:
             members.add(pid)
             pending += _children(pid)
     return members

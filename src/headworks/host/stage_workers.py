@@ -13,6 +13,8 @@ from headworks.host.resource_usage import PAGE_BYTES, TICKS_PER_S, Usage
 
 DIRECTORY_VARIABLE = "HEADWORKS_WORKERS"  # the directory with their sockets; only for stages that may share one
 RESTARTS_VARIABLE = "HEADWORKS_WORKER_RESTARTS"  # `+N` after the run has outlived N workers
+WATCHDOG_VARIABLE = "HEADWORKS_STAGE_WATCHDOG"  # set unless the heartbeats are left to the stage's own program
+WATCHDOG_S = 30.0
 WORKER_ARGUMENT = "headworks-worker-"  # followed by the worker's PID, in the command line of a placeholder
 THREAD_NAME = "stage-"  # followed by the placeholder's PID, for every thread of its stage
 FIRST_LISTENER = 3  # see sd_listen_fds(3)

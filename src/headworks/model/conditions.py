@@ -44,6 +44,7 @@ class Kind(StrEnum):
     HEALTH = "health"  # any other threshold of `hw health`
     DEPLOYMENT = "deployment"
     LIMIT = "limit"
+    PROCESS = "process"  # it hangs or keeps crashing, although its state may look healthy
     STAGE = "stage"
     STAGE_WARNING = "stage-warning"
     RULE = "rule"  # the data violates an alert rule

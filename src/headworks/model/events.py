@@ -142,6 +142,7 @@ class WatchdogMissed(msgspec.Struct, frozen=True):
 
     run: str
     asked: bool = False
+    misses: int = 1  # consecutive
 
 
 class ProbeCompleted(msgspec.Struct, frozen=True):

@@ -12,6 +12,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Sequence
+from contextlib import closing
 
 import msgspec
 
@@ -25,6 +26,7 @@ from headworks.stage.assemble import deliveries_of
 from headworks.stage.delivery import IDLE_S_MAX, Delivery, Progress
 from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.run_context import current_run
+from headworks.stage.watchdog import Watchdog
 from headworks.streams.sql_statements import stage_query_problem
 from headworks.unit.calls import variable
 
@@ -63,22 +65,26 @@ def run_stage(stopping: PollableEvent, before_start: Callable[[], None] = lambda
         logging.error("%s%s", error.message, f"\n  {error.hint}" if error.hint else "")
         return 1
     before_start()
+    watchdog = Watchdog()  # before a program inherits its variables
     active = PollableEvent()
     for delivery in deliveries:
         delivery.on_active = active.set
     threads = [threading.Thread(target=item.run, args=(stopping,), name=item.name, daemon=True) for item in deliveries]
     for thread in threads:
         thread.start()
-    current_run().unit.ready()
-    reporter = Reporter(deliveries, spec, fallback)
-    while not is_readable(stopping, REPORT_S):
-        active.clear()
-        is_idle = all(delivery.is_idle for delivery in deliveries)
-        reporter.send()
-        incidents.send_pending()
-        memory.send_pending()
-        if is_idle:
-            ready([stopping, active], timeout_s=IDLE_S_MAX)
+    with closing(watchdog):
+        watchdog.feed()
+        current_run().unit.ready()
+        reporter = Reporter(deliveries, spec, fallback)
+        while not is_readable(stopping, REPORT_S):
+            active.clear()
+            is_idle = all(delivery.is_idle for delivery in deliveries)
+            reporter.send()
+            watchdog.feed()
+            incidents.send_pending()
+            memory.send_pending()
+            if is_idle:
+                ready([stopping, active], timeout_s=IDLE_S_MAX)
     deadline = time.monotonic() + END_S
     for thread in threads:
         thread.join(max(0.0, deadline - time.monotonic()))
@@ -141,11 +147,19 @@ class Reporter:
 
 def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
     progress = delivery.progress
-    counts = (progress.delivered, progress.dead, progress.late, progress.lost)
-    problem, warning = progress.problem[:DETAIL_MAX], delivery.warning[:DETAIL_MAX]
-    names = (previous.target, previous.group, previous.source)
-    return TargetState(
-        *names, problem, *progress.waiting, *counts, warning, delivery.delay_s, previous.fallback, delivery.alarms
+    return msgspec.structs.replace(
+        previous,
+        problem=progress.problem[:DETAIL_MAX],
+        waiting=progress.waiting.records,
+        since=progress.waiting.since,
+        delivered=progress.delivered,
+        dead=progress.dead,
+        late=progress.late,
+        lost=progress.lost,
+        warning=delivery.warning[:DETAIL_MAX],
+        batch_s=delivery.delay_s,
+        alarms=delivery.alarms,
+        stalled=delivery.is_stalled,
     )
 
 

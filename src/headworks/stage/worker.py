@@ -8,6 +8,7 @@ a new one:
     a placeholder is killed        its lifeline, a pipe, makes Linux send SIGKILL to the worker before the run has ended
     a thread ignores the stop      the worker stops the other stages and exits
     a thread keeps the GIL         Linux kills the worker with SIGALRM
+    the worker is frozen           its stages miss their heartbeats, and the platform kills their placeholders
 
 All stages of a worker have the same environment and working directory. Read next: `worker_threads.py`.
 """

@@ -25,6 +25,7 @@ from headworks.system.health.alerts import AlertWatch
 from headworks.system.health.limit_monitor import LimitMonitor
 from headworks.system.health.monitor import HealthMonitor, Watched
 from headworks.system.health.platform import StoreHealth
+from headworks.system.health.process_watch import ProcessWatch
 from headworks.system.health.survey import ConditionSurvey
 from headworks.system.journals.damage_scan import DamageScan
 from headworks.system.loop.tasks import start_task
@@ -70,7 +71,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
 def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
     """Connect the observers and start their background tasks."""
     alerts = AlertWatch(context.controller, context.survey, context.notifier)
-    heartbeat = Heartbeat(Path(context.home), context.controller, context.survey.current)
+    heartbeat = Heartbeat(Path(context.home), context.controller, context.survey.can_work)
     context.controller.on_commit.append(heartbeat.on_commit)
     context.broker.process.on_up.append(context.survey.request)
     context.unit_data.on_stage_report = context.survey.on_stage_report
@@ -100,6 +101,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
         context.notifier.run(),
         context.notifier.cluster.follow(context.distribution),
         heartbeat.run(),
+        ProcessWatch(context).follow(),
         alerts.run(),
         VolumeExpiry(context.installation.home, context.controller).run(),
         LimitMonitor(context.home, context.controller, context.clock).follow(),

@@ -23,6 +23,7 @@ from support.debian_programs import unpacked
 from support.disks import fill, mounted, unwritable_store
 from support.edge_nodes import deploy
 from support.fake_clock import DAY
+from support.freezing import freeze, pass_time_until
 from support.machines import machines
 from support.ports import free_port
 from support.power_cuts import machine
@@ -190,6 +191,12 @@ def expiring_certificate(scene: Scene) -> None:
     scene.up(f"{TOPICS}stages: {{post: {{from: a, to: 'https://127.0.0.1:{free_port()}/#cert=client.pem'}}}}", on=here)
 
 
+def suspended_service(scene: Scene) -> None:
+    box = scene.enter(machine(300, fake_clock=True))
+    freeze(box, scene.up(on=box).units()["idle"]["pid"])
+    pass_time_until([box], box.clock.advance, scene.receiver.alerts, "the alert")
+
+
 def overdue_backup(scene: Scene) -> None:
     box = scene.enter(machine(300, fake_clock=True))
     scene.up(
@@ -225,6 +232,7 @@ TABLE = {
     Kind.MACHINE: Row(disk_above_threshold, "100 % full", "idle", 0),
     Kind.HEALTH: Row(crashed_broker, "the broker exited unexpectedly", "idle", 0),
     Kind.DEPLOYMENT: Row(failed_deployment, "was rolled back to 1", "shop/web", 0),
+    Kind.PROCESS: Row(suspended_service, "is suspended", "idle", 0),
     Kind.STAGE: Row(blocked_stage, "store cannot deliver", "store", 0),
     Kind.STAGE_WARNING: Row(misspelled_field, "no record so far has the field", "pick", 0),
     Kind.RULE: Row(violated_rule, "rule hot: a has celsius > 90", "alert-hot", 0),

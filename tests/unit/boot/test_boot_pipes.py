@@ -20,7 +20,7 @@ def test_boot_asks_once_for_the_last_lines_of_an_ended_run(tmp_path: Path) -> No
     with ours, collector, open(path, "r+b", buffering=0) as fifo:
         ours.setblocking(False)
         collector.setblocking(False)
-        pipes._collecting._socket, pipes._collecting._started_at = ours, 1.0
+        pipes.collector._socket, pipes.collector._started_at = ours, 1.0
         fifo.write(b"last words\n")
         assert not pipes.taken(run)
         assert not pipes.taken(run)

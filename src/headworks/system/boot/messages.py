@@ -68,7 +68,7 @@ def event_from(
     if kind == "ended":
         return ended(run, message)
     if kind == "watchdog":
-        return WatchdogMissed(run, bool(message.get("asked")))
+        return WatchdogMissed(run, bool(message.get("asked")), int(message.get("misses", 1)))
     if kind == "stop_escalated":
         return StopEscalated(run)
     if kind == "stop_command_failed":

@@ -66,6 +66,12 @@ class ConditionSurvey:
         """Run every source, and return all conditions."""
         return (await self.inspect())[1]
 
+    async def can_work(self) -> bool:
+        """Whether this node does its work, including the evaluation of its rules."""
+        if any(condition.halts and not condition.node for condition in await self.current()):
+            return False
+        return rules.are_evaluated(self._context.controller.state, self._targets)
+
     async def inspect(self) -> tuple[Snapshot, list[Condition]]:
         """Like `current`, but also return the snapshot that the unit conditions describe."""
         await self.poll()

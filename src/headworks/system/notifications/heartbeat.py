@@ -1,4 +1,4 @@
-"""The heartbeat: requests `alerts.heartbeat` periodically, unless a condition keeps the platform from working."""
+"""The heartbeat: requests `alerts.heartbeat` periodically, but only while the platform does its work."""
 
 from __future__ import annotations
 
@@ -16,13 +16,14 @@ from headworks.system.loop.tasks import repeat
 from headworks.system.notifications.attempts import attempt
 
 FAILURES_TOLERATED = 2
+RECHECK_S = 10.0  # so that the restart of a rule delays a heartbeat instead of skipping it
 
 
 class Heartbeat:
-    """`survey` returns the current conditions."""
+    """`can_work` examines the platform before each request."""
 
-    def __init__(self, home: Path, controller: Controller, survey: Callable[[], Awaitable[list[Condition]]]) -> None:
-        self._home, self._controller, self._survey = home, controller, survey
+    def __init__(self, home: Path, controller: Controller, can_work: Callable[[], Awaitable[bool]]) -> None:
+        self._home, self._controller, self._can_work = home, controller, can_work
         self._wake = asyncio.Event()
         self._url, self._sent_at, self._failures = "", -inf, 0
 
@@ -46,9 +47,11 @@ class Heartbeat:
             return None
         every_s = state.spec.alerts.heartbeat_every_s
         if time.monotonic() >= self._sent_at + every_s:
-            self._sent_at = time.monotonic()
-            if not any(condition.halts and not condition.node for condition in await self._survey()):
-                await self._ping(url)
+            began_at = time.monotonic()
+            if not await self._can_work():
+                return min(every_s, RECHECK_S)
+            self._sent_at = began_at
+            await self._ping(url)
         return max(0.0, self._sent_at + every_s - time.monotonic())
 
     async def _ping(self, url: str) -> None:

@@ -19,6 +19,7 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
+from headworks.core.health.process_failures import ESTABLISHED_S
 from headworks.errors import Error, Unavailable
 from headworks.foundation.durations import backoff_s
 from headworks.host import installed_code
@@ -29,7 +30,7 @@ from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
 from headworks.names import app_of, run_number, split_run
 from headworks.system.boot.connection import BootConnection
-from headworks.system.boot.messages import PLATFORM_PREFIX
+from headworks.system.boot.messages import PLATFORM_PREFIX, ended
 from headworks.system.loop.tasks import repeat
 
 STEADY_S = 60.0  # a run that lasts this long resets the backoff
@@ -38,6 +39,7 @@ UP_S_MAX = 30.0
 REPORT_AFTER_FAILURES = 3  # consecutive failures before they are reported
 STDERR_TAIL_BYTES = 500
 HANG_AFTER_MISSES = 2  # consecutive missed heartbeats; a pause of the whole machine can cause one
+PROBE_EVERY_S = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,13 +59,14 @@ class ProcessSpec:
     settings: str = ""  # other inputs whose change requires a restart
     refresh_s: float | None = field(default=None, compare=False)  # longest interval between calls of `prepare`
     prepare: Callable[[], None] = lambda: None  # writes its input files; called in a thread, also while it runs
+    is_unresponsive: Callable[[], bool] | None = None  # probes a program without heartbeats; called in a thread
 
 
 async def start(boot_connection: BootConnection, run: str, spec: ProcessSpec) -> None:
     """Ask boot to start a process as `run`, which has the form `@kind…#number`."""
     log = str(spec.folder / "log")
     request = {
-        "run": run, "kind": _kind(run), "dir": str(spec.folder), "cwd": "/", "stdout": log, "stderr": log,
+        "run": run, "kind": process_kind(run), "dir": str(spec.folder), "cwd": "/", "stdout": log, "stderr": log,
         "argv": [sys.executable, "-X", "utf8", "-m", spec.module, *spec.arguments],
         "env": {**preserved_environment(), **spec.environment}, "limits": spec.limits,
         "notify": spec.watchdog_s > 0, "watchdog_s": spec.watchdog_s / HANG_AFTER_MISSES,
@@ -138,7 +141,7 @@ class OwnProcess:
             installed_code.is_current, spec.folder, spec.code, _owner(run, spec)
         ):
             return spec
-        log(f"replacing the {_kind(run)} because its code or settings changed")
+        log(f"replacing the {process_kind(run)} because its code or settings changed")
         return None
 
     def _on_event(self, message: Mapping[str, Any]) -> None:
@@ -148,8 +151,7 @@ class OwnProcess:
         if event == "ready":
             self._mark_ready()
         elif event == "watchdog" and message["misses"] >= HANG_AFTER_MISSES:
-            log(f"the {_kind(self.run)} is unresponsive; replacing it")
-            self._spec, self._hung = None, self.run
+            self._replace_hung()
         elif event == "ended":
             self.run = ""
             self.up.clear()
@@ -157,10 +159,19 @@ class OwnProcess:
             self._ended_at = time.monotonic()
             if not self._is_stopped:
                 self.crashed_at = self._ended_at
+                if self._ended_at - self._started_at >= ESTABLISHED_S and not self._boot_connection.leaving:
+                    cause = str(ended(message["run"], message).exit)
+                    self._boot_connection.on_own_failure(process_kind(self._name), cause, False)
             if self._ended_at - self._started_at > STEADY_S:
                 self._failures = 0
             elif not self._is_stopped or self._spec is None:  # a stop on request or for new settings is no failure
                 self._failures += 1
+        self.wake.set()
+
+    def _replace_hung(self) -> None:
+        log(f"the {process_kind(self.run)} is unresponsive; replacing it")
+        self._spec, self._hung = None, self.run
+        self._boot_connection.on_own_failure(process_kind(self.run), "", True)
         self.wake.set()
 
     def _mark_ready(self) -> None:
@@ -172,7 +183,23 @@ class OwnProcess:
 
     async def follow(self) -> None:
         """Reconcile after each change, until cancelled."""
-        await repeat(self._turn, self.wake)
+        await asyncio.gather(repeat(self._turn, self.wake), self._probe())
+
+    async def _probe(self) -> None:
+        """Treat unanswered probes like missed heartbeats."""
+        misses = 0
+        while True:
+            await asyncio.sleep(PROBE_EVERY_S)
+            misses = misses + 1 if await self._misses_probe() else 0
+            if misses >= HANG_AFTER_MISSES:
+                self._replace_hung()
+
+    async def _misses_probe(self) -> bool:
+        run = self.run
+        if not run or self._spec is None or self._spec.is_unresponsive is None:
+            return False
+        is_unresponsive = await asyncio.to_thread(self._spec.is_unresponsive)
+        return is_unresponsive and run == self.run
 
     async def _turn(self) -> float | None:
         """Reconcile once, and return the delay before the next check."""
@@ -248,7 +275,7 @@ class OwnProcess:
     def trouble(self) -> str:
         """Return why the process fails to start, usually its last log line; empty if it does not. Reads the log."""
         if self._start_error and not self.up.is_set():
-            return f"the {_kind(self._name)} failed to start: {self._start_error}"
+            return f"the {process_kind(self._name)} failed to start: {self._start_error}"
         if self._failures < REPORT_AFTER_FAILURES or self.up.is_set() or self._spec is None:
             return ""
         log = self._spec.folder / "log"
@@ -256,10 +283,10 @@ class OwnProcess:
             last_line = log.read_bytes()[-STDERR_TAIL_BYTES:].decode("utf-8", "replace").strip().rpartition("\n")[2]
         except OSError:
             last_line = f"see {log}"
-        return f"the {_kind(self._name)} failed to start: {last_line}"
+        return f"the {process_kind(self._name)} failed to start: {last_line}"
 
 
-def _kind(run: str) -> str:
+def process_kind(run: str) -> str:
     """`session` for `@session/ab12#1`."""
     return app_of(split_run(run.removeprefix(PLATFORM_PREFIX))[0])
 

@@ -95,4 +95,5 @@ class ProxyTier:
             grace_s=GRACE_S,
             rank=RANK,
             settings=str(self.binary.version),  # an older master process may reject the new syntax
+            is_unresponsive=self.control.is_unresponsive,
         )

@@ -28,6 +28,7 @@ from headworks.nodes.published import DIGEST_SOCKET, Ports, configuration
 RETRY_S = 5.0  # between reloads of the same configuration; nginx itself retries a bind for 2.5 s
 LOAD_S_MAX = 30.0  # a load that logs no error counts as failed after this time
 QUERY_S = 1.0
+RESPONSE_S = 10.0  # for the probe that detects a hang
 RELEASE_S = 4.0
 LOG_TAIL_BYTES = 64 * 1024
 _FATAL = re.compile(r"\[emerg\] (?:\d+#\d+: )?(?!\d+#|still could not bind)(.+)")
@@ -100,14 +101,26 @@ class NginxControl:
                 return
             time.sleep(0.05)
 
+    def is_unresponsive(self) -> bool:
+        """Whether nginx has its sockets open, but does not serve them."""
+        try:
+            self._request_digest(RESPONSE_S)
+        except OSError as error:
+            return isinstance(error, (TimeoutError, BlockingIOError))  # the latter: its backlog is full
+        return False
+
     def _active_digest(self) -> str:
-        with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(QUERY_S)
+        with suppress(OSError):
+            return self._request_digest(QUERY_S)
+        return ""
+
+    def _request_digest(self, timeout_s: float) -> str:
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(timeout_s)
             connection.connect(str(self._directory / DIGEST_SOCKET))
             if self._query:
                 connection.sendall(self._query)
             return connection.recv(64).decode(errors="replace")
-        return ""
 
     def _reload(self, digest: str) -> None:
         if digest == self._signalled and time.monotonic() < self._signalled_at + RETRY_S:

@@ -359,6 +359,7 @@ class PublishedPorts:
             settings=str(self._ports.version),  # an older master process may reject the new syntax
             refresh_s=refresh_s,
             prepare=self._prepare,
+            is_unresponsive=self._nginx.is_unresponsive,
         )
 
     def _prepare(self) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.host.service_data import check_programs
-from headworks.host.stage_workers import DIRECTORY_VARIABLE
+from headworks.host.stage_workers import DIRECTORY_VARIABLE, WATCHDOG_S, WATCHDOG_VARIABLE
 from headworks.model.leases import StartPermit
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Run, State, request_chain
@@ -55,9 +55,12 @@ class RedactionHook(RunHook):
 
 
 class StageWorkerHook(RunHook):
-    """Lets a stage join a worker (`stage/worker.py`). The digest omits this, so an update restarts no stage."""
+    """Gives a stage a watchdog, and lets it join a worker. The digest omits both, so an update restarts no stage."""
 
     def prepare(self, run: PendingRun) -> None:
+        if run.unit.stage is not None and not run.unit.watchdog_s:
+            run.request.watchdog_s = WATCHDOG_S
+            run.request.env[WATCHDOG_VARIABLE] = "1"
         if shares_worker(run.unit):
             run.request.env[DIRECTORY_VARIABLE] = f"{run.installation.home}/{Layout.STAGE_WORKERS}"
 
