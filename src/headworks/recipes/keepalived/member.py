@@ -36,7 +36,7 @@ CHECKS_MAX = 10
 CHECK_EVERY_S, CHECK_TIMEOUT_S = 1.0, 2.0
 FAILURES_TOLERATED = 1
 STALE_S = 10  # the checks or keepalived are frozen
-LIFETIME_S = 4  # of the address, unless it is renewed
+LIFETIME_S, RENEW_EVERY_S = 5, 1.0  # of the address
 DEFAULT_PORTS = {"http": 80, "https": 443, "mqtt": 1883, "mqtts": 8883}
 MQTT_CONNECT = b"\x10\x1c\x00\x04MQTT\x04\x02\x00\x05\x00\x10keepalived-check"
 MQTT_CONNACK, MQTT_DISCONNECT = b"\x20", b"\xe0\x00"
@@ -112,8 +112,12 @@ def parse_checks() -> list[SplitResult]:
     return checks
 
 
+def process_status(pid: int) -> dict[str, str]:
+    return dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+
+
 def require_capabilities() -> None:
-    status = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines())
+    status = process_status(os.getpid())
     if not all(int(status["CapEff"], 16) >> capability & 1 for capability in (CAP_NET_ADMIN, CAP_NET_RAW)):
         fail(
             "cannot manage an address without CAP_NET_ADMIN and CAP_NET_RAW: add "
@@ -198,12 +202,6 @@ global_defs {{
     max_auto_priority -1
     vrrp_notify_fifo {RUNTIME}/events
 }}
-vrrp_script alive {{
-    script "/bin/sh {RUNTIME}/track.sh {RUNTIME} {shutil.which("ip")} {address} {interface} {LIFETIME_S}"
-    interval 1
-    timeout {LIFETIME_S}
-    fall 2
-}}
 track_file penalty {{
     file {RUNTIME}/penalty
     weight -1
@@ -216,9 +214,6 @@ vrrp_instance address {{
     virtual_ipaddress {{
         {address}/32
     }}
-    track_script {{
-        alive
-    }}
     track_file {{
         penalty
     }}
@@ -226,18 +221,58 @@ vrrp_instance address {{
 """
 
 
-def release(address: ipaddress.IPv4Address, interface: str) -> None:
-    subprocess.run(["ip", "address", "delete", f"{address}/32", "dev", interface], capture_output=True, check=False)
+class Lease:
+    """Gives the address a lifetime, and renews it while keepalived is the master and makes progress.
+
+    If the server's processes freeze or are killed, the kernel removes the address, and so stops answering the ARP
+    requests that are meant for the next holder. A track script could do this only with the right to change groups.
+    """
+
+    def __init__(self, address: ipaddress.IPv4Address, interface: str) -> None:
+        self._target = [f"{address}/32", "dev", interface]
+        self._lock, self._state = threading.Lock(), "INIT"
+
+    def enter(self, state: str) -> None:
+        with self._lock:
+            self._state = state
+            if state == "MASTER":
+                self._renew()
+            else:
+                subprocess.run(["ip", "address", "delete", *self._target], capture_output=True, check=False)
+            write("state", state)
+
+    def follow_state(self) -> None:
+        """Read lines such as `INSTANCE "address" MASTER 250`."""
+        with open(os.open(RUNTIME / "events", os.O_RDWR)) as events:
+            for line in events:
+                if (state := line.split()[2]) in ("MASTER", "BACKUP", "FAULT", "STOP"):
+                    self.enter(state)
+
+    def follow_progress(self) -> None:
+        """keepalived wakes for each advertisement that it sends or receives, unless its interface is down."""
+        previous = ""
+        while True:
+            time.sleep(RENEW_EVERY_S)
+            with self._lock:
+                if self._state == "STOP":
+                    return
+                wakeups = vrrp_wakeups()
+                if wakeups not in ("", previous) or self._state == "FAULT":
+                    write("progressed_at", uptime_s())
+                    if self._state == "MASTER":
+                        self._renew()
+            previous = wakeups
+
+    def _renew(self) -> None:
+        lifetime = ["valid_lft", str(LIFETIME_S), "preferred_lft", str(LIFETIME_S)]
+        subprocess.run(["ip", "address", "change", *self._target, *lifetime], check=False)
 
 
-def follow_state(address: ipaddress.IPv4Address, interface: str) -> None:
-    """Read lines such as `INSTANCE "address" MASTER 250`."""
-    with open(os.open(RUNTIME / "events", os.O_RDWR)) as events:
-        for line in events:
-            if (state := line.split()[2]) in ("MASTER", "BACKUP", "FAULT", "STOP"):
-                write("state", state)
-                if state != "MASTER":  # track.sh may just have added it again
-                    release(address, interface)
+def vrrp_wakeups() -> str:
+    try:
+        return process_status(int(read("vrrp.pid")))["voluntary_ctxt_switches"]
+    except (OSError, ValueError):
+        return ""
 
 
 def run() -> None:
@@ -247,13 +282,13 @@ def run() -> None:
     require_capabilities()
     shutil.rmtree(RUNTIME, ignore_errors=True)
     RUNTIME.mkdir(mode=0o700)  # fails if another user has taken the name
-    shutil.copy(Path(__file__).with_name("track.sh"), RUNTIME)
     os.mkfifo(RUNTIME / "events")
     write("keepalived.conf", settings)
-    write("state", "INIT")
+    lease = Lease(address, interface)
+    lease.enter("INIT")
     checks.run_once()
-    release(address, interface)
-    threading.Thread(target=follow_state, args=(address, interface), daemon=True).start()
+    for follow in (lease.follow_state, lease.follow_progress):
+        threading.Thread(target=follow, daemon=True).start()
     options = ["--dont-fork", "--dont-respawn", "--log-console", "--no-syslog", "--vrrp"]
     paths = [f"--use-file={RUNTIME}/keepalived.conf", f"--pid={RUNTIME}/pid", f"--vrrp_pid={RUNTIME}/vrrp.pid"]
     env = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
@@ -267,7 +302,7 @@ def run() -> None:
                 keepalived.wait(CHECK_EVERY_S)
     finally:
         keepalived.terminate()
-        release(address, interface)
+        lease.enter("STOP")
         shutil.rmtree(RUNTIME, ignore_errors=True)
     sys.exit(1 if keepalived.returncode else 0)
 
@@ -275,7 +310,7 @@ def run() -> None:
 def alive() -> None:
     if read("state") in ("", "INIT"):
         fail("keepalived has not started")
-    if uptime_s() > int(read("tracked") or 0) + STALE_S:
+    if uptime_s() > int(read("progressed_at") or 0) + STALE_S:
         fail("keepalived does not respond")
     if uptime_s() > int(read("checked_until") or 0):
         fail("the checks do not complete")

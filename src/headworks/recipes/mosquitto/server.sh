@@ -189,7 +189,7 @@ filter_log() {
         "New connection from "* | "New client connected from "*) has_served=1 && continue ;;
         "Client "*" disconnected." | "Client "*" closed its connection.") continue ;;
         "Client "*" disconnected: connection closed by client." | "Client "*" negotiated "*" cipher "*) continue ;;
-        "Client keepalived-check "*"not authorised.") continue ;;
+        "Client keepalived-check "*"not authorised." | "Client <unknown> disconnected, not authorised.") continue ;;
         "Outgoing messages are being dropped "* | [0-9]*" messages were dropped "*)
             first_drop=${first_drop:-$(now)}
             line="${line%.} (between $first_drop and $(now))"
