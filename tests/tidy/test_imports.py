@@ -45,6 +45,7 @@ ENTRY_POINTS = {
     "headworks/operations/services/member.py": "the system process starts it",
     "headworks/system/proxy/acme_order.py": "the system process starts it",
     "headworks/recipes/etcd/member.py": "its recipe starts it",
+    "headworks/recipes/keepalived/member.py": "its recipe starts it",
     "headworks/recipes/postgresql/member.py": "its recipe starts it",
     "headworks/recipes/zookeeper/member.py": "its recipe starts it",
     "headworks/stage/worker.py": "the first stage starts it",

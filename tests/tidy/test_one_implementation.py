@@ -38,7 +38,7 @@ CONCERNS = {
     "the list of processes": Concern(r'(listdir|scandir|Path)\("/proc/?"\)', ("host/processes.py",)),
     "paths of a home": Concern(  # but for the example in the docstring of the store and of values
         r'(?<!open_store\(home / )(?<!open_values\(home / )("|}/)runtime[/"]',
-        ("home.py", "host/launcher.py", NODE_SCRIPT),
+        ("home.py", "host/launcher.py", NODE_SCRIPT, "recipes/keepalived/member.py"),
     ),
     "sending to NOTIFY_SOCKET": Concern(r'environ\S*[(\[]"NOTIFY_SOCKET"', ("foundation/sd_notify.py",)),
     "the variables that own processes keep": Concern(r'"LANG", "LC_ALL", "TZ"', ("host/boot_process.py",)),
