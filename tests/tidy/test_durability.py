@@ -30,7 +30,7 @@ USER_REQUESTS = ("operations/plugin_packages.py", "operations/machine/", "cli/co
 UNSYNCED = {
     "kernel interfaces": ("host/cgroups/*", "stage/worker_threads.py:enter"),
     "temporary files and probes": (
-        "nodes/bootstrap.py:main", "foundation/disk_space.py:is_full",
+        "nodes/bootstrap.py:main", "foundation/disk_space.py:is_full", "recipes/keepalived/member.py:*",
         "operations/doctor/homes.py:home_writable", "operations/plugin_packages.py:_own_constraint",
         "operations/platform_start.py:_require_space", "operations/self_update/rehearsal.py:*",
         "config/importers/__init__.py:_check", "host/releases/signatures.py:*",
