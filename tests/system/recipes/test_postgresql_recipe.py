@@ -156,4 +156,4 @@ def test_a_server_that_accepts_no_logins_is_restarted(fault: str) -> None:
         if fault == "frozen":
             here.until("db", "ready")
         else:
-            assert here.units()["db"]["status"] != "ready"
+            assert here.units()["db"]["found"] != "ready"
