@@ -3,6 +3,8 @@
 #
 #     sudo ./boot.sh [DIRECTORY]    set up the first node with DIRECTORY/platform.yaml (default: /etc/headworks)
 #     sudo ./boot.sh --join TOKEN   join a cluster with the token from the first node; `-` reads it from stdin
+#     sudo ./boot.sh --restore FILE recover a server from a recovery kit or an archive; also takes --from NODE, --at WHEN
+#                                   and --replace, as `hw restore` does
 #
 #     --address HOST    address advertised to other nodes (default: this machine's address)
 #     --ssh             also install sshd and git; if sshd is installed, port 443 also accepts SSH
@@ -384,6 +386,18 @@ start_platform() {
     hw up "$platform_dir" -d
 }
 
+# A rerun after an interruption keeps the restored home.
+restore_platform() {
+    if [ -z "$replace" ] && [ -e "$home/runtime/restored/origin" ]; then
+        print_lines "restore: $home has already been restored; add --replace to restore it again"
+        return
+    fi
+    status=0
+    hw restore "$backup" --no-start ${replace:+"$replace"} ${from:+--from "$from"} ${at:+--at "$at"} || status=$?
+    [ "$status" != 3 ] || die "check the data listed above, then run sudo $0 to start the platform"
+    [ "$status" = 0 ] || exit "$status"
+}
+
 request_join() { print_lines "$token" | hw node join - "$@"; }  # all users can read command lines
 
 # join OPTION...
@@ -418,10 +432,14 @@ invite() {
 }
 
 main() {
-    token='' address='' platform_dir='' ssh='' requested_extras=''
+    token='' address='' platform_dir='' ssh='' requested_extras='' backup='' from='' at='' replace=''
     while [ $# -gt 0 ]; do
         case $1 in
         --join) token=${2:?TOKEN is missing} && shift 2 ;;
+        --restore) backup=${2:?FILE is missing} && shift 2 ;;
+        --from) from=${2:?NODE is missing} && shift 2 ;;
+        --at) at=${2:?WHEN is missing} && shift 2 ;;
+        --replace) replace=--replace && shift ;;
         --address) address=${2:?HOST is missing} && shift 2 ;;
         --extras) requested_extras=${2:?LIST is missing} && shift 2 ;;
         --ssh) packages="$packages openssh-server git" ssh=--ssh && shift ;;
@@ -435,6 +453,12 @@ main() {
         read -r token || :
         [ -n "$token" ] || die "cannot join: no join token on stdin"
     fi
+    if [ -n "$backup" ]; then
+        [ -f "$backup" ] || die "cannot restore $backup: no such file"
+        [ -z "$token$platform_dir" ] || die "--restore cannot be combined with --join or DIRECTORY"
+    else
+        [ -z "$from$at$replace" ] || die "--from, --at and --replace require --restore"
+    fi
     [ "$(id -u)" = 0 ] || die "root privileges are required; run sudo $0"
     for path in /usr/bin/apt-get /run/systemd/system; do
         [ -e "$path" ] || die "cannot set up this machine: apt and systemd are required, but $path is missing"
@@ -447,6 +471,7 @@ main() {
     create_user
     install_headworks
     [ -z "$requested_extras" ] || install_extras
+    [ -z "$backup" ] || restore_platform
     start_service
     set -- --listen 127.0.0.1:7443 --address "$address:443" "$@"
     if [ -n "$token" ]; then

@@ -52,6 +52,7 @@ def ssh_server() -> Iterator[list[str]]:
             "UsePAM=no",
             "StrictModes=no",
             "PidFile=none",
+            "Subsystem=sftp internal-sftp",
         )
         command = [server, "-f", "/dev/null", "-D", "-e", "-p", str(port), *(f"-o{option}" for option in options)]
         if os.getuid() == 0:

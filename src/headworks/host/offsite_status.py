@@ -1,6 +1,7 @@
 """The status of off-site backups, which the backup and drill tasks write to `runtime/offsite`, and its conditions.
 
-Losing these files costs only a new base copy and a new drill. Read next: `operations/offsite/`.
+Losing these files costs only a new base copy and a new drill, unless a change of the key is in progress.
+Read next: `operations/offsite/`.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from headworks.model.offsite import TASK, OffsiteSettings
 GRACE_S = 600.0  # in addition to two intervals
 DRILL_GRACE_S = 3 * 3600.0
 MAINTENANCE_S_MAX = 3 * 86400.0
+DAMAGE_NOTICE_S = 600.0  # long enough to raise an alert; nothing is left to repair
 
 
 class Part(msgspec.Struct, frozen=True):
@@ -30,6 +32,7 @@ class Part(msgspec.Struct, frozen=True):
     at: float
     size_bytes: int = 0
     state: str = ""  # of a base copy, as reported by its server
+    listing: str = ""  # of the platform's directory: a digest of its names, sizes and times
 
 
 class BackupStatus(msgspec.Struct):
@@ -37,14 +40,22 @@ class BackupStatus(msgspec.Struct):
 
     repository: str = ""  # a digest of its address
     kit: str = ""  # a digest of the current recovery kit
-    lineage: str = ""  # `FIRST-RANDOM`: identifies this home among its restored copies
+    lineage: str = ""  # identifies this home among its restored copies; see `operations/offsite/catalog.py`
     inherited: dict[str, int] = {}  # the lineages when this home first saw the repository, with their last backups
     sequence: int = 0  # the highest in the repository
     last_at: float | None = None
     complete_at: float | None = None
     gap: str = ""  # why the last backup is incomplete
     error: str = ""  # why the last attempt failed
-    surveyed_at: float | None = None
+    is_superseded: bool = False  # another home has taken over the repository
+    listed_at: float | None = None  # when this home last confirmed that it may write
+    surveyed_at: float | None = None  # when retention last ran
+    verified_at: float | None = None
+    verified_drill: float | None = None  # the last `DrillStatus.unreadable_at` that has led to a verification
+    needs_repair: bool = False  # a verification has begun, and its findings have not been dealt with yet
+    corrupt_packs: list[str] = []  # found, but not repaired yet
+    damaged: list[str] = []  # snapshots that lack data after a repair
+    damaged_at: float | None = None  # when the last of them was found
     pruned_at: float | None = None
     maintenance_error: str = ""
     locked_at: float | None = None  # since when a repository lock has been blocking
@@ -57,12 +68,24 @@ class DrillStatus(msgspec.Struct):
     last_at: float | None = None
     passed_at: float | None = None
     error: str = ""
+    unreadable_at: float | None = None  # when the download failed, which makes the next backup verify all data
 
 
 class KitStatus(msgspec.Struct):
     """Written by `hw backup --kit`."""
 
     exported: str = ""  # see `BackupStatus.kit`
+
+
+class Keyring(msgspec.Struct):
+    """The keys that have opened the repository, newest first. A changed key is added to it with one of these."""
+
+    keys: list[str] = []
+    hint: str = ""  # the ID of the newest, which spares restic from trying the others
+
+    def __repr__(self) -> str:
+        """Omit the secrets."""
+        return "Keyring()"
 
 
 class OffsiteSummary(msgspec.Struct, frozen=True):
@@ -74,8 +97,8 @@ class OffsiteSummary(msgspec.Struct, frozen=True):
     node: str = ""  # in merged responses
 
 
-Record = TypeVar("Record", BackupStatus, DrillStatus, KitStatus)
-_FILES = {BackupStatus: "backup.json", DrillStatus: "drill.json", KitStatus: "kit.json"}
+Record = TypeVar("Record", BackupStatus, DrillStatus, KitStatus, Keyring)
+_FILES = {BackupStatus: "backup.json", DrillStatus: "drill.json", KitStatus: "kit.json", Keyring: "keys.json"}
 
 
 def read_status(home: Path, kind: type[Record]) -> Record:
@@ -103,6 +126,10 @@ def offsite_conditions(home: Path, settings: OffsiteSettings, now: Moment) -> It
     backup, drill = read_status(home, BackupStatus), read_status(home, DrillStatus)
     configured_at = (home / Layout.SERVICE_PINS / f"{TASK}.json").stat().st_ctime
     age_s = now.age_s(backup.complete_at or configured_at)
+    if backup.is_superseded:
+        text = "another machine has taken over the off-site backups, so this one is not backed up; stop one of the two"
+        yield _condition("superseded", text, TASK)
+        return
     if age_s > 2 * settings.every_s + GRACE_S:
         cause = f": {backup.error or backup.gap}" if backup.error or backup.gap else ""
         yield _condition("overdue", f"no complete off-site backup has been made for {span(age_s)}{cause}", TASK)
@@ -113,6 +140,9 @@ def offsite_conditions(home: Path, settings: OffsiteSettings, now: Moment) -> It
         yield _condition("drill", f"no restore drill has succeeded for {span(age_s)}", f"{TASK}-drill")
     if backup.maintenance_error and now.age_s(backup.pruned_at or configured_at) > MAINTENANCE_S_MAX:
         yield _condition("retention", f"expired off-site backups cannot be deleted: {backup.maintenance_error}", TASK)
+    if backup.damaged and backup.damaged_at is not None and 0 <= now.age_s(backup.damaged_at) < DAMAGE_NOTICE_S:
+        text = "the repository had lost data and was repaired, but some earlier backups cannot be restored"
+        yield Condition("offsite:damage", text, command="hw backup --list", affects=(f"main/{TASK}",), kind=Kind.BACKUP)
     is_declared = not settings.task.replica_of  # one kit serves all servers
     if is_declared and backup.last_at is not None and backup.kit != read_status(home, KitStatus).exported:
         text = "the off-site backups have no current recovery kit; run `hw backup --kit` and store it elsewhere"

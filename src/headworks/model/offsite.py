@@ -7,6 +7,7 @@ from typing import NamedTuple
 from headworks.model.specs import PlatformSpec, UnitSpec
 
 TASK, RECIPE = "backup", "restic"
+VERIFY_BYTES = 100_000_000
 
 
 class OffsiteSettings(NamedTuple):
@@ -18,6 +19,8 @@ class OffsiteSettings(NamedTuple):
     drill_every_s: float
     drill_directory: str
     exclude: list[str]
+    append_only: bool = False
+    verify_bytes: int = VERIFY_BYTES
 
 
 def offsite_settings(platform: PlatformSpec | None) -> OffsiteSettings | None:
@@ -27,4 +30,5 @@ def offsite_settings(platform: PlatformSpec | None) -> OffsiteSettings | None:
         return None
     every_s, keep_s, drill_s = (float(task.env[f"BACKUP_{name}"]) for name in ("EVERY", "KEEP_FOR", "DRILL_EVERY"))
     directory, exclude = task.env["BACKUP_DRILL_DIRECTORY"], task.env["BACKUP_EXCLUDE"].splitlines()
-    return OffsiteSettings(task, every_s, keep_s, drill_s, directory, exclude)
+    append_only, verify_bytes = "BACKUP_APPEND_ONLY" in task.env, int(task.env.get("BACKUP_VERIFY", VERIFY_BYTES))
+    return OffsiteSettings(task, every_s, keep_s, drill_s, directory, exclude, append_only, verify_bytes)

@@ -39,9 +39,11 @@ def test_all_servers_follow_one_block_and_one_of_them_restores_the_cluster(tmp_p
         assert not has_task(box) and not (box.home / "secrets/backup.admin.password").exists()
         for node in (a, b):
             node.hw("backup").good()
+        a.hw("secret", "rotate", "backup.admin.password").good()
         (kit := tmp_path / "kit").write_text(b.hw("backup", "--kit").good().out)
         assert json.loads(a.hw("backup", "--kit").out) == json.loads(kit.read_text())
         assert json.loads(kit.read_text())["nodes"] == ["a", "b", "c"]
+        assert "removed 2 earlier keys" in a.hw("backup", "--revoke").good().out
         assert "backup" not in str(a.hw("status", "--json").json["fault_tolerance"]["services"])
 
         c.up(block.replace("every: 36500d", "every: 36499d") + SLEEPER)

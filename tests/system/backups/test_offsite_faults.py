@@ -54,6 +54,9 @@ def test_scheduled_backups_to_s3_survive_an_outage_of_the_store() -> None:
         kit = here.root / "kit"
         kit.write_text(here.hw("backup", "--kit").good().out)
         here.hw("backup").good()
+        here.hw("secret", "rotate", "backup.admin.password").good()
+        kit.write_text(here.hw("backup", "--kit").good().out)
+        assert "removed 1 earlier key" in here.hw("backup", "--revoke").good().out
         here.hw("down").good()
         shutil.rmtree(here.home)
         here.hw("restore", str(kit)).good()
@@ -83,6 +86,8 @@ def test_a_lost_slot_and_a_damaged_repository_are_noticed() -> None:
             with pack.open("r+b") as file:
                 file.write(os.urandom(100_000))
         assert here.hw("backup", "--drill").code == 1 and "drill failed" in conditions(here)["offsite:drill"]
+        here.hw("backup").good()
+        here.hw("backup", "--drill").good()
 
 
 def test_a_drill_fails_if_a_server_cannot_start_and_reaches_no_other_server() -> None:
@@ -172,7 +177,7 @@ def test_a_copy_does_not_write_to_the_repository_of_its_original() -> None:
 
         shutil.rmtree(copy.home)
         copy.hw("restore", str(kit), "--no-start").good()
-        original.hw("backup").good()
+        original.hw("backup", "--force").good()
         assert "still writes to the repository" in copy.hw("backup").err
 
 

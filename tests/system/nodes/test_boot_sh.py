@@ -712,6 +712,23 @@ def test_a_restored_server_gets_its_programs_and_nginx_without_the_store(tmp_pat
         node.run(f"systemctl is-active nginx-headworks && /{HOME}/runtime/packages/restic/bin/restic version")
 
 
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+def test_one_command_recovers_a_server_whose_user_has_another_id(tmp_path: Path, kit: Path) -> None:
+    with pair(tmp_path, kit) as (lost, new):
+        lost.run("/opt/kit/boot.sh && install -d -o headworks -m 777 /srv/repository")
+        lost.run(f"echo 'backup: {{to: /srv/repository}}' >> {PLATFORM} && hw apply {PLATFORM}")
+        lost.run("hw store put /user/plan saved && hw backup && hw backup --kit > /srv/kit && systemctl stop headworks")
+        shutil.copytree(lost.root / "srv", new.root / "srv", dirs_exist_ok=True)
+        new.run(f"useradd --uid 4321 --user-group --home-dir /{HOME} headworks && chown -R headworks /srv/repository")
+        for options in ("", "--replace"):
+            new.run(f"/opt/kit/boot.sh --restore /srv/kit {options}")
+            assert new.run("hw store get /user/plan").strip() == "saved"
+            new.run("systemctl is-active headworks nginx-headworks && hw store put /user/plan later")
+        new.run("hw backup --force")
+        assert "already been restored" in new.run("/opt/kit/boot.sh --restore /srv/kit")
+
+
 def blocks(page: str, after: str = "") -> list[str]:
     """The fenced blocks of a page of the manual, as root types them."""
     text = (ROOT / "docs" / page).read_text()

@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from headworks.config import Checks, ConfigError, load
 from headworks.errors import Corrupt
@@ -18,10 +19,11 @@ from headworks.host.offsite_status import BackupStatus, DrillStatus, KitStatus, 
 from headworks.model.offsite import OffsiteSettings, offsite_settings
 from headworks.model.specs import UnitSpec
 from headworks.operations.backup.scratch import scratch_directory
+from headworks.operations.offsite.attachments import Attachments, collect
 from headworks.operations.offsite.catalog import Catalog, Cut
 from headworks.operations.offsite.cut_archive import covering_paths
 from headworks.operations.offsite.kit import SCHEMA, Kit, read_kit
-from headworks.operations.offsite.shipping import may_continue
+from headworks.operations.offsite.shipping import has_lost_original, may_continue
 
 HOUR, DAY = 3600, 86400
 NOW = 1000.0 * DAY
@@ -74,6 +76,94 @@ def test_only_the_younger_lineage_yields() -> None:
     assert Catalog([], {"running": "3-b", "abandoned": "1-a"}).expired(DAY, float, "1-a", ()) == ["abandoned"]
 
 
+def test_a_takeover_hides_the_later_backups_of_the_superseded_machine() -> None:
+    before = [cut(1, 90), cut(2, 80)]
+    owner = [replace(cut(number, 70 - number, lineage="3-b-1"), id=f"b{number}") for number in (3, 4)]
+    late = [cut(number, 60 - number) for number in (3, 5, 6)]
+    catalog = catalog_of([*before, *owner, *late])
+    assert (catalog.generation, catalog.history, catalog.superseded) == (1, [*before, *owner][::-1], late[::-1])
+    assert catalog.last_complete == owner[-1]
+    assert not catalog.has_active_original({"1-a": 2}, "3-b-1")
+    assert not catalog.has_active_original({"1-a": 2, "3-b-1": 4}, ""), "a copy of the owner"
+    assert catalog.has_active_original({"1-a": 2, "3-b-1": 3}, "4-c-1")
+    assert not catalog.has_active_original({"1-a": 2, "3-b-1": 3}, "7-c-2"), "before its first backup"
+
+    returned = cut(7, 10, lineage="7-a-2")
+    assert catalog_of([*before, *owner, *late, returned]).history == [returned, *catalog.history]
+    assert Catalog([], {}).generation == 0
+
+
+def test_one_of_two_simultaneous_takeovers_yields() -> None:
+    catalog = catalog_of([cut(1, 9), cut(2, 8, lineage="2-b-1"), replace(cut(2, 7, lineage="2-c-1"), id="other")])
+    assert [catalog.has_active_original({"1-a": 1}, lineage) for lineage in ("2-b-1", "2-c-1")] == [False, True]
+
+
+def test_superseded_backups_displace_none_of_the_owner_and_expire() -> None:
+    owner = [cut(number, 3 * DAY + 100 - number, lineage="2-b-1") for number in range(2, 7)]
+    late = [cut(number, 3 * DAY + 100 - number) for number in range(7, 12)]
+    assert remaining([*owner, *late]) == [*owner[-3:], late[-1]]
+    assert remaining([*owner, *late], NOW + 30 * DAY) == owner[-3:]
+
+
+@pytest.mark.parametrize(
+    ("lineage", "inherited", "age_s", "takes_over"),
+    [
+        ("", {"1-a": 1}, 2 * HOUR + 600, False),
+        ("", {"1-a": 1}, 2 * HOUR + 601, True),
+        ("2-b", {"1-a": 1}, 2 * HOUR + 601, True),
+        ("2-b", {"0-expired": 1}, 0, True),
+        ("2-b-1", {"1-a": 1}, DAY, False),
+        ("1-a", {}, DAY, False),
+    ],
+)
+def test_a_copy_takes_over_once_its_original_is_overdue(lineage: str, inherited: dict, age_s: int, takes_over: bool):
+    status = BackupStatus(lineage=lineage, inherited=inherited)
+    catalog = catalog_of([cut(1, age_s), *([cut(2, 0, lineage=lineage)] if lineage.startswith("2") else [])])
+    assert has_lost_original(status, catalog, HOUR, Moment.at(NOW)) == takes_over
+    assert not has_lost_original(status, Catalog([], {}), HOUR, Moment.at(NOW))
+
+
+def test_damaged_backups_are_deleted_only_once_the_damage_has_lasted() -> None:
+    def marking(sequence: int, age_s: float, *damaged: str) -> Cut:
+        return replace(cut(sequence, age_s), damaged=damaged)
+
+    intact, by_part, by_cut = (cut(number, 5 * DAY + 100 - number) for number in (1, 2, 3))
+    earlier = [intact, by_part, by_cut]
+    recent = [marking(number, 9 - number, "f2", "c3") for number in (6, 7, 8)]
+    assert catalog_of([*earlier, *recent]).damaged == {"c2", "c3"}
+    assert remaining([*earlier, marking(5, 36 * HOUR, "f2", "c3"), *recent])[:2] == [intact, by_cut]
+    first = marking(5, 36 * HOUR + 1, "f2", "c3")
+    assert remaining([*earlier, first, *recent]) == [intact, first, *recent]
+    assert by_cut in remaining([*earlier, first, *recent, cut(9, 0)]), "its data has returned"
+    assert by_cut in remaining([*earlier, first]), "no later verification has confirmed the damage"
+    assert remaining([*earlier, *recent[:1]], NOW + 99 * DAY)[0] == intact, "one of the newest complete backups"
+    assert Catalog([intact], {"f1": "1-a"}).damaged == {"c1"}, "a part is gone"
+
+
+def test_a_kit_of_version_0_3_is_read_and_stays_current(tmp_path: Path) -> None:
+    env = '{"RESTIC_REPOSITORY": "/r", "RESTIC_PASSWORD": "x"}'
+    (tmp_path / "kit").write_text(f'{{"schema": "{SCHEMA}", "platform": "p", "host": "p", "env": {env}, "nodes": []}}')
+    assert read_kit(tmp_path / "kit").digest == "0a896df40482d089"
+
+
+def test_attachments_hold_named_and_default_files(tmp_path: Path) -> None:
+    config = tmp_path / ".config/rclone/rclone.conf"
+    config.parent.mkdir(parents=True)
+    config.write_text("[nas]\ntoken = first\n")
+    for name, content in (("a", b"A"), ("b", b"\xff"), ("huge", bytes(1 << 20))):
+        (tmp_path / name).write_bytes(content)
+    env = {"RESTIC_REPOSITORY": "rclone:nas:", "RESTIC_CACERT": f"{tmp_path}/a,{tmp_path}/b", "X": f"{tmp_path}/huge"}
+    attached = collect(env, {"HOME": str(tmp_path)}, Attachments())
+    paths, _ = attached.unpack(tmp_path / "unpacked")
+    assert [Path(path).read_bytes() for path in paths["RESTIC_CACERT"].split(",")] == [b"A", b"\xff"]
+    assert Path(paths["RCLONE_CONFIG"]).read_text() == config.read_text() and "in X" in attached.missing[0]
+
+    for text, is_current in (("[nas]\ntoken = refreshed\n", True), ("[other]\n", False)):
+        config.write_text(text)
+        later = collect(env, {"HOME": str(tmp_path)}, Attachments())
+        assert (later.lasting_content == attached.lasting_content) == is_current
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_kit_survives_editors_and_damage_is_an_error(tmp_path: Path, encoding: str) -> None:
     kit, file = Kit(SCHEMA, "plant", "plant", {"RESTIC_REPOSITORY": "/é", "RESTIC_PASSWORD": "x"}), tmp_path / "kit"
@@ -110,6 +200,12 @@ def test_conditions(tmp_path: Path) -> None:
     status.last_at, status.gap = start + 9 * DAY, "db is missing"
     write_status(tmp_path, status)
     assert after(9 * DAY) == ["offsite:overdue"]
+    status.damaged, status.damaged_at = ["id"], start + 8 * DAY
+    write_status(tmp_path, status)
+    assert after(8 * DAY + 1) == ["offsite:damage"] and after(8 * DAY + 601) == []
+    status.is_superseded = True
+    write_status(tmp_path, status)
+    assert after(9 * DAY) == ["offsite:superseded"]
 
 
 def test_the_paths_for_restic_cover_exactly_the_wanted_files(tmp_path: Path) -> None:
@@ -136,6 +232,12 @@ def test_the_repository_is_resolved_like_other_paths(tmp_path: Path, to: str, pa
     settings = load_backup(tmp_path, f'{{to: "{to}", every: 1m, exclude: [a, b]}}')
     assert settings.task.env["RESTIC_REPOSITORY"] == os.path.normpath(os.path.expanduser(path.format(tmp_path)))
     assert (settings.every_s, settings.keep_s, settings.exclude) == (60, 30 * DAY, ["a", "b"])
+
+
+def test_later_settings_reach_the_task_only_if_they_are_used(tmp_path: Path) -> None:
+    settings = load_backup(tmp_path, "{to: /b, append_only: true, verify_per_day: 0}")
+    assert (settings.append_only, settings.verify_bytes) == (True, 0)
+    assert not {"BACKUP_APPEND_ONLY", "BACKUP_VERIFY"} & load_backup(tmp_path, "{to: /b}").task.env.keys()
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -20,7 +20,7 @@ from headworks.cli.options import output_options
 from headworks.cli.text import Display, columns
 from headworks.client import Answer
 from headworks.client.find_home import not_running, shown_name
-from headworks.errors import Refused
+from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.exit_codes import Exit
 from headworks.foundation.sizes import pluralize, size
 from headworks.home import Layout
@@ -29,9 +29,13 @@ from headworks.names import short
 from headworks.operations.backup.progress import Progress
 from headworks.operations.times import clock, seconds_of
 
+if TYPE_CHECKING:
+    from headworks.operations.offsite.catalog import Catalog, Cut
+    from headworks.operations.offsite.kit import Offsite
+
 LISTED_MAX = 20
 ARCHIVE_OPTIONS = ("overwrite", "keep", "keep_for", "exclude")
-OFFSITE_ACTIONS = ("kit", "list", "drill", "force")
+OFFSITE_ACTIONS = ("kit", "list", "drill", "force", "revoke")
 
 
 @click.command()
@@ -41,7 +45,7 @@ OFFSITE_ACTIONS = ("kit", "list", "drill", "force")
     "--keep", type=click.IntRange(1), metavar="N", help="If FILE is a directory, keep only the N newest backups in it."
 )
 @click.option(
-    "--keep-for", metavar="TIME", help="If FILE is a directory, delete backups older than this, such as `30d`."
+    "--keep-for", metavar="TIME", help="With a directory or --maintain: delete backups older than this, such as `30d`."
 )
 @click.option(
     "--exclude", multiple=True, metavar="PATTERN", help="Skip user data; a glob relative to the home. Repeatable."
@@ -51,6 +55,15 @@ OFFSITE_ACTIONS = ("kit", "list", "drill", "force")
 @click.option("--drill", is_flag=True, help="Restore the latest off-site backup in a sandbox, and start its servers.")
 @click.option("--if-due", is_flag=True, help="With --drill: do nothing unless `drill_every` has passed.")
 @click.option("--force", is_flag=True, help="Take over the repository from another copy, or create it again.")
+@click.option("--revoke", is_flag=True, help="Remove all keys but the current one, so that earlier kits stop working.")
+@click.option(
+    "--maintain",
+    metavar="KIT",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    help="Repair and thin an append-only repository from a trusted machine. Requires --keep-for.",
+)
+@click.option("--repository", metavar="ADDRESS", help="With --maintain: an address that permits deletion.")
+@click.option("--read-all", is_flag=True, help="With --maintain: verify all data instead of a sample.")
 @output_options
 @click.pass_obj
 def backup(cli: CliContext, /, file: str | None, **options: Any) -> None:
@@ -69,6 +82,11 @@ def backup(cli: CliContext, /, file: str | None, **options: Any) -> None:
     Expired archives are deleted after the new one is written. The last complete one and those marked with `hw keep
     backup` are always retained. With both --keep and --keep-for, an archive is retained if either applies.
     """
+    if options["maintain"] is not None:
+        _maintain(cli, file, options)
+        return
+    if options["repository"] or options["read_all"]:
+        raise click.UsageError("--repository and --read-all require --maintain")
     actions = [name for name in OFFSITE_ACTIONS if options[name]]
     for name in ARCHIVE_OPTIONS if file is None else OFFSITE_ACTIONS:
         if options[name]:
@@ -134,24 +152,23 @@ def _to_stdout(cli: CliContext, options: dict[str, Any]) -> Answer:
 
 def _offsite(cli: CliContext, options: dict[str, Any]) -> Answer | None:
     """Returns the report if a backup was made."""
-    import msgspec
-
-    from headworks.host.offsite_status import KitStatus, write_status
     from headworks.operations.offsite.kit import offsite_of
 
     home, progress = cli.home.absolute(), Progress(cli.message)
     offsite = offsite_of(home)
     if options["kit"]:
-        with suppress(OSError):
-            if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
-                os.fchmod(sys.stdout.fileno(), 0o600)
-        print(offsite.kit.text(), flush=True)
-        write_status(home, KitStatus(offsite.kit.digest))
-        cli.message("the kit unlocks all backups; store it securely, and not on this machine")
+        _print_kit(cli, home, offsite)
+    elif options["revoke"]:
+        from headworks.operations.offsite.keys import revoke_earlier_kits
+
+        count = revoke_earlier_kits(home, offsite)
+        cli.show({"schema": "hw.revoked/1", "keys": count}, lambda *_: [f"removed {pluralize(count, 'earlier key')}"])
     elif options["list"]:
         from headworks.operations.offsite.fetching import catalog_of
+        from headworks.operations.offsite.keys import open_repository
 
-        show_backups(cli, msgspec.to_builtins(catalog_of(offsite.restic).cuts))
+        open_repository(home, offsite.restic)
+        show_backups(cli, catalog_of(offsite.restic))
     elif options["drill"]:
         from headworks.operations.offsite.drill import drill, is_due
 
@@ -170,6 +187,66 @@ def _offsite(cli: CliContext, options: dict[str, Any]) -> Answer | None:
     return None
 
 
+def _print_kit(cli: CliContext, home: Path, offsite: Offsite) -> None:
+    from headworks.host.offsite_status import Keyring, KitStatus, read_status, write_status
+    from headworks.operations.offsite.keys import tested_kit
+
+    try:
+        kit, problems = tested_kit(home, offsite)
+    except Error as error:
+        raise Unavailable(f"no kit was printed: {error.message}", hint=error.hint or "keep your stored kit") from error
+    with suppress(OSError):
+        if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
+            os.fchmod(sys.stdout.fileno(), 0o600)
+    print(kit.text(), flush=True)
+    for missing in kit.attachments.missing:
+        cli.message(f"warning: a recovery also needs {missing}", "yellow")
+    if problems:
+        cli.message("\n".join([*problems, "keep your stored kit as well"]), "red")
+        raise click.exceptions.Exit(Exit.UNMET)
+    write_status(home, KitStatus(offsite.kit.digest))
+    cli.message(
+        "the kit has opened the repository, and unlocks all backups; store it securely, and not on this machine"
+    )
+    if len(read_status(home, Keyring).keys) > 1:
+        cli.message("kits with an earlier key work until you run `hw backup --revoke`")
+
+
+def _maintain(cli: CliContext, file: str | None, options: dict[str, Any]) -> None:
+    from headworks.operations.offsite.keys import remove_other_keys
+    from headworks.operations.offsite.kit import read_kit, restic_for
+    from headworks.operations.offsite.maintenance import maintain, with_trusted_access
+
+    if file or any(options[name] for name in ("overwrite", "keep", "exclude", "kit", "list", "drill", "force")):
+        raise click.UsageError("--maintain takes only --keep-for, --repository, --read-all and --revoke")
+    keep_s, kit = _keep_s(options["keep_for"]), read_kit(options["maintain"])
+    if keep_s is None:
+        raise click.UsageError("--maintain requires --keep-for")
+    if kit is None:
+        raise Refused(f"cannot use {options['maintain']}: it is not a recovery kit", hint="see `hw backup --kit`")
+    kit, results = with_trusted_access(kit, options["repository"], os.environ), []
+    for node_kit in map(kit.of_node, kit.nodes or [None]):
+        with restic_for(node_kit, cli.message) as restic:
+            if len(kit.nodes) > 1 and not restic.exists():
+                cli.message(f"warning: {restic.host} has no repository", "yellow")
+                continue
+            restic.contact()
+            result = maintain(restic, keep_s, Progress(cli.message), read_all=options["read_all"])
+            revoked = remove_other_keys(restic) if options["revoke"] else 0
+        results.append({"host": node_kit.host, **result._asdict(), "revoked_keys": revoked})
+    if not results:
+        raise NotFound("cannot find the repository of any node", hint="check its address")
+    cli.show({"schema": "hw.maintained/1", "repositories": results}, _maintained_lines)
+
+
+def _maintained_lines(response: Answer, display: Display) -> list[str]:
+    return [
+        f"{result['host']}: deleted {pluralize(result['deleted'], 'backup')}, kept {result['kept']}"
+        + (f", removed {pluralize(result['revoked_keys'], 'earlier key')}" if result["revoked_keys"] else "")
+        for result in response["repositories"]
+    ]
+
+
 def _keep_s(text: str | None) -> float | None:
     """`--keep-for` in seconds."""
     keep_s = seconds_of(text) if text is not None else None
@@ -178,18 +255,32 @@ def _keep_s(text: str | None) -> float | None:
     return keep_s
 
 
-def show_backups(cli: CliContext, cuts: list[Answer]) -> None:
-    """Print the backups of a repository, oldest first."""
+def show_backups(cli: CliContext, catalog: Catalog) -> None:
+    """Print the backups of a repository's owner, oldest first."""
+    damaged = catalog.damaged
+
+    def entry(cut: Cut) -> Answer:
+        state = {"complete": cut.complete and cut.id not in damaged, "damaged": cut.id in damaged}
+        return {"id": cut.id, "at": cut.at, "size_bytes": cut.size_bytes, **state}
 
     def lines(response: Answer, display: Display) -> list[str]:
-        rows = [
-            [cut["id"], exact_time(cut["at"]), size(cut["size_bytes"]), "complete" if cut["complete"] else "INCOMPLETE"]
-            for cut in response["backups"]
-        ]
+        rows = [[cut["id"], exact_time(cut["at"]), size(cut["size_bytes"]), _state(cut)] for cut in response["backups"]]
         return columns(["ID", "TIME", "SIZE", "STATE"], rows, display)
 
-    backups = [{name: cut[name] for name in ("id", "at", "size_bytes", "complete")} for cut in reversed(cuts)]
-    cli.show({"schema": "hw.backups/1", "backups": backups}, lines, lambda data: [cut["id"] for cut in backups])
+    backups, superseded = ([entry(cut) for cut in reversed(cuts)] for cuts in (catalog.history, catalog.superseded))
+    response: Answer = {"schema": "hw.backups/1", "backups": backups, "superseded": superseded}
+    cli.show(response, lines, lambda data: [cut["id"] for cut in data["backups"]])
+    for latest in catalog.superseded[:1]:
+        count = pluralize(len(superseded), "backup")
+        cli.message(
+            f"not listed: {count} of a superseded machine; the latest is {latest.id} of {exact_time(latest.at)}"
+        )
+
+
+def _state(cut: Answer) -> str:
+    if cut["damaged"]:
+        return "DAMAGED"
+    return "complete" if cut["complete"] else "INCOMPLETE"
 
 
 def print_gaps(cli: CliContext, response: Answer) -> None:
@@ -230,7 +321,9 @@ def _drill_lines(response: Answer, display: Display) -> list[str]:
     lines = [f"restored {backup} in a drill; the store and {pluralize(len(response['topics']), 'topic')} are intact"]
     for label, units in (("started", response["started"]), ("restored but not started", response["not_started"])):
         lines += [f"{label}: {', '.join(map(short, units))}"] if units else []
-    return lines
+    if programs := sorted(set(response["external_programs"].values())):
+        lines.append(f"a new machine must provide: {', '.join(programs)}")
+    return lines + [f"a recovery also needs {missing}" for missing in response["not_in_kit"]]
 
 
 def _subject(response: Answer) -> str:

@@ -25,6 +25,7 @@ from headworks.exit_codes import Exit
 from headworks.home import Layout
 from headworks.model import secrets
 from headworks.model.limits import NODE_NAME
+from headworks.model.offsite import TASK
 from headworks.model.secrets import RESTART_PHASES, next_version, status_of
 from headworks.names import EVERY
 from headworks.operations.applied_files import note_states
@@ -178,6 +179,7 @@ def _set(
     node: str | None = None,
 ) -> None:
     check_value(name, value)
+    is_backup_key = node is None and _add_backup_key(cli, name, value)
     if node is not None or is_running(cli.home):
         body = {"value": value, "local": local, "force": force, "restart": not no_restart}
         change = cli.client().fetch(SecretChange, "PUT", _path(name, node), body, timeout_s=CHANGE_S)
@@ -192,7 +194,23 @@ def _set(
             _warn_of_pending(cli, change)
             cli.message(f"secret {name} is set, but not all units use it yet; see `hw secret ls` for its users", "red")
             raise
+    if is_backup_key:
+        cli.message("the repository has the new key; run `hw backup --kit`, and replace your stored kit")
     _report(cli, "set", change)
+
+
+def _add_backup_key(cli: CliContext, name: str, value: str) -> bool:
+    """If the secret is the key of the off-site backups, let the new value open them first. Returns whether it is."""
+    if not (cli.home / Layout.SERVICE_PINS / f"{TASK}.json").exists():
+        return False
+    from headworks.operations.offsite.keys import add_key
+
+    try:
+        return add_key(cli.home.absolute(), name, value, cli.message)
+    except Error as error:
+        error.message = f"cannot change {name}, the key of the off-site backups: {error.message}"
+        error.hint = "; ".join(filter(None, ("the secret is unchanged", error.hint)))
+        raise
 
 
 def _set_while_stopped(cli: CliContext, name: str, value: str, *, local: bool, restart: bool) -> SecretChange:

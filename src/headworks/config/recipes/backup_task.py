@@ -10,7 +10,7 @@ from pydantic import ValidationError
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, plain
 from headworks.config.schema.backup import Backup
 from headworks.config.schema.validate import ValidationContext
-from headworks.model.offsite import RECIPE, TASK
+from headworks.model.offsite import RECIPE, TASK, VERIFY_BYTES
 
 EVERY_S_MIN = 10.0
 DRILL_CHECK_S = 3600.0  # the drill task runs this often, and does nothing unless a drill is due
@@ -55,12 +55,21 @@ def with_backup_task(tree: MappingNode, context: ValidationContext, home: str | 
     if settings.drill_every:
         variables["drill_check"] = f"{min(settings.drill_every, DRILL_CHECK_S):.0f}"
     repository = scalar(path) if is_directory and not to.startswith("/") else section.entries["to"]
+    later = {name: scalar(value) for name, value in _later_settings(settings).items()}
     task: dict[str, Node] = {
         "use": scalar(RECIPE),
         "vars": mapping({name: scalar(value) for name, value in variables.items()}),
-        "env": mapping({"RESTIC_REPOSITORY": repository}, section.get("env")),
+        "env": mapping({"RESTIC_REPOSITORY": repository, **later}, section.get("env")),
     }
     return mapping({"tasks": mapping({TASK: mapping(task)}, tree.get("tasks"))}, tree)
+
+
+def _later_settings(settings: Backup) -> dict[str, str]:
+    """These bypass the recipe, whose pinned copy may be older. Defaults are omitted, to keep the task's digest."""
+    env = {"BACKUP_APPEND_ONLY": "true"} if settings.append_only else {}
+    if settings.verify_per_day != VERIFY_BYTES:
+        env["BACKUP_VERIFY"] = str(settings.verify_per_day)
+    return env
 
 
 def _problem(tree: MappingNode, section: MappingNode, settings: Backup) -> tuple[str, str, str] | None:

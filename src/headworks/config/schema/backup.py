@@ -6,8 +6,10 @@ from typing import Annotated
 
 from pydantic import Field
 
-from headworks.config.schema.field_types import Constant, Duration, Text
+from headworks.config.schema.field_types import Boolean, Constant, Duration, Size, Text
+from headworks.config.schema.history import Added
 from headworks.config.schema.section import Section, one_or_many
+from headworks.model.offsite import VERIFY_BYTES
 
 
 class Backup(Section):
@@ -30,7 +32,9 @@ class Backup(Section):
         "two days.",
     )
     exclude: Annotated[list[Constant], one_or_many] = Field(
-        default=[], description="Glob patterns of user data to skip, relative to the home, as in `hw backup --exclude`."
+        default=[],
+        description="Glob patterns of user data to skip, relative to the home, as in `hw backup --exclude`. Those that "
+        "begin with `./` are relative to the directory of platform.yaml.",
     )
     drill_every: Duration = Field(
         default=7 * 86400.0,
@@ -39,4 +43,14 @@ class Backup(Section):
     )
     drill_directory: Constant = Field(
         default="", description="Where a drill stores its copy of the platform. Default: in the home."
+    )
+    verify_per_day: Annotated[Size, Added("0.4.0")] = Field(
+        default=VERIFY_BYTES,
+        description="How much stored data the daily verification downloads and checks. Missing and truncated files "
+        "are found regardless of it.",
+    )
+    append_only: Annotated[Boolean, Added("0.4.0")] = Field(
+        default=False,
+        description="Never delete from the repository. Apply retention from a trusted machine with "
+        "`hw backup --maintain KIT`.",
     )

@@ -163,6 +163,8 @@ def update_progress(state: State, instance: Instance, now: Now) -> Progress | No
         return Progress("pending", f"deployment of {spec.app} is paused: {rollout.paused}")
     if rollout is not None and rollout.is_back and not rollout.is_asked_back and instance.run is None:
         return Progress("next")  # never start a rejected release again
+    if deployment is None and _has_moved_while_down(state, instance, state.spec.root):
+        return Progress("next")
     trial_s = 0.0 if rollout is not None and rollout.is_back else _first_s(spec)
     if progress := _standby_progress(state, instance, trial_s, now):
         return progress
@@ -181,6 +183,13 @@ def update_progress(state: State, instance: Instance, now: Now) -> Progress | No
         return Progress("stopped", previous.rejected)
     pending = pending or _uptime_progress(tried, now, _first_s(spec), from_ready=deployment is not None)
     return pending or _replacement_blocker(state, instance, spec) or Progress("next")
+
+
+def _has_moved_while_down(state: State, instance: Instance, root: str) -> bool:
+    """Whether an instance would begin this platform start in the platform's former directory, as after a restore."""
+    previous = state.previous.get(instance.unit, {}).get(instance.keeps)
+    has_run = instance.run is not None or (instance.last and instance.last.platform_start == state.platform_start)
+    return previous is not None and previous.root != root and not has_run
 
 
 def _standby_progress(state: State, instance: Instance, trial_s: float, now: Now) -> Progress | None:

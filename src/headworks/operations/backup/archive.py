@@ -37,6 +37,7 @@ class Archive:
     """
 
     keeps_bases = False  # later backups can reuse its base copies
+    saves_directory = False  # it holds the whole directory of platform.yaml
 
     def __init__(self, tar: tarfile.TarFile, scratch: Path, progress: Progress | None = None) -> None:
         self._tar, self.scratch, self.progress = tar, scratch, progress or Progress()
@@ -102,6 +103,10 @@ class Archive:
 
     def store_references(self, report: Report) -> None:
         """Store the content that is outside the archive. Called once all files have been added."""
+
+    def add_platform_directory(self, root: Path, entries: list[Entry]) -> dict[str, str]:
+        """Store these entries of the directory of platform.yaml. Returns the error for each one that was unreadable."""
+        return {}
 
     def add_dump(self, name: str, dump: Dump) -> str:
         """Add the output of a dump command. Returns the reason for a failure, or an empty string."""

@@ -44,10 +44,15 @@ def save_config(home: Path, state: State, archive: Archive, report: Report) -> N
         if any(Path(path).is_relative_to(home / top) for top in TOPS) and not path.startswith(f"{home}/{CONFIG}/"):
             continue
         source = path if os.path.exists(path) else f"{home}/{CONFIG}{path}"  # restored, but not copied back yet
+        is_adjacent = archive.saves_directory and bool(applied.folder) and Path(path).is_relative_to(applied.folder)
         if os.path.isfile(source):
+            if is_adjacent and os.path.getsize(source) > FILE_BYTES_MAX:
+                continue  # saved with the directory
             _save(path, source, archive, report)
         elif path in applied.layers:
             report.omit(path, "the file is missing; the store holds the applied configuration", expected=True)
+    if archive.saves_directory:
+        return
     saved = set(report.config_files)
     if any(os.path.join(parent, name) not in saved for parent, _, names in os.walk(applied.folder) for name in names):
         report.omit(f"other files in {applied.folder}", "only configuration files and scripts are saved", expected=True)

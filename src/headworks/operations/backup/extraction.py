@@ -92,7 +92,7 @@ def place_volume(home: Path, copy: Path, subject: Subject, new_name: str) -> str
     source, target = copy / volume_path(subject.name), home / volume_path(f"{app_of(subject.name)}/{new_name}")
     if not source.is_dir():
         raise NotFound(f"the backup has no volume {short(subject.name)}")
-    _move(source, target)
+    move_atomically(source, target)
     return f"its files are in {target}; to use them in a unit, declare `volumes: {{{new_name}: {{}}}}`"
 
 
@@ -101,11 +101,11 @@ def place_service(home: Path, copy: Path, subject: Subject, new_name: str) -> st
     data_dir, target = _data_dir(copy, subject), home / Layout.VOLUMES / "main" / new_name
     pin = read_pins(copy).get(data_dir.spec.name) if data_dir.spec.provides else None
     if pin is not None and not (home / Layout.RECIPES / pin.digest).exists():
-        _move(copy / Layout.RECIPES / pin.digest, home / Layout.RECIPES / pin.digest)
+        move_atomically(copy / Layout.RECIPES / pin.digest, home / Layout.RECIPES / pin.digest)
     if data_dir.dump.exists():
-        _move(data_dir.dump, Path(f"{target}.dump"))
+        move_atomically(data_dir.dump, Path(f"{target}.dump"))
     else:
-        _move(data_dir.path, target / data_dir.data.directory)
+        move_atomically(data_dir.path, target / data_dir.data.directory)
     if pin is None:
         return f"to use it, declare a unit `{new_name}` with the same `data:` in platform.yaml; its data is in {target}"
     write_pin(home, new_name, replace(pin, ports={}))
@@ -140,8 +140,8 @@ def _data_dir(copy: Path, subject: Subject) -> DataDirectory:
     return data_dir
 
 
-def _move(source: Path, target: Path) -> None:
-    """Atomic even across file systems."""
+def move_atomically(source: Path, target: Path) -> None:
+    """Move a file or tree durably, even across file systems. Raises Error."""
     target.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
     staged = target.with_name(f".{target.name}.restoring")
     delete(staged)

@@ -1,12 +1,10 @@
-"""Adapts a restored home to its machine: server programs, data formats and configuration files."""
+"""Adapts a restored home to its machine: server programs and data formats."""
 
 from __future__ import annotations
 
-import filecmp
 import os
 import platform
-import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -20,13 +18,11 @@ from headworks.errors import Error, NotFound
 from headworks.foundation import files
 from headworks.home import Layout
 from headworks.names import short
-from headworks.operations.backup.config_files import CONFIG
 from headworks.operations.backup.report import FALLBACK_SUFFIX, PhysicalCopy, Report
 from headworks.operations.backup.restoring import discard_base
 from headworks.operations.services.packages import install_pinned
 
 Output = Callable[[str], None]
-REPLACED_SUFFIX = ".before-restore"
 
 
 class Fallback(NamedTuple):
@@ -83,25 +79,6 @@ def use_fallbacks(home: Path, report: Report, fallbacks: list[Fallback], fetch: 
                 discard_base(home, base)
         elif (path := home / f"{base.dump}{FALLBACK_SUFFIX}").resolve().is_relative_to(home.resolve()):
             files.remove(path)
-
-
-def differing_config(home: Path, report: Report) -> Iterator[str]:
-    """The configuration files that are missing on this machine or have other content."""
-    for path in report.config_files:
-        with suppress(OSError):
-            if filecmp.cmp(path, f"{home}/{CONFIG}{path}", shallow=False):
-                continue
-        yield path
-
-
-def put_back_config(home: Path, path: str) -> None:
-    """Copy a configuration file to its original path, and keep a file that it replaces. Raises OSError."""
-    target = Path(path)
-    target.parent.mkdir(parents=True, exist_ok=True)
-    if os.path.lexists(target):
-        target.rename(f"{target}{REPLACED_SUFFIX}")
-    shutil.copy2(f"{home}/{CONFIG}{path}", target)
-    files.sync_tree(target)
 
 
 def _programs_for(home: Path, pin: Pin, output: Output, *, any_version: bool) -> PinnedPrograms:

@@ -56,6 +56,13 @@ def description_of(file: Path) -> dict[str, Any]:
         return _description(file, archive)
 
 
+def verify(file: Path) -> None:
+    """Raise Error unless an archive is intact."""
+    with _open_archive(file) as archive:
+        _description(file, archive)
+        _check(file, archive, everything)
+
+
 def restore(
     file: Path, home: Path, fetch: Callable[[Path], None] | None = None, wanted: Wanted = everything
 ) -> dict[str, Any]:
@@ -149,7 +156,7 @@ def check_empty(home: Path, *own: Path) -> None:
     if home.is_symlink() or (home.exists() and (not home.is_dir() or set(home.iterdir()) - allowed)):
         raise Refused(
             f"cannot restore to {home}: the directory is not empty",
-            hint="nothing was changed; choose another directory with --home, or run `hw down` and move this one aside",
+            hint="nothing was changed; choose another directory with --home, or set this one aside with --replace",
         )
 
 

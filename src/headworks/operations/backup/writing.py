@@ -26,6 +26,7 @@ from headworks.client import OUTAGE_TIMEOUT_S, Client
 from headworks.client.boot import pid_of
 from headworks.client.find_home import shown_name
 from headworks.client.responses import Values
+from headworks.config.reading.applied_from import applied_from
 from headworks.core.apply_config import with_derived
 from headworks.errors import Error
 from headworks.home import Layout
@@ -46,6 +47,7 @@ from headworks.operations.backup.exclusions import (
     report_unmanaged,
 )
 from headworks.operations.backup.instant import Instant, instant_of, open_file
+from headworks.operations.backup.platform_directory import save_directory
 from headworks.operations.backup.report import REPORT, Report
 from headworks.operations.backup.selection import entries
 from headworks.operations.backup.servers import Servers
@@ -114,6 +116,7 @@ def describe(home: Path, instant: Instant) -> dict[str, Any]:
         "schema": SCHEMA,
         "platform": shown_name(home),
         "home": str(home),
+        "directory": applied_from(home).folder,
         "owner": [home.stat().st_uid, home.stat().st_gid],
         "mode": stat.S_IMODE(home.stat().st_mode),
         "at": instant.at,
@@ -209,5 +212,7 @@ def _save_user_data(home: Path, state: State, archive: Archive, exclusions: Excl
         archive.add_copy(name, archive.scratch / name)
     archive.add_directory(Layout.RESTORED, mode=0o700)
     save_config(home, state, archive, report)
+    if archive.saves_directory:
+        save_directory(home, state, archive, exclusions)
     report_unmanaged(home, state, exclusions, report)
     report_external(home, state, exclusions, report)

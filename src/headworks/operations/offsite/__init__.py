@@ -4,5 +4,6 @@ A backup is several restic snapshots. The *parts* hold large content: files read
 *cut* is an ordinary backup archive with the rest, and with references to its parts. It is stored last, after the parts
 have been verified, so it commits the backup.
 
-Read next: `shipping.py`, `cut_archive.py`, `catalog.py` (tags and retention), `fetching.py`, `drill.py`.
+Read next: `shipping.py`, `cut_archive.py`, `catalog.py` (tags, ownership and retention), `verification.py`,
+`keys.py`, `fetching.py`, `drill.py`.
 """

@@ -7,6 +7,7 @@ that was opened at the instant. User files have no such guarantee, so recently m
 
 from __future__ import annotations
 
+import hashlib
 import os
 import tarfile
 import time
@@ -22,6 +23,7 @@ from headworks.home import Layout
 from headworks.host.offsite_status import Part
 from headworks.operations.backup.archive import REFERENCES, Archive, Dump, Entry
 from headworks.operations.backup.instant import SMALL_BYTES, SavedFile
+from headworks.operations.backup.platform_directory import DIRECTORY
 from headworks.operations.backup.progress import Progress
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.user_files import change_matters, signature
@@ -45,12 +47,13 @@ class References(msgspec.Struct):
     files: list[tuple[bytes, int, int]] = []  # path, size, modification time in nanoseconds
     bases: dict[str, str] = {}  # snapshots by directory
     dumps: dict[str, str] = {}  # snapshots by path
+    directory_snapshot: str = ""  # the directory of platform.yaml
 
 
 class CutArchive(Archive):
     """`known` are the parts of earlier backups. New ones are added to it at once, so a failed attempt is not wasted."""
 
-    keeps_bases = True
+    keeps_bases = saves_directory = True
 
     def __init__(
         self,
@@ -98,6 +101,20 @@ class CutArchive(Archive):
             self._references.files_snapshot = upload.snapshot
             self._verify(self._failed_paths(upload), report)
         self.add_bytes(REFERENCES, msgspec.json.encode(self._references))
+
+    def add_platform_directory(self, root: Path, entries: list[Entry]) -> dict[str, str]:
+        """restic runs only if the directory has changed since the last backup."""
+        digest = hashlib.sha256(repr([str(root), *((name, signature(status)) for name, status in entries)]).encode())
+        part, failed = self._known.get(DIRECTORY), {}
+        if part is None or part.listing != digest.hexdigest():
+            self.progress.begin(f"uploading {root}")
+            paths = list(covering_paths(root, [name for name, _ in entries]))
+            upload = self._restic.upload(root, paths, [PART], part.snapshot if part else "", self.progress)
+            failed = {path.removeprefix(f"{root}/").strip("/"): error for path, error in upload.failed.items()}
+            listing = "" if failed else digest.hexdigest()
+            part = self._known[DIRECTORY] = Part(upload.snapshot, time.time(), upload.size_bytes, listing=listing)
+        self._references.directory_snapshot = self._use(DIRECTORY, part)
+        return {name: error for name, error in failed.items() if os.path.lexists(root / name)}
 
     def add_dump(self, name: str, dump: Dump) -> str:
         """Stream a dump into a snapshot of its own."""

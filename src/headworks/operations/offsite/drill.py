@@ -1,4 +1,4 @@
-"""The restore drill: restores the latest complete backup into a scratch home, checks it, and starts its servers."""
+"""The restore drill: restores the latest complete backup with only the kit, checks it, and starts its servers."""
 
 from __future__ import annotations
 
@@ -18,10 +18,14 @@ from headworks.operations.backup.dumps import data_dirs_of
 from headworks.operations.backup.progress import Progress
 from headworks.operations.backup.scratch import scratch_directory
 from headworks.operations.backup.writing import stored_state
+from headworks.operations.offsite.catalog import Cut
 from headworks.operations.offsite.fetching import catalog_of, check_space, downloaded, restore_cut
-from headworks.operations.offsite.kit import Offsite
+from headworks.operations.offsite.keys import open_repository
+from headworks.operations.offsite.kit import Offsite, from_kit_alone
+from headworks.operations.offsite.restic import Restic
 from headworks.operations.offsite.sandbox import can_serve, run_in_sandbox
 from headworks.operations.offsite.shipping import locked
+from headworks.operations.offsite.unit_programs import external_programs
 from headworks.store.sqlite.backup import integrity_problem
 from headworks.streams.log.recovery.damage_search import check_topics
 
@@ -48,21 +52,25 @@ def scratch_home(home: Path, parent: Path, progress: Progress) -> Iterator[Path]
 
 def drill(home: Path, offsite: Offsite, progress: Progress) -> dict[str, Any]:
     """Run a drill, and record its result. Raises Error if it fails."""
-    status = DrillStatus(time.time(), read_status(home, DrillStatus).passed_at)
+    previous = read_status(home, DrillStatus)
+    status = DrillStatus(time.time(), previous.passed_at, unreadable_at=previous.unreadable_at)
     try:
         with scratch_home(home, Path(offsite.settings.drill_directory or home / Layout.OFFSITE), progress) as copy:
-            result = _restore_and_check(home, offsite, copy, progress)
+            open_repository(home, offsite.restic)
+            with from_kit_alone(offsite, copy.parent) as restic:
+                cut, restored = _restore(restic, copy, progress, status)
+            result = _check(home, copy, progress) | {"topics": restored["topics"]}
     except (Error, OSError) as error:
         status.error = error.message if isinstance(error, Error) else str(error)
         write_status(home, status)
         raise Error(f"the drill failed: {status.error}", hint=getattr(error, "hint", "")) from error
-    status.passed_at = time.time()
+    status.passed_at, status.unreadable_at = time.time(), None
     write_status(home, status)
-    return result
+    facts = {"at": cut.at, "snapshot": cut.id, "size_bytes": cut.size_bytes}
+    return {"schema": SCHEMA, **facts, **result, "not_in_kit": list(offsite.kit.attachments.missing)}
 
 
-def _restore_and_check(home: Path, offsite: Offsite, copy: Path, progress: Progress) -> dict[str, Any]:
-    restic = offsite.restic.without_cache(copy.parent)  # the repository alone must suffice
+def _restore(restic: Restic, copy: Path, progress: Progress, status: DrillStatus) -> tuple[Cut, dict[str, Any]]:
     cut = catalog_of(restic).last_complete
     if cut is None:
         raise NotFound("the repository has no complete backup", hint="run `hw backup` to see what is missing")
@@ -71,18 +79,26 @@ def _restore_and_check(home: Path, offsite: Offsite, copy: Path, progress: Progr
         check_space(cut, copy.parent, reserve_bytes)
     except Unavailable as error:
         raise Unavailable(error.message, hint="set `backup.drill_directory` to a larger disk") from None
-    with downloaded(restic, cut, progress) as archive:
-        restored = restore_cut(restic, archive, copy, progress)
-    progress.begin("checking the store and the topics")
+    try:
+        with downloaded(restic, cut, progress) as archive:
+            return cut, restore_cut(restic, archive, copy, progress)
+    except (Unavailable, Corrupt) as error:
+        status.unreadable_at = time.time()
+        error.hint = "the next backup verifies all data and repairs the repository; run `hw backup` to do that now"
+        raise
+
+
+def _check(home: Path, copy: Path, progress: Progress) -> dict[str, Any]:
+    progress.begin("checking the store, the topics and the programs")
     _check_platform(copy)
+    external = external_programs(home, copy)
     servers = [item.spec for item in data_dirs_of(copy, stored_state(copy)) if item.data.backup]
     started = [spec.full_name for spec in servers if can_serve(spec)]
     for unit in started:
         progress.begin(f"starting {short(unit)}")
         run_in_sandbox(home, copy, unit)
     not_started = [spec.full_name for spec in servers if not can_serve(spec)]
-    facts = {"at": cut.at, "snapshot": cut.id, "size_bytes": cut.size_bytes, "topics": restored["topics"]}
-    return {"schema": SCHEMA, **facts, "started": started, "not_started": not_started}
+    return {"started": started, "not_started": not_started, "external_programs": external}
 
 
 def _check_platform(copy: Path) -> None:

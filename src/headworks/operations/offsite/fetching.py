@@ -17,6 +17,7 @@ import msgspec
 from headworks.errors import Corrupt, NotFound, Unavailable
 from headworks.foundation.sizes import size
 from headworks.operations.backup.archive import REFERENCES
+from headworks.operations.backup.platform_directory import DIRECTORY
 from headworks.operations.backup.progress import Progress
 from headworks.operations.backup.report import FALLBACK_SUFFIX
 from headworks.operations.backup.restoring import Wanted, everything, restore
@@ -30,8 +31,7 @@ from headworks.operations.services.removal import delete
 
 def catalog_of(restic: Restic) -> Catalog:
     """The backups of a host. Raises NotFound if there are none."""
-    if not restic.exists():
-        raise NotFound("cannot find the repository", hint="check its address, and that its disk is mounted")
+    restic.contact()
     catalog = Catalog.of(restic.snapshots())
     if not catalog.cuts:
         raise NotFound(f"the repository has no backup of {restic.host}", hint="run `hw backup` to make the first")
@@ -91,6 +91,11 @@ def _fetch_parts(restic: Restic, progress: Progress, wanted: Wanted, home: Path)
             progress.begin(f"downloading {directory}")
             with _fetch_snapshot(restic, snapshot, home, progress) as part:
                 _merge(part, home, directory)
+    if references.directory_snapshot and wanted is everything:
+        progress.begin("downloading the directory of platform.yaml")
+        with _fetch_snapshot(restic, references.directory_snapshot, home, progress) as part:
+            for name in os.listdir(part):
+                _merge(part, home, name, f"{DIRECTORY}/")
     for name, snapshot in references.dumps.items():
         if wanted(name) and not name.endswith(FALLBACK_SUFFIX):
             progress.begin(f"downloading {name}")
@@ -128,13 +133,13 @@ def _place(part: Path, home: Path, name: str, size_bytes: int, modified_ns: int)
     _move(source, home, name)
 
 
-def _merge(part: Path, home: Path, name: str) -> None:
-    """Move a tree into the home. The files of the archive are newer, and take precedence."""
-    if not os.path.lexists(home / name):
-        _move(part / name, home, name)
+def _merge(part: Path, home: Path, name: str, prefix: str = "") -> None:
+    """Move a tree into the home, below `prefix`. The files of the archive are newer, and take precedence."""
+    if not os.path.lexists(home / f"{prefix}{name}"):
+        _move(part / name, home, f"{prefix}{name}")
     elif (part / name).is_dir() and not (part / name).is_symlink():
         for child in os.listdir(part / name):
-            _merge(part, home, f"{name}/{child}")
+            _merge(part, home, f"{name}/{child}", prefix)
 
 
 def _move(source: Path, home: Path, name: str) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -18,17 +18,22 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.errors import Corrupt, NotFound, Refused
+from headworks.foundation import files
 from headworks.home import Layout
+from headworks.host.offsite_status import Keyring, read_status
 from headworks.model.limits import NAME
 from headworks.model.offsite import RECIPE, OffsiteSettings, offsite_settings
 from headworks.nodes import identity
 from headworks.operations.backup.scratch import scratch_directory
 from headworks.operations.backup.writing import stored_state
-from headworks.operations.offsite.restic import Restic
+from headworks.operations.offsite.attachments import Attachments, collect
+from headworks.operations.offsite.restic import KEY_HINT, Restic
 from headworks.system.runs import spawn_request
 
 SCHEMA = "hw.recovery-kit/1"
-KIT_BYTES_MAX = 1 << 20
+KIT_BYTES_MAX = 8 << 20
+INHERITED = f"{Layout.OFFSITE}/attachments.json"  # of the kit that a home was restored from
+SHELL_VARIABLES = ("HOME", "SSH_AUTH_SOCK", "RESTIC_CACERT", "SSL_CERT_FILE", "SSL_CERT_DIR")
 
 
 class Kit(msgspec.Struct, frozen=True):
@@ -39,6 +44,7 @@ class Kit(msgspec.Struct, frozen=True):
     host: str  # restic's name for the source of the snapshots
     env: dict[str, str]
     nodes: tuple[str, ...] = ()  # of a cluster, when the kit was printed
+    attachments: Attachments = Attachments()
 
     def __repr__(self) -> str:
         """Omit the secrets."""
@@ -47,7 +53,7 @@ class Kit(msgspec.Struct, frozen=True):
     @property
     def digest(self) -> str:
         """Changes when a stored kit becomes outdated."""
-        return _digest([self.host, self.env])
+        return _digest([self.host, self.env, *self.attachments.lasting_content])
 
     @property
     def repository_digest(self) -> str:
@@ -81,6 +87,7 @@ class Offsite(NamedTuple):
     kit: Kit
     own: Kit  # for this node's repository
     restic: Restic
+    base: dict[str, str]  # PATH and HOME of the task
 
 
 def offsite_of(home: Path) -> Offsite:
@@ -96,15 +103,32 @@ def offsite_of(home: Path) -> Offsite:
     repository = Path(env["RESTIC_REPOSITORY"].removeprefix("local:"))
     if repository.is_absolute() and repository.resolve().is_relative_to(home.resolve()):
         raise Refused(f"the repository {repository} is inside the home", hint="choose another disk or a remote store")
-    kit = node_kit = Kit(SCHEMA, platform.name, platform.name, env)
+    base, inherited = {name: launch.env[name] for name in ("PATH", "HOME")}, _inherited(home, env)
+    local = collect(env, base, Attachments())
+    attachments = local if inherited == Attachments() else collect(env, base, inherited)
+    kit = node_kit = Kit(SCHEMA, platform.name, platform.name, env, (), attachments)
     if (node := identity.load(home)) is not None:
-        kit = Kit(SCHEMA, node.platform, node.platform, env, tuple(sorted({node.name, *_other_servers(home, node)})))
+        nodes = tuple(sorted({node.name, *_other_servers(home, node)}))
+        kit = Kit(SCHEMA, node.platform, node.platform, env, nodes, attachments)
         node_kit = kit.of_node(node.name)
+    directory = home / Layout.OFFSITE
+    directory.mkdir(mode=0o700, exist_ok=True)
+    paths, options = inherited.absent_from(local).unpack(directory / "attachments")
+    env = base | {KEY_HINT: read_status(home, Keyring).hint} | node_kit.env | paths
+    return Offsite(settings, kit, node_kit, Restic(env, node_kit.host, directory, launch.secrets, options), base)
+
+
+def keep_attachments(home: Path, kit: Kit) -> None:
+    """Let a restored home use the kit's files for as long as its machine lacks them."""
     (home / Layout.OFFSITE).mkdir(mode=0o700, exist_ok=True)
-    base = {name: launch.env[name] for name in ("PATH", "HOME")}
-    return Offsite(
-        settings, kit, node_kit, Restic(base | node_kit.env, node_kit.host, home / Layout.OFFSITE, launch.secrets)
-    )
+    files.replace(home / INHERITED, msgspec.json.encode({kit.env["RESTIC_REPOSITORY"]: kit.attachments}), durable=True)
+
+
+def _inherited(home: Path, env: Mapping[str, str]) -> Attachments:
+    with suppress(FileNotFoundError, msgspec.DecodeError, KeyError):
+        by_repository = msgspec.json.decode((home / INHERITED).read_bytes(), type=dict[str, Attachments])
+        return by_repository[env["RESTIC_REPOSITORY"]]
+    return Attachments()
 
 
 def _other_servers(home: Path, node: identity.Identity) -> list[str]:
@@ -132,6 +156,7 @@ def read_kit(file: Path) -> Kit | None:
     except (msgspec.DecodeError, RecursionError) as error:
         raise Corrupt(f"cannot read the recovery kit {file}: {error}", hint=hint) from None
     is_valid = all(name and "=" not in name and "\0" not in name + value for name, value in kit.env.items())
+    is_valid = is_valid and all(name.isidentifier() for name in kit.attachments.files)
     if kit.schema != SCHEMA or not kit.env.get("RESTIC_REPOSITORY") or not is_valid or not kit.host.isprintable():
         raise Corrupt(f"cannot read {file}: it is not a recovery kit in the format {SCHEMA}", hint=hint)
     return kit
@@ -152,9 +177,25 @@ def restic_for(kit: Kit, output: Callable[[str], None]) -> Iterator[Restic]:
             directory = find_on_machine(programs, "", path).directories[0]
         except NotFound:
             directory = str(install(scratch, programs.packages(), output, programs.apt))
-        base = {name: os.environ[name] for name in ("HOME", "SSH_AUTH_SOCK") if name in os.environ}
-        secrets = [value for name, value in kit.env.items() if "PASSWORD" in name or "SECRET" in name]
-        yield Restic({**base, "PATH": f"{directory}:{path}", **kit.env}, kit.host, scratch, secrets)
+        shell = {name: os.environ[name] for name in SHELL_VARIABLES if name in os.environ}
+        absent = {name: shell[name] for name in shell if name in kit.env and not os.path.exists(kit.env[name])}
+        yield _restic_in(scratch, replace(kit, env=kit.env | absent), shell | {"PATH": f"{directory}:{path}"})
+
+
+@contextmanager
+def from_kit_alone(offsite: Offsite, parent: Path | None = None) -> Iterator[Restic]:
+    """This node's repository as another machine would open it: without the cache and the user's home directory."""
+    with scratch_directory(parent or offsite.restic.directory, "kit-") as scratch:
+        kit = offsite.own
+        login_directory = offsite.base["HOME"] if kit.attachments.missing else str(scratch)
+        yield _restic_in(scratch, kit, offsite.base | {"HOME": login_directory})
+
+
+def _restic_in(scratch: Path, kit: Kit, base: Mapping[str, str]) -> Restic:
+    paths, options = kit.attachments.unpack(scratch / "attachments")
+    secrets = [value for name, value in kit.env.items() if re.search("PASSWORD|SECRET|TOKEN|_KEY$", name)]
+    secrets += re.findall(r"://[^/@:]*:([^/@]+)@", kit.env["RESTIC_REPOSITORY"])
+    return Restic({**base, **kit.env, **paths}, kit.host, scratch, secrets, options)
 
 
 def _digest(value: object) -> str:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import copy
 import json
+import math
 import os
 import re
 import select
+import shutil
 import signal
 import socket
 import subprocess
@@ -18,12 +20,13 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
-from headworks.errors import Unavailable
+from headworks.errors import NotFound, Unavailable
 from headworks.foundation.durations import span
 from headworks.foundation.redact import Redactor
 from headworks.host.processes import is_running
 from headworks.operations.backup.archive import NO_OUTPUT, Dump
 from headworks.operations.backup.progress import Progress
+from headworks.operations.offsite.catalog import SHORT_ID_CHARS
 
 CONTACT_S_MAX = 45.0  # newer versions retry an unreachable store for 15 minutes
 STALL_S_MAX = 1800.0  # without progress; long enough to upload the last packs over a slow link
@@ -33,6 +36,25 @@ EXIT_TIMEOUT_S = 5.0
 UNREADABLE_FILES = 3  # restic's exit status for a snapshot that lacks some files
 MESSAGE_CHARS_MAX = 400
 FORGET_BATCH_SIZE = 1000
+REPORT_BYTES_MAX = 16 << 20  # of the errors that `restic check` prints
+KEY, KEY_HINT = "RESTIC_PASSWORD", "RESTIC_KEY_HINT"
+_NO_REPOSITORY = re.compile(
+    "repository does not exist|unable to open config file.*(no such file|not exist|not found|NoSuchKey|NoSuchBucket)"
+)
+_MISSING_DATA = re.compile(r"blob \S+ not found|not found in (the )?(repository|index)")
+_STACK_FRAME = re.compile(r"\t.*\.(go|s):\d+.*|(github\.com|golang\.org)/\S+|(main|runtime)\.\S+")
+
+
+class WrongKey(Unavailable):
+    """The repository exists, but the key does not open it."""
+
+
+class RepositoryKey(NamedTuple):
+    """A key of a repository. `is_current`: it is the one in use."""
+
+    id: str
+    created: str
+    is_current: bool
 
 
 class Upload(NamedTuple):
@@ -47,29 +69,59 @@ class Upload(NamedTuple):
 class Restic:
     """A repository. `directory` holds the cache and temporary files."""
 
-    def __init__(self, env: Mapping[str, str], host: str, directory: Path, secrets: Sequence[str]) -> None:
+    def __init__(
+        self, env: Mapping[str, str], host: str, directory: Path, secrets: Sequence[str], options: Sequence[str] = ()
+    ) -> None:
         restic_env = {"RESTIC_CACHE_DIR": f"{directory}/cache", "TMPDIR": str(directory), "RESTIC_PROGRESS_FPS": "0.5"}
         self._env, self._redact = restic_env | dict(env), Redactor(secrets)
-        self.host, self.directory = host, directory
+        self.host, self.directory, self._options = host, directory, options
         self.inherited: tuple[int, ...] = ()  # locks that must last as long as restic runs
         self.tags: tuple[str, ...] = ()  # for every new snapshot
         self.added_bytes = 0  # before compression, in versions that do not report the stored size
 
-    def without_cache(self, directory: Path) -> Restic:
-        """The same repository with an empty cache in another directory."""
+    @property
+    def key(self) -> str:
+        """The password in use."""
+        return self._env.get(KEY, "")
+
+    @property
+    def local_path(self) -> Path | None:
+        """The repository, if it is a directory."""
+        path = Path(self._env["RESTIC_REPOSITORY"].removeprefix("local:"))
+        return path if path.is_absolute() else None
+
+    def with_key(self, key: str) -> Restic:
+        """The same repository, opened with another password."""
         other = copy.copy(self)
-        other.directory = directory
-        other._env = self._env | {"RESTIC_CACHE_DIR": f"{directory}/cache", "TMPDIR": str(directory)}
+        other._env = self._env | {KEY: key}
         return other
 
-    def exists(self) -> bool:
-        """Whether the repository has been created. Fails quickly if it is unreachable or the key is wrong."""
+    def at(self, repository: str, host: str) -> Restic:
+        """Another repository with the same key and credentials."""
+        other = copy.copy(self)
+        other.host, other._env = host, self._env | {"RESTIC_REPOSITORY": repository}
+        return other
+
+    def clear_cache(self) -> None:
+        """Delete the local copies of the repository's metadata."""
+        shutil.rmtree(self.directory / "cache", ignore_errors=True)
+
+    def contact(self) -> None:
+        """Fail quickly if the repository is unreachable. Raises NotFound if it does not exist, and WrongKey."""
         try:
             self._run("--no-lock", "cat", "config", timeout_s=CONTACT_S_MAX)
         except Unavailable as error:
-            if re.search("no such file|not exist|not found|NoSuchKey|NoSuchBucket", error.message, re.IGNORECASE):
-                return False
+            if _NO_REPOSITORY.search(error.message):
+                message = error.message.replace("cannot use", "cannot find", 1)
+                raise NotFound(message, hint="check its address, and that its disk is mounted") from None
             raise
+
+    def exists(self) -> bool:
+        """Like `contact`, but returns whether the repository has been created."""
+        try:
+            self.contact()
+        except NotFound:
+            return False
         return True
 
     def create(self) -> None:
@@ -94,9 +146,80 @@ class Restic:
         return True
 
     def forget(self, snapshots: Sequence[str]) -> None:
-        """Delete snapshots. Their data stays until `prune`."""
+        """Delete snapshots. Their data stays until `prune`. Some versions report success if the store refuses."""
         for start in range(0, len(snapshots), FORGET_BATCH_SIZE):
             self._run("forget", "--quiet", *snapshots[start : start + FORGET_BATCH_SIZE])
+        if snapshots and (remaining := self._listed("snapshots") & {id[:SHORT_ID_CHARS] for id in snapshots}):
+            raise Unavailable(f"the repository has refused to delete {len(remaining)} of {len(snapshots)} snapshots")
+
+    def list_keys(self) -> list[RepositoryKey]:
+        """All keys."""
+        listed = json.loads(self._run("--no-lock", "key", "list", "--json", timeout_s=4 * CONTACT_S_MAX))
+        return [RepositoryKey(key["id"], key["created"], key["current"]) for key in listed]
+
+    def add_key(self, key: str) -> None:
+        """Let another password open the repository. It is passed in memory, and keeps its spaces."""
+        with open(os.memfd_create("key"), "w+b", buffering=0) as line:
+            line.write(f"{key}\n".encode())
+            line.seek(0)
+            self._run("key", "add", timeout_s=4 * CONTACT_S_MAX, stdin=line)
+
+    def remove_key(self, id: str) -> None:
+        """Remove a key other than the current one."""
+        self._run("key", "remove", id, timeout_s=4 * CONTACT_S_MAX)
+
+    def check(self, read_bytes: float = 0) -> str:
+        """Verify the structure, and a random sample of the data. Returns the errors, or an empty string."""
+        options = ["--with-cache"]
+        if read_bytes:
+            options = [
+                "--read-data" if math.isinf(read_bytes) else f"--read-data-subset={math.ceil(read_bytes / 1024)}K"
+            ]
+        with tempfile.TemporaryFile(dir=self.directory) as output:
+            with self._spawn("--no-lock", "check", "--quiet", *options, stdout=output, stderr=output) as (process, _):
+                try:
+                    if not process.wait(COMMAND_S_MAX):
+                        return ""
+                except subprocess.TimeoutExpired:
+                    raise self._failure("check", output, f"no result within {span(COMMAND_S_MAX)}") from None
+            failure = self._failure("check", output)
+            if "repository having size 0" in failure.message:  # there is nothing to sample
+                return ""
+            if not re.search("contains errors|returned errors", failure.message):
+                raise failure
+            return self._redact(os.pread(output.fileno(), REPORT_BYTES_MAX, 0).decode(errors="replace"))
+
+    def is_indexed(self, snapshots: Sequence[str]) -> bool:
+        """Whether the index has all data of these snapshots."""
+        try:
+            self._run("--no-lock", "stats", "--mode=raw-data", *snapshots)
+        except Unavailable as error:
+            if _MISSING_DATA.search(error.message):
+                return False
+            raise
+        return True
+
+    def existing_packs(self, packs: Collection[str]) -> list[str]:
+        """Those of the packs that the repository has."""
+        listed = self._listed("packs") if packs else ()
+        return [pack for pack in packs if pack[:SHORT_ID_CHARS] in listed]
+
+    def rebuild_index(self) -> None:
+        """Make the index match the packs that exist."""
+        self._run("rebuild-index", "--quiet")
+
+    def salvage(self, packs: Sequence[str]) -> bool:
+        """Replace corrupt packs with their intact content. Returns False if this version of restic cannot."""
+        version = re.search(rb"(\d+)\.(\d+)", self._run("version"))
+        if version is None or (int(version[1]), int(version[2])) < (0, 17):
+            return False
+        with tempfile.TemporaryDirectory(dir=self.directory) as directory:  # restic leaves copies of the packs there
+            self._run("repair", "packs", *packs, cwd=directory)
+        return True
+
+    def _listed(self, kind: str) -> set[str]:
+        listed = self._run("--no-lock", "list", kind, timeout_s=STALL_S_MAX)
+        return {id[:SHORT_ID_CHARS] for id in listed.decode().split()}
 
     def prune(self) -> None:
         """Delete the data that no snapshot uses."""
@@ -180,9 +303,9 @@ class Restic:
         process.kill()
         raise self._failure("", stderr, f"no progress for {span(limit_s)}")
 
-    def _run(self, *arguments: str, timeout_s: float = COMMAND_S_MAX) -> bytes:
+    def _run(self, *arguments: str, timeout_s: float = COMMAND_S_MAX, **options: Any) -> bytes:
         verb = next(word for word in arguments if not word.startswith("-"))
-        with self._spawn(*arguments) as (process, stderr):
+        with self._spawn(*arguments, **options) as (process, stderr):
             try:
                 output = process.communicate(timeout=timeout_s)[0]
             except subprocess.TimeoutExpired:
@@ -193,11 +316,11 @@ class Restic:
 
     @contextmanager
     def _spawn(self, *arguments: str, **options: Any) -> Iterator[tuple[subprocess.Popen[bytes], IO[bytes]]]:
-        options = {"stdin": subprocess.DEVNULL, "cwd": "/", "pass_fds": self.inherited, **options}
         with tempfile.TemporaryFile(dir=self.directory) as stderr:
             try:
-                command = ["restic", *arguments]
-                process = subprocess.Popen(command, env=self._env, stdout=subprocess.PIPE, stderr=stderr, **options)
+                streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": stderr}
+                options = {"cwd": "/", "pass_fds": self.inherited, **streams, **options}
+                process = subprocess.Popen(["restic", *self._options, *arguments], env=self._env, **options)
             except OSError as error:
                 hint = "run `hw up DIRECTORY` to install it"
                 raise Unavailable(f"cannot start restic: {error.strerror}", hint=hint) from None
@@ -213,10 +336,18 @@ class Restic:
     def _failure(self, verb: str, stderr: IO[bytes], cause: str = "") -> Unavailable:
         stderr.seek(max(0, os.fstat(stderr.fileno()).st_size - (1 << 16)))
         lines = (_error_text(_message(line)) or line.decode(errors="replace") for line in stderr.read().splitlines())
-        text = " ".join(self._redact(" ".join(dict.fromkeys(lines))).split()).partition("Is there a repository")[0]
-        details = "; ".join(filter(None, (cause, text.strip().removeprefix("Fatal: ")[-MESSAGE_CHARS_MAX:])))
-        subject = "use the repository" if verb in ("", "cat") else f"run `restic {verb}`"
-        return Unavailable(f"cannot {subject}: {details or 'restic was killed'}")
+        reasons = dict.fromkeys(line for line in lines if not _STACK_FRAME.fullmatch(line))
+        text = " ".join(self._redact(" ".join(reasons)).split()).partition("Is there a repository")[0]
+        details = "; ".join(filter(None, (cause, _shortened(text.strip().removeprefix("Fatal: ")))))
+        subject = "use the repository" if verb in ("", "cat", "snapshots") else f"run `restic {verb}`"
+        kind = WrongKey if "wrong password or no key found" in details else Unavailable
+        return kind(f"cannot {subject}: {details or 'restic was killed'}")
+
+
+def _shortened(text: str) -> str:
+    """The cause is usually at the beginning, and the consequence at the end."""
+    half = MESSAGE_CHARS_MAX * 3 // 4
+    return text if len(text) <= 2 * half else f"{text[:half]} … {text[-half:]}"
 
 
 def _message(line: bytes) -> dict[str, Any]:
