@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from headworks.foundation import files
+from headworks.foundation.outbound import DIRECT, Outbound
 from headworks.foundation.sizes import size
 
 FILE_BYTES_MAX = 512 << 10  # holds a distribution's CA bundle
@@ -53,6 +54,7 @@ class Attachments(msgspec.Struct, frozen=True, omit_defaults=True):
     files: dict[str, list[bytes]] = {}
     ssh: SshLogin | None = None
     missing: tuple[str, ...] = ()
+    outbound: Outbound = DIRECT
 
     def __repr__(self) -> str:
         """Omit the secrets."""
@@ -64,6 +66,7 @@ class Attachments(msgspec.Struct, frozen=True, omit_defaults=True):
         content: list[object] = [
             _REFRESHED_TOKEN.sub(b"", file) for name in sorted(self.files) for file in self.files[name]
         ]
+        content += filter(None, (self.outbound.proxy, self.outbound.ca))
         return content + ([self.ssh.host, self.ssh.port, self.ssh.user, self.ssh.keys] if self.ssh else [])
 
     def unpack(self, directory: Path) -> tuple[dict[str, str], list[str]]:

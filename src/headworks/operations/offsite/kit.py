@@ -17,6 +17,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from headworks.config.outbound import outbound_variables, read_outbound
 from headworks.errors import Corrupt, NotFound, Refused
 from headworks.foundation import files
 from headworks.home import Layout
@@ -33,7 +34,8 @@ from headworks.system.runs import spawn_request
 SCHEMA = "hw.recovery-kit/1"
 KIT_BYTES_MAX = 8 << 20
 INHERITED = f"{Layout.OFFSITE}/attachments.json"  # of the kit that a home was restored from
-SHELL_VARIABLES = ("HOME", "SSH_AUTH_SOCK", "RESTIC_CACERT", "SSL_CERT_FILE", "SSL_CERT_DIR")
+CA_VARIABLES = ("RESTIC_CACERT", "SSL_CERT_FILE", "SSL_CERT_DIR")  # the shell replaces those whose files are missing
+PROXY_VARIABLES = ("http_proxy", "https_proxy", "no_proxy", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
 
 
 class Kit(msgspec.Struct, frozen=True):
@@ -106,6 +108,9 @@ def offsite_of(home: Path) -> Offsite:
     base, inherited = {name: launch.env[name] for name in ("PATH", "HOME")}, _inherited(home, env)
     local = collect(env, base, Attachments())
     attachments = local if inherited == Attachments() else collect(env, base, inherited)
+    uses_http = not repository.is_absolute() and not env["RESTIC_REPOSITORY"].startswith("sftp:")
+    if uses_http:
+        attachments = replace(attachments, outbound=read_outbound(home))
     kit = node_kit = Kit(SCHEMA, platform.name, platform.name, env, (), attachments)
     if (node := identity.load(home)) is not None:
         nodes = tuple(sorted({node.name, *_other_servers(home, node)}))
@@ -115,7 +120,9 @@ def offsite_of(home: Path) -> Offsite:
     directory.mkdir(mode=0o700, exist_ok=True)
     paths, options = inherited.absent_from(local).unpack(directory / "attachments")
     env = base | {KEY_HINT: read_status(home, Keyring).hint} | node_kit.env | paths
-    return Offsite(settings, kit, node_kit, Restic(env, node_kit.host, directory, launch.secrets, options), base)
+    env |= outbound_variables(home, env) if uses_http else {}
+    restic = Restic(env, node_kit.host, directory, [*launch.secrets, *_passwords_in(env)], options)
+    return Offsite(settings, kit, node_kit, restic, base)
 
 
 def keep_attachments(home: Path, kit: Kit) -> None:
@@ -177,9 +184,11 @@ def restic_for(kit: Kit, output: Callable[[str], None]) -> Iterator[Restic]:
             directory = find_on_machine(programs, "", path).directories[0]
         except NotFound:
             directory = str(install(scratch, programs.packages(), output, programs.apt))
-        shell = {name: os.environ[name] for name in SHELL_VARIABLES if name in os.environ}
-        absent = {name: shell[name] for name in shell if name in kit.env and not os.path.exists(kit.env[name])}
-        yield _restic_in(scratch, replace(kit, env=kit.env | absent), shell | {"PATH": f"{directory}:{path}"})
+        names = ("HOME", "SSH_AUTH_SOCK", *(PROXY_VARIABLES if kit.attachments.outbound.proxy else ()))
+        shell = {name: os.environ[name] for name in names if name in os.environ}
+        absent = (name for name in CA_VARIABLES if name in kit.env and not os.path.exists(kit.env[name]))
+        substitutes = {name: os.environ[name] for name in absent if name in os.environ}
+        yield _restic_in(scratch, replace(kit, env=kit.env | substitutes), shell | {"PATH": f"{directory}:{path}"})
 
 
 @contextmanager
@@ -194,8 +203,14 @@ def from_kit_alone(offsite: Offsite, parent: Path | None = None) -> Iterator[Res
 def _restic_in(scratch: Path, kit: Kit, base: Mapping[str, str]) -> Restic:
     paths, options = kit.attachments.unpack(scratch / "attachments")
     secrets = [value for name, value in kit.env.items() if re.search("PASSWORD|SECRET|TOKEN|_KEY$", name)]
-    secrets += re.findall(r"://[^/@:]*:([^/@]+)@", kit.env["RESTIC_REPOSITORY"])
-    return Restic({**base, **kit.env, **paths}, kit.host, scratch, secrets, options)
+    env = {**base, **kit.env, **paths}
+    env |= kit.attachments.outbound.variables(env, scratch)
+    return Restic(env, kit.host, scratch, [*secrets, *_passwords_in(env)], options)
+
+
+def _passwords_in(env: Mapping[str, str]) -> list[str]:
+    """Those in the addresses of the repository and the proxy."""
+    return [password for value in env.values() for password in re.findall(r"://[^/@:]*:([^/@]+)@", value)]
 
 
 def _digest(value: object) -> str:
