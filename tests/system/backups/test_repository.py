@@ -27,6 +27,7 @@ from support import conda
 from support.cli import SLEEPER, Site, site
 from support.debian_programs import unpacked
 from support.http_proxy import PASSWORD, behind_proxy, http_proxy
+from support.nginx import wrapper_in
 from support.ports import free_port
 from support.processes import started
 from support.ssh_server import ssh_server
@@ -113,10 +114,11 @@ def test_a_kit_recovers_a_platform_after_a_new_key_damage_and_the_return_of_the_
 
 
 @pytest.mark.nightly
-def test_a_proxied_service_never_starts_in_the_former_directory() -> None:
+def test_a_proxied_service_never_starts_in_the_former_directory(monkeypatch: pytest.MonkeyPatch) -> None:
     with site() as here:
-        serve = f"pwd >> {here.root}/starts; exec python -m http.server --bind 127.0.0.1 $0"
-        web = {"command": ["sh", "-c", serve, "${port}"], "proxy": free_port()}
+        monkeypatch.setenv("PATH", wrapper_in(here.root))
+        serve = f"pwd >> {here.root}/starts; exec python -m http.server --bind 127.0.0.1 $PORT"
+        web = {"command": ["sh", "-c", serve], "proxy": free_port()}
         up(here, f"\nservices: {json.dumps({'web': web})}")
         here.hw("backup").good()
         kit, moved = kit_of(here), here.root / "moved"

@@ -7,9 +7,12 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from headworks.config.reading.applied_from import applied_from
 from headworks.errors import Error, NotFound
 from headworks.home import Layout
+from headworks.model.bindings import provisions_of
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.names import short
 from headworks.operations.backup.config_files import CONFIG
@@ -30,8 +33,11 @@ def external_programs(home: Path, copy: Path) -> dict[str, str]:
     platform, places = stored_state(copy).spec, _Places(home, copy)
     assert platform is not None
     external = {}
+    provisioned = {name for provision in provisions_of(platform.units).values() for name in provision.units}
     for spec in platform.units.values():
-        if spec.container is not None or spec.provides is not None or not spec.instance_names():
+        if spec.container is not None or spec.provides is not None or spec.full_name in provisioned:
+            continue
+        if not spec.instance_names():
             continue
         program = _program_of(home, platform, spec)
         path = places.resolve(program) if os.path.isabs(program) else None
@@ -47,8 +53,11 @@ def _program_of(home: Path, platform: PlatformSpec, spec: UnitSpec) -> str:
     """Its path on the original machine, or its bare name if it is not in PATH there."""
     has_run = (home / Layout.INSTALLATION).exists()
     installation = published_installation(home) if has_run else spawn_request.Installation(str(home), b"")
+    search_path = {name: value for name, value in spec.env.items() if name == "PATH"}  # the rest may be unavailable
     try:
-        launch = spawn_request.expand(installation, platform, spec, f"{spec.instance_names()[0]}#0")
+        launch = spawn_request.expand(
+            installation, platform, replace(spec, env=search_path), f"{spec.instance_names()[0]}#0"
+        )
     except Error as error:
         raise NotFound(f"cannot resolve the program of {short(spec.full_name)}: {error.message}") from None
     if spec.stage is not None and spec.stage.program and "/" in spec.stage.program[0]:
