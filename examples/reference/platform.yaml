@@ -44,6 +44,8 @@ commit_interval: 10s            # MQTT, Modbus and polling stages commit this of
 #   exclude: [volumes/main/cache]
 #   drill_every: 7d             # restores the latest backup and starts its servers
 #   drill_directory: /mnt/spare
+#   verify_per_day: 100MB       # of stored data is downloaded and checked
+#   append_only: false          # true leaves deletion to `hw backup --maintain`
 
 # outbound:                     # for alerts, stages, backups and downloads; commented out, because it needs a proxy
 #   proxy: "http://plant:${secret:proxy}@proxy.example.com:3128"
