@@ -14,6 +14,7 @@ from headworks.errors import Unavailable
 from headworks.system.processes import own_process
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 from support.store import asynchronous
+from support.waiting import until
 
 
 @asynchronous
@@ -36,6 +37,8 @@ class _Supervised:
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now, self.started = 1000.0, list[str]()
         self.connection: Any = SimpleNamespace(on_seen=[], on_own=[], up=True, leaving=False)
+        self.failures = list[tuple]()
+        self.connection.on_own_crash = self.connection.on_own_hang = lambda *failure: self.failures.append(failure)
         self.spec = ProcessSpec(folder, "headworks.console", (), (), 1.0, 0.0, restart_s=(1.0, 100.0))
         self.process = OwnProcess(self.connection, "@console", lambda: self.spec)
         monkeypatch.setattr(own_process, "time", SimpleNamespace(monotonic=lambda: self.now))
@@ -167,6 +170,20 @@ async def test_a_pause_of_the_machine_is_not_a_hang(tmp_path: Path, monkeypatch:
     supervised.boot_says("watchdog", "@console#1", misses=2)
     await supervised.process._turn()
     assert requests == [("stop", "@console#1")]
+    supervised.boot_says("ended", "@console#1")
+    assert supervised.failures == [("console",)]
+
+
+@asynchronous
+async def test_only_consecutive_unanswered_probes_are_a_hang(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(own_process, "PROBE_EVERY_S", 0.0)
+    supervised, misses = _Supervised(tmp_path, monkeypatch), [True, False, True, False, True, True]
+    supervised.spec = replace(supervised.spec, is_unresponsive=lambda: misses.pop(0))
+    await supervised.process._turn()
+    probing = asyncio.create_task(supervised.process._probe())
+    await until(lambda: supervised.failures)
+    probing.cancel()
+    assert (misses, supervised.failures) == ([], [("console",)])
 
 
 @pytest.mark.parametrize("hangs", [False, True])

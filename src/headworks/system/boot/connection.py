@@ -58,7 +58,8 @@ class BootConnection:
         self.stops = StopSettings(controller)
         controller.on_commit.append(self.stops.on_commit)
         self.on_own: list[Callable[[Mapping[str, Any]], None]] = []  # called for the platform's own processes
-        self.on_own_failure: Callable[[str, str, bool], None] = lambda kind, cause, is_hang: None
+        self.on_own_crash: Callable[[str, str, float], None] = lambda kind, cause, ran_s: None
+        self.on_own_hang: Callable[[str], None] = lambda kind: None
         self.on_seen: list[Callable[[BootClient, set[str]], Awaitable[None]]] = [self.stops.boot_seen]
 
     @property

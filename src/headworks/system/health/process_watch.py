@@ -22,6 +22,7 @@ import signal
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -81,7 +82,8 @@ class ProcessWatch:
         self._counted = {name: instance.last.id for name, instance in state.instances.items() if instance.last}
         self._boot_pid = self._connection.hello.get("pid", 0)
         self._controller.on_commit.append(self._on_commit)
-        self._connection.on_own_failure = self._record
+        self._connection.on_own_crash = self._on_own_crash
+        self._connection.on_own_hang = partial(self._record, is_hang=True)
         self._publish()
         await asyncio.sleep(FIRST_CHECK_S)
         while True:
@@ -184,7 +186,11 @@ class ProcessWatch:
 
     # --- the results
 
-    def _record(self, subject: str, cause: str = "", is_hang: bool = False) -> None:
+    def _on_own_crash(self, kind: str, cause: str, ran_s: float) -> None:
+        if ran_s >= ESTABLISHED_S and not self._connection.leaving:
+            self._record(kind, cause)
+
+    def _record(self, subject: str, cause: str = "", *, is_hang: bool = False) -> None:
         self._failures.record(subject, self._clock.now().steady, cause, is_hang=is_hang)
         self._publish()
 

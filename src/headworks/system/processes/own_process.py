@@ -19,7 +19,6 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
-from headworks.core.health.process_failures import ESTABLISHED_S
 from headworks.errors import Error, Unavailable
 from headworks.foundation.durations import backoff_s
 from headworks.host import installed_code
@@ -159,9 +158,8 @@ class OwnProcess:
             self._ended_at = time.monotonic()
             if not self._is_stopped:
                 self.crashed_at = self._ended_at
-                if self._ended_at - self._started_at >= ESTABLISHED_S and not self._boot_connection.leaving:
-                    cause = str(ended(message["run"], message).exit)
-                    self._boot_connection.on_own_failure(process_kind(self._name), cause, False)
+                cause, ran_s = str(ended(message["run"], message).exit), self._ended_at - self._started_at
+                self._boot_connection.on_own_crash(process_kind(self._name), cause, ran_s)
             if self._ended_at - self._started_at > STEADY_S:
                 self._failures = 0
             elif not self._is_stopped or self._spec is None:  # a stop on request or for new settings is no failure
@@ -171,7 +169,7 @@ class OwnProcess:
     def _replace_hung(self) -> None:
         log(f"the {process_kind(self.run)} is unresponsive; replacing it")
         self._spec, self._hung = None, self.run
-        self._boot_connection.on_own_failure(process_kind(self.run), "", True)
+        self._boot_connection.on_own_hang(process_kind(self.run))
         self.wake.set()
 
     def _mark_ready(self) -> None:
