@@ -173,7 +173,7 @@ http {{
     limit_conn_status 429;
     limit_conn_log_level info;  # else each refused request writes a line
     proxy_next_upstream error timeout http_502 http_503;  # only idempotent requests
-{"".join(_virtual_hosts(ports))}\
+{"".join(_virtual_hosts(ports)) if ports.is_fronted else ""}\
 }}
 """
 

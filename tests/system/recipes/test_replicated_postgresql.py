@@ -318,11 +318,11 @@ def test_a_hung_postmaster_is_replaced(cluster: Cluster) -> None:
 def test_the_primary_outlives_the_quorum_of_the_store(cluster: Cluster) -> None:
     node = cluster["a"]
     apply(node, free_ports(12), "nodes: [a, b, c]", ", keep_slots: barman")
-    query(
-        node, "SELECT pg_create_physical_replication_slot(name) FROM unnest('{barman,other}'::text[]) name", "postgres"
-    )
+    on_member(node, "c", "SELECT pg_create_physical_replication_slot(unnest('{barman,other}'::name[]))")
+    cluster["c"].hw("restart", "db", timeout_s=SLOW_S).good()  # Patroni lists the slots when it starts
+    await_sync(node)
     slots = "SELECT slot_name FROM pg_replication_slots WHERE slot_name IN ('barman', 'other')"
-    wait_for(lambda: query(node, slots, "postgres") == ["barman"], "the removal of the unknown slot")
+    wait_for(lambda: on_member(node, "c", slots) == ["barman"], "the removal of the unknown slot")
     started = query(node, "SELECT pg_postmaster_start_time()", "postgres")
     for name in "bc":
         cluster[name].hw("stop", "store-1", "--force", timeout_s=SLOW_S).good()

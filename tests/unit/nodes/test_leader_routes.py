@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
@@ -126,3 +127,10 @@ def test_without_a_leader_no_client_reaches_a_standby(short_path: Path) -> None:
         await service.connect(b"b")
 
     run(short_path, scenario)
+
+
+def test_without_a_front_nginx_only_the_leader_port_is_bound(short_path: Path) -> None:
+    identity = Authority().node(short_path / "home", "first", "127.0.0.1:7443")
+    route = LeaderRoute({"primary": 5435}, (RouteMember("a", {"primary": 5432}, 8008),), "/primary")
+    text = configuration(Ports(identity, {}, frozenset(), {}, {}, routes=(route,), is_fronted=False))
+    assert re.findall(r"listen 127\.0\.0\.1:(\d+)", text) == ["5435"]
