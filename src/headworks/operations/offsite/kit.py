@@ -17,13 +17,14 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from headworks.config.outbound import outbound_variables, read_outbound
+from headworks.config.outbound import outbound_variables, pending_outbound, read_outbound
 from headworks.errors import Corrupt, NotFound, Refused
 from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.offsite_status import Keyring, read_status
 from headworks.model.limits import NAME
 from headworks.model.offsite import RECIPE, OffsiteSettings, offsite_settings
+from headworks.model.specs import OutboundSettings
 from headworks.nodes import identity
 from headworks.operations.backup.scratch import scratch_directory
 from headworks.operations.backup.writing import stored_state
@@ -183,7 +184,9 @@ def restic_for(kit: Kit, output: Callable[[str], None]) -> Iterator[Restic]:
         try:
             directory = find_on_machine(programs, "", path).directories[0]
         except NotFound:
-            directory = str(install(scratch, programs.packages(), output, programs.apt))
+            outbound = kit.attachments.outbound
+            with pending_outbound(OutboundSettings(outbound.proxy, outbound.no_proxy, outbound.ca)):
+                directory = str(install(scratch, programs.packages(), output, programs.apt))
         names = ("HOME", "SSH_AUTH_SOCK", *(PROXY_VARIABLES if kit.attachments.outbound.proxy else ()))
         shell = {name: os.environ[name] for name in names if name in os.environ}
         absent = (name for name in CA_VARIABLES if name in kit.env and not os.path.exists(kit.env[name]))
