@@ -94,7 +94,8 @@ def main() -> None:
     parser.add_argument("--history", type=int, default=0, help="earlier backups; a month with `every: 1m` keeps 196")
     options = parser.parse_args()
     with service_site() as here:
-        here.up(f"backup: {{to: {here.root}/repository, every: 36500d, keep_for: 36500d}}" + orders.declare(here))
+        settings = "every: 36500d, keep_for: 36500d, exclude: ./open"  # the restored shop stays closed
+        here.up(f"backup: {{to: {here.root}/repository, {settings}}}" + orders.declare(here))
         (here.folder / "shop.py").write_text(orders.APP.replace("sleep(0.005)", "sleep(0.1)"))
         here.hw("restart", "shop").good()
         for _ in range(options.history):

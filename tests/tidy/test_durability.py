@@ -40,7 +40,6 @@ UNSYNCED = {
         "operations/self_update/cluster.py:*", "nodes/openssh.py:start_*", "operations/releases/fetching.py:_download",
         "operations/hosted_store/dump.py:_read_local_copy", "operations/services/replicated.py:_load",
         "operations/query/tables.py:_archive", "operations/query/conversion.py:_add",
-        "operations/offsite/restic.py:add_key",
     ),
     "locks, sockets and requests to a running process": (
         "cli/topics/manage.py:repair_topic", "host/boot_process.py:__init__", "host/launcher.py:locked",

@@ -45,7 +45,8 @@ def lose_machine(here: Site) -> None:
 
 def test_all_stores_return_to_the_same_order(here: Site) -> None:
     repository, kit, archive = here.root / "repository", here.root / "plant.kit", here.root / "plant.tar"
-    here.up(f"backup: {{to: {repository}, every: 36500d, keep_for: 36500d, drill_every: 0}}" + orders.declare(here))
+    settings = "every: 36500d, keep_for: 36500d, drill_every: 0, exclude: ./open"  # the restored shop stays closed
+    here.up(f"backup: {{to: {repository}, {settings}}}" + orders.declare(here))
     url = orders.environment(here)["DATABASE_URL"]
     with psycopg.connect(url) as db:
         db.execute(orders.UNLOADABLE)

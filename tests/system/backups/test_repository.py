@@ -23,7 +23,7 @@ from headworks.operations.offsite import keys
 from headworks.operations.offsite.kit import offsite_of, read_kit, restic_for
 from headworks.operations.offsite.restic import Restic
 from headworks.operations.offsite.verification import Unrepaired, Verification, damaged_among
-from support import conda
+from support import conda, seaweedfs
 from support.cli import SLEEPER, Site, site
 from support.debian_programs import unpacked
 from support.http_proxy import PASSWORD, behind_proxy, http_proxy
@@ -242,6 +242,28 @@ def test_a_key_is_added_and_the_others_are_removed(restic: Restic) -> None:
     assert keys.remove_other_keys(restic.with_key(" new ")) == 1
     with pytest.raises(Error, match="wrong password"):
         restic.contact()
+
+
+@pytest.mark.nightly
+def test_a_repository_on_s3_gets_a_new_key_and_is_repaired(tmp_path: Path) -> None:
+    with seaweedfs.running() as endpoint:
+        login = {"AWS_ACCESS_KEY_ID": seaweedfs.KEY, "AWS_SECRET_ACCESS_KEY": seaweedfs.SECRET}
+        env = {"PATH": os.environ["PATH"], "RESTIC_REPOSITORY": f"s3:{endpoint}/lake/plant", "RESTIC_PASSWORD": "key"}
+        restic = Restic(env | login, "test", tmp_path, ())
+        assert not restic.exists()
+        restic.create()
+        (tmp_path / "file").write_bytes(os.urandom(1 << 20))
+        first = restic.upload(tmp_path, ["file"], [], "", Progress()).snapshot
+        restic.add_key("new")
+        restic = restic.with_key("new")
+        assert keys.remove_other_keys(restic) == 1
+
+        s3 = seaweedfs.client(endpoint)
+        packs = s3.list_objects_v2(Bucket="lake", Prefix="plant/data/")["Contents"]
+        s3.delete_object(Bucket="lake", Key=max(packs, key=lambda pack: pack["Size"])["Key"])
+        assert Verification(restic, Progress(), may_repair=True).run(0) and not restic.is_indexed([first])
+        restic.upload(tmp_path, ["file"], [], "", Progress())
+        assert not restic.check(10 << 20)
 
 
 @pytest.mark.nightly

@@ -158,8 +158,8 @@ class Restic:
         return [RepositoryKey(key["id"], key["created"], key["current"]) for key in listed]
 
     def add_key(self, key: str) -> None:
-        """Let another password open the repository. It is passed in memory, and keeps its spaces."""
-        with open(os.memfd_create("key"), "w+b", buffering=0) as line:
+        """Let another password open the repository. On stdin, unlike in a file, it keeps its spaces."""
+        with tempfile.TemporaryFile(dir=self.directory, buffering=0) as line:
             line.write(f"{key}\n".encode())
             line.seek(0)
             self._run("key", "add", timeout_s=4 * CONTACT_S_MAX, stdin=line)
