@@ -1,7 +1,6 @@
 """`hw restore`: recreates a platform from an archive or a recovery kit.
 
-Read next: `restoring.py`, `new_machine.py` and `config_placement.py` in `operations/backup/`, and
-`operations/offsite/fetching.py`.
+Read next: `operations/backup/restoring.py`, `operations/backup/config_placement.py`, `operations/offsite/fetching.py`.
 """
 
 from __future__ import annotations
