@@ -31,7 +31,7 @@ _HINTS = {
 }
 
 
-class Failure(msgspec.Struct, frozen=True):
+class FailedOrder(msgspec.Struct, frozen=True):
     """The last of `count` consecutive failures. `problem` and `retry_after_s` are those of its `Reply`."""
 
     acme: Acme
@@ -68,17 +68,17 @@ class FailureFile:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._unsaved: dict[str, Failure] | None = None  # while the disk is full
+        self._unsaved: dict[str, FailedOrder] | None = None  # while the disk is full
 
-    def load(self) -> dict[str, Failure]:
+    def load(self) -> dict[str, FailedOrder]:
         """A missing or corrupt file has no failures."""
         if self._unsaved is not None:
             return dict(self._unsaved)
         with suppress(OSError, msgspec.DecodeError):
-            return msgspec.json.decode(self._path.read_bytes(), type=dict[str, Failure])
+            return msgspec.json.decode(self._path.read_bytes(), type=dict[str, FailedOrder])
         return {}
 
-    def save(self, failures: dict[str, Failure]) -> None:
+    def save(self, failures: dict[str, FailedOrder]) -> None:
         """Keep them in memory if they cannot be written."""
         self._unsaved = failures
         with suppress(OSError):

@@ -26,7 +26,7 @@ from headworks.model.proxy import LETS_ENCRYPT, Acme, certificate_secret
 from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
 from headworks.system.nodes.ports.published_ports import reporting_errors
-from headworks.system.proxy.acme_failures import Failure, FailureFile
+from headworks.system.proxy.acme_failures import FailedOrder, FailureFile
 from headworks.system.proxy.acme_order import Query, Reply, ask_authority
 from headworks.system.proxy.reconciler import AutomaticName, ProxyReconciler
 from headworks.system.secrets.distribution import SecretDistribution
@@ -193,7 +193,7 @@ class CertificateRenewal:
             with suppress(Error, OSError, ValueError):  # it remains usable, and the next turn tries again
                 await self._store(name, automatic, pem.decode())
 
-    async def _renew(self, name: str, automatic: AutomaticName, previous: Failure | None) -> Failure | None:
+    async def _renew(self, name: str, automatic: AutomaticName, previous: FailedOrder | None) -> FailedOrder | None:
         reply = await ask_authority(Query(str(self._home), name, automatic.acme))
         if not reply.reason:
             try:
@@ -202,7 +202,7 @@ class CertificateRenewal:
             except (Error, OSError) as error:
                 reply = Reply(reason=error.message if isinstance(error, Error) else str(error))
         count = previous.count + 1 if previous else 1
-        return Failure(automatic.acme, count, time.time(), reply.reason, reply.problem, reply.retry_after_s)
+        return FailedOrder(automatic.acme, count, time.time(), reply.reason, reply.problem, reply.retry_after_s)
 
     async def _accept(self, name: str, automatic: AutomaticName, pem: str) -> None:
         issued = parse_certificate(with_source(pem, automatic.acme.source).encode())
@@ -217,7 +217,10 @@ class CertificateRenewal:
         await self._secrets.change(certificate_secret(name), value, local=is_local, force=True, restart=False)
 
     def _report(
-        self, names: Mapping[str, AutomaticName], due: Mapping[str, Certificate | None], failures: dict[str, Failure]
+        self,
+        names: Mapping[str, AutomaticName],
+        due: Mapping[str, Certificate | None],
+        failures: dict[str, FailedOrder],
     ) -> Iterator[Condition]:
         for name, certificate in due.items():
             unit, is_usable = names[name].unit, certificate is not None and not certificate.problem(name, time.time())
@@ -240,7 +243,7 @@ class CertificateRenewal:
             )
 
 
-def _still_applies(failure: Failure, automatic: AutomaticName | None, needs_certificate: bool) -> bool:
+def _still_applies(failure: FailedOrder, automatic: AutomaticName | None, needs_certificate: bool) -> bool:
     if automatic is None:  # after a restart, a name is absent until its service is ready
         return failure.is_delaying
     return failure.requested_wait_s(automatic.acme) > 0 or (needs_certificate and failure.acme == automatic.acme)
