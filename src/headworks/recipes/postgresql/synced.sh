@@ -43,4 +43,9 @@ if [ "$problem" = lost ]; then
     error=$(python -S "$(dirname "$0")/member.py" copy_again 2>&1) || fail "$lost, and copying failed: $error"
     fail "$lost; copying the data again"
 fi
+# An interrupted copy or deletion leaves no control file, and Patroni would wait forever. It refuses this during a copy.
+if [ -n "$problem" ] && [ -d "$PGDATA" ] && [ ! -e "$PGDATA/global/pg_control" ]; then
+    python -S "$(dirname "$0")/member.py" copy_again 2>/dev/null
+    fail "the standby has no complete copy of the data yet"
+fi
 [ -z "$problem" ] || fail "$problem"
