@@ -71,6 +71,7 @@ UNSYNCED = {
         "streams/log/segments.py:_set_aside", "recipes/etcd/member.py:_write_peer_certificate",
         "recipes/zookeeper/member.py:_exec_server", "recipes/zookeeper/member.py:run",
     ),
+    "the leader is found again after a start": ("system/nodes/ports/leader_routes.py:_confirm",),
     "calls a `replace` method that is not Path.replace": ("system/nodes/ports/published_ports.py:_use_*",),
     "preallocated space without content": ("foundation/disk_reserve.py:take", "store/sqlite/file_space.py:maintain"),
     "development tools": ("cli/reference.py:*", "config/schema/describe.py:*", "host/failpoints.py:*"),
