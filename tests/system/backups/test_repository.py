@@ -149,6 +149,7 @@ def test_restores_and_drills_ignore_a_superseded_machine_that_has_not_noticed_ye
         write_status(lost.home, status)
         assert "taken over" in lost.hw("backup", env=SCHEDULED).err
         assert "taken over" in lost.hw("backup", "--revoke").err
+        assert "taken over" in lost.hw("secret", "rotate", KEY).err
 
 
 @pytest.mark.nightly

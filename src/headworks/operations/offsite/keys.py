@@ -26,6 +26,7 @@ from headworks.operations.offsite.kit import Kit, Offsite, from_kit_alone, offsi
 from headworks.operations.offsite.restic import KEY, RepositoryKey, Restic, WrongKey
 
 KEYS_MAX = 10  # restic tries at most 20, and each costs up to half a second
+SUPERSEDED = "another machine has taken over the repository"
 Output = Callable[[str], None]
 
 
@@ -71,7 +72,10 @@ def add_key(home: Path, secret: str, value: str, output: Output) -> bool:
     former = list(dict.fromkeys([offsite.restic.key, *keyring.keys]))[:KEYS_MAX]
     write_status(home, replace(keyring, keys=list(dict.fromkeys([*keyring.keys, *former]))[:KEYS_MAX]))
     with suppress(NotFound):
+        if _opens(offsite.restic) and _is_superseded(home, offsite.restic):
+            raise Conflict(SUPERSEDED)
         _ensure_key(offsite.restic.with_key(key), former, is_limited=True)
+    write_status(home, KitStatus())
     for node, restic in _other_repositories(offsite):
         try:
             _ensure_key(restic.with_key(key), former)
@@ -107,9 +111,8 @@ def revoke_earlier_kits(home: Path, offsite: Offsite) -> int:
         hint = "run `hw backup --maintain KIT --revoke` on a trusted machine"
         raise Refused("cannot revoke the earlier kits: the repository is append-only", hint=hint)
     open_repository(home, offsite.restic)
-    lineage = read_status(home, BackupStatus).lineage
-    if lineage and Catalog.of(offsite.restic.snapshots()).generation > generation_of(lineage):
-        raise Conflict("cannot revoke the earlier kits: another machine has taken over the repository")
+    if _is_superseded(home, offsite.restic):
+        raise Conflict(f"cannot revoke the earlier kits: {SUPERSEDED}")
     others = [restic for _, restic in _other_repositories(offsite) if restic.exists()]
     count = sum(map(remove_other_keys, (offsite.restic, *others)))
     write_status(home, Keyring([offsite.restic.key]))
@@ -145,6 +148,11 @@ def store_key(home: Path, settings: OffsiteSettings, key: str) -> None:
     name, secrets = key_secret(settings), SecretFiles(home)
     copy = secrets.copy(name)
     secrets.write(name, key, next_version([copy], time.time(), secrets.new_lineage()) if copy.version else None)
+
+
+def _is_superseded(home: Path, restic: Restic) -> bool:
+    lineage = read_status(home, BackupStatus).lineage
+    return bool(lineage) and Catalog.of(restic.snapshots()).generation > generation_of(lineage)
 
 
 def _ensure_key(restic: Restic, former: list[str], *, is_limited: bool = False) -> None:
