@@ -897,7 +897,7 @@ class TargetState(TypedDict):
     batch_s: float
     fallback: str
     alarms: Alarms | None
-    stalled: bool
+    evaluated_s: float
 
 class Topics(TypedDict):
     bootstrap: str

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
+EVIDENCE_S = 10.0  # between a rule's reports that it is being evaluated
 ALARMS_MAX = 20  # per rule; further keys share one condition
 FIRING = "firing"  # the `state` of a transition
 

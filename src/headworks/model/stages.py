@@ -136,7 +136,7 @@ class TargetState(msgspec.Struct, frozen=True):
     batch_s: float = 0.0  # the delay that a window or a batch always adds
     fallback: str = ""  # why the stage runs in its own process although it could share a worker
     alarms: Alarms | None = None  # of an alert rule, once they are known
-    stalled: bool = False  # its current step is taking too long
+    evaluated_s: float = 0.0  # when a rule last advanced its timers, roughly, on the monotonic clock
 
 
 class Address(NamedTuple):

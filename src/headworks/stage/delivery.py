@@ -92,19 +92,15 @@ class Delivery:
         self.on_active: Callable[[], object] = lambda: None
         self.progress = Progress()
         self.has_crashed = False
+        self.evaluated_s = 0.0  # see `TargetState`
         self.delay_s = self._target.delay_s + ends.every_s + USUAL_S  # records that wait longer are notable
         if isinstance(ends.source, Holding):
             self.delay_s += ends.source.interval_s
 
     @property
-    def is_stalled(self) -> bool:
-        """Whether the current step is taking too long."""
-        return (since := self._busy_since) is not None and time.monotonic() - since > STALLED_S
-
-    @property
     def warning(self) -> str:
         """A warning about the source, the query or the target; usually empty."""
-        if self.is_stalled:
+        if (since := self._busy_since) is not None and time.monotonic() - since > STALLED_S:
             causes = "a table may be locked, a program may be hung, or the network may be slow"
             return f"{self.name}: a step has taken over {STALLED_S:.0f} s; {causes}"
         warnings = (self._source.warning, getattr(self._source, "time_warning", ""), self._transform.warning)

@@ -159,7 +159,7 @@ def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
         warning=delivery.warning[:DETAIL_MAX],
         batch_s=delivery.delay_s,
         alarms=delivery.alarms,
-        stalled=delivery.is_stalled,
+        evaluated_s=delivery.evaluated_s,
     )
 
 

@@ -13,6 +13,7 @@ import pytest
 
 from headworks.client import Client
 from headworks.home import Layout
+from headworks.system.health.sources.rules import EVIDENCE_S_MAX
 from support.background import settle
 from support.debian_programs import unpacked
 from support.fake_clock import HOUR, MINUTE
@@ -86,7 +87,7 @@ def plant(running: Plant) -> Plant:
     return running
 
 
-@pytest.mark.parametrize("name", nightly_except(PROCESSES, "worker", "nginx", "collector"))
+@pytest.mark.parametrize("name", nightly_except(PROCESSES, "worker", "nginx"))
 def test_a_frozen_process_is_reported_and_replaced(plant: Plant, name: str) -> None:
     box, (pattern, subject) = plant.box, PROCESSES[name]
     pids = plant.pids(pattern)
@@ -104,6 +105,7 @@ def test_a_frozen_process_is_reported_and_replaced(plant: Plant, name: str) -> N
     wait_for(lambda: path in box.hw("logs", "web").out, "the output of the request")
 
 
+@pytest.mark.nightly
 def test_a_suspended_program_of_the_user_is_only_reported(plant: Plant) -> None:
     (pid,) = plant.pids("^sleep 86400000")
     freeze(plant.box, pid)
@@ -134,7 +136,22 @@ def test_crashes_that_are_minutes_apart_are_one_condition(plant: Plant) -> None:
     wait_for(lambda: "crashes:main/idle" not in plant.conditions(), "the end of the series")
 
 
-def test_the_heartbeat_stops_while_a_rule_is_not_evaluated(plant: Plant) -> None:
+def test_the_heartbeat_stops_before_a_frozen_worker_is_replaced(plant: Plant) -> None:
+    box, pings = plant.box, plant.receiver.pings
+    (worker,) = plant.pids("headworks.stage.worker")
+    freeze(box, worker)
+    box.clock.advance(EVIDENCE_S_MAX)
+    count = len(pings)
+    for _ in range(3):
+        box.clock.advance(1)
+        let_work_finish(box)
+    assert len(pings) <= count + 1 or worker not in frozen_pids(box)  # one may have been under way
+    box.run("kill", "-CONT", str(worker))
+    plant.await_(lambda: len(pings) > count + 2, "further heartbeats")
+
+
+@pytest.mark.nightly
+def test_the_heartbeat_stops_while_a_rule_is_blocked(plant: Plant) -> None:
     box, pings = plant.box, plant.receiver.pings
     file = box.folder / "platform.yaml"
     original = file.read_text()

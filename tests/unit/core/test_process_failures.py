@@ -5,6 +5,13 @@ from __future__ import annotations
 import pytest
 
 from headworks.core.health.process_failures import HANG_LISTED_S, SERIES_GAP_S, ProcessFailures
+from headworks.core.turn import step
+from headworks.model import events as e
+from headworks.model.alerts import Alert, AlertsSeen, Problem
+from headworks.model.specs import PlatformSpec, Ready, UnitSpec
+from headworks.model.state import Exit, Now, State
+from headworks.model.triggers import OnStart
+from headworks.system.health.sources.units import _is_between_reported_crashes
 
 
 def texts(failures: ProcessFailures, now: float) -> dict[str, str]:
@@ -50,3 +57,18 @@ def test_a_hang_is_listed_briefly_and_counts_as_a_failure() -> None:
     assert texts(failures, 201) == {
         "crashes:collector": "the log collector has failed 3 times in 3 min 20 s (last failure: it stopped responding)"
     }
+
+
+@pytest.mark.parametrize(
+    ("has_alert", "ran_s", "is_pending"), [(True, 40.0, True), (False, 40.0, False), (True, 0.5, False)]
+)
+def test_the_alert_about_crashes_covers_the_backoff_but_no_failed_start(
+    has_alert: bool, ran_s: float, is_pending: bool
+) -> None:
+    run, now = "main/web#1", Now(1000.0, 1000.0)
+    unit = UnitSpec("main", "web", "service", ("x",), "/", ready=Ready("notify"), triggers=(OnStart(),))
+    state = step(State(), [e.BootSeen(1, {}), e.ConfigApplied(PlatformSpec("p", {"main/web": unit}))], now).state
+    state = step(state, [e.RunStarted(run, 7, now.steady), e.RunReady(run, "ready")], now).state
+    raised = (Alert(Problem("crashes:main/web", "", False), now.wall, now.wall, now.wall),) * has_alert
+    state = step(state, [e.RunEnded(run, Exit(code=1), ran_s), AlertsSeen(raised, (), {})], now).state
+    assert _is_between_reported_crashes(state, state.instances["main/web"]) is is_pending

@@ -12,6 +12,7 @@ import msgspec
 
 from headworks.foundation.durations import span
 from headworks.model.conditions import Condition, Kind
+from headworks.model.state import Run
 from headworks.names import short
 
 CRASHES, HUNG = "crashes", "hung"  # prefixes of IDs
@@ -77,6 +78,12 @@ class ProcessFailures(msgspec.Struct):
             elif series.is_hang and age_s < HANG_LISTED_S:
                 text = f"{name} stopped responding, and Headworks restarted or resumed it"
                 yield process_condition(HUNG, subject, text, "check the machine's load and disks", final=True)
+
+
+def has_crashed(run: Run, platform_start: int) -> bool:
+    """Whether an established run has failed. A power cut is no crash."""
+    is_established = run.ready_at is not None and (run.ran_s or 0.0) >= ESTABLISHED_S
+    return is_established and not run.ok and run.platform_start == platform_start
 
 
 def is_unit(subject: str) -> bool:

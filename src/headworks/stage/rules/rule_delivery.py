@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from math import inf
 
 from headworks.errors import Conflict, Refused
-from headworks.model.alert_rules import Alarms
+from headworks.model.alert_rules import EVIDENCE_S, Alarms
 from headworks.stage.interface import Ends, Position
 from headworks.stage.route import Route
 from headworks.stage.rules.alert_rule import AlertRule
@@ -62,6 +62,8 @@ class RuleDelivery(StatefulDelivery):
         now, timers = time.monotonic(), self._rule.timers
         timers.now += min(now - self._ticked_at, STEP_S_MAX)
         self._ticked_at = now
+        if now - self.evaluated_s >= EVIDENCE_S:
+            self.evaluated_s = now
         if now < self._check_at:
             return
         if self._awaited is None:

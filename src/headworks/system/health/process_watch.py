@@ -34,6 +34,7 @@ from headworks.core.health.process_failures import (
     HUNG,
     ProcessFailures,
     display_name,
+    has_crashed,
     is_unit,
     process_condition,
 )
@@ -47,7 +48,7 @@ from headworks.host.suspended_processes import STOPPED, Suspended, SuspensionSca
 from headworks.model.conditions import Condition
 from headworks.model.keys import names_in
 from headworks.model.specs import UnitSpec
-from headworks.model.state import Instance, Run, State, Status
+from headworks.model.state import Instance, State, Status
 from headworks.names import instance_of, unit_of
 from headworks.system.boot.messages import PLATFORM_PREFIX
 from headworks.system.context import SystemContext
@@ -181,7 +182,7 @@ class ProcessWatch:
             self._counted[instance.name] = last.id
             if last.stop_kind == "asked":
                 self._failures.forget(instance.unit)
-            elif _has_crashed(last, self._controller.state):
+            elif has_crashed(last, self._controller.state.platform_start):
                 self._record(instance.unit, str(last.exit))
 
     # --- the results
@@ -251,12 +252,6 @@ def _is_managed(state: State, subject: str) -> bool:
     return spec.stage is not None or state.spec.service_of(spec) is not None
 
 
-def _has_crashed(run: Run, state: State) -> bool:
-    """Whether an established run has failed. A power cut is no crash."""
-    is_established = run.ready_at is not None and (run.ran_s or 0.0) >= ESTABLISHED_S
-    return is_established and not run.ok and run.platform_start == state.platform_start
-
-
 def _has_own_condition(state: State, unit: str) -> bool:
     """Whether the unit's own alert covers the failure, now or shortly."""
     spec = state.unit(unit)
@@ -265,5 +260,5 @@ def _has_own_condition(state: State, unit: str) -> bool:
 
 
 def _suspension_condition(process: Suspended) -> Condition:
-    text = f"{display_name(process.subject)} is not running, because the process {process.pid} is suspended"
+    text = f"{display_name(process.subject)} may be stuck, because the process {process.pid} is suspended"
     return process_condition(HUNG, process.subject, text, f"resume it with `kill -CONT {process.pid}`")

@@ -8,6 +8,7 @@ broker run once a minute, and before each response that shows conditions. Only t
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Iterable, Iterator
 from math import inf
 from pathlib import Path
@@ -70,7 +71,7 @@ class ConditionSurvey:
         """Whether this node does its work, including the evaluation of its rules."""
         if any(condition.halts and not condition.node for condition in await self.current()):
             return False
-        return rules.are_evaluated(self._context.controller.state, self._targets)
+        return rules.are_evaluated(self._context.controller.state, self._targets, time.monotonic())
 
     async def inspect(self) -> tuple[Snapshot, list[Condition]]:
         """Like `current`, but also return the snapshot that the unit conditions describe."""

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from urllib.parse import quote
 
-from headworks.model.alert_rules import ALARMS_MAX, Alarms, rule_unit
+from headworks.model.alert_rules import ALARMS_MAX, EVIDENCE_S, Alarms, rule_unit
 from headworks.model.conditions import Condition, Kind
 from headworks.model.stages import TargetState
 from headworks.model.state import State, Status
 from headworks.system.health.sources.stages import StageTargets
 
 RULE = "rule"  # the prefix of IDs: `rule:hot:pump-1`
+EVIDENCE_S_MAX = 2 * EVIDENCE_S
 
 
 def rule_conditions(state: State, targets: StageTargets) -> Iterator[Condition]:
@@ -30,19 +31,22 @@ def rule_conditions(state: State, targets: StageTargets) -> Iterator[Condition]:
             yield condition(f"{RULE}:{name}:+", text, recurred_at=alarms.newest_at)
 
 
-def are_evaluated(state: State, targets: StageTargets) -> bool:
-    """Whether each rule of this node that should run has reported that it is working."""
+def are_evaluated(state: State, targets: StageTargets, monotonic: float) -> bool:
+    """Whether each rule of this node that should run has recently reported that it is working."""
     units = state.spec.units.values() if state.spec is not None else ()
     instances = (state.instances.get(unit.full_name) for unit in units if unit.stage is not None and unit.stage.rule)
     return all(
-        instance.status is Status.READY and _is_working(targets.get(instance.name, ()))
+        instance.status is Status.READY
+        and any(_is_working(report, monotonic) for report in targets.get(instance.name, ()))
         for instance in instances
         if instance is not None and instance.up and not instance.held
     )
 
 
-def _is_working(reports: Iterable[TargetState]) -> bool:
-    return any(report.alarms is not None and not (report.problem or report.stalled) for report in reports)
+def _is_working(report: TargetState, monotonic: float) -> bool:
+    """A stage that has kept running through an update does not report when it was evaluated."""
+    is_recent = not report.evaluated_s or monotonic - report.evaluated_s < EVIDENCE_S_MAX
+    return report.alarms is not None and not report.problem and is_recent
 
 
 def rule_resolution(state: State, targets: StageTargets, id: str, text: str) -> str:

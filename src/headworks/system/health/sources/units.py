@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
+from headworks.core.health.process_failures import CRASHES, has_crashed
 from headworks.model.conditions import Condition, Kind
 from headworks.model.health import HealthState
 from headworks.model.keys import names_in
@@ -110,6 +111,7 @@ def _conditions(
             final=any(is_final(finding.instance) for finding in findings),
             kind=Kind.UNIT,
             failed=any(finding.health is HealthState.FAILED for finding in findings),
+            pending=all(_is_between_reported_crashes(snapshot.state, finding.instance) for finding in findings),
             details=tuple(unmet.pop(unit, ())),
             waiting=waiting[unit],
             run=explanations.diagnostic_run(snapshot, first.instance.name) or "",
@@ -117,6 +119,13 @@ def _conditions(
     for unit, lines in unmet.items():
         command = f"hw why {short(unit)}"
         yield Condition(unit, lines[0], "", command, (unit,), kind=Kind.UNIT, pending=True, details=tuple(lines))
+
+
+def _is_between_reported_crashes(state: State, instance: Instance) -> bool:
+    """Whether the alert about repeated crashes covers this wait for a restart. It does not cover a failed start."""
+    if f"{CRASHES}:{instance.unit}" not in state.alerts or instance.status is Status.DEGRADED or is_final(instance):
+        return False
+    return instance.last is not None and has_crashed(instance.last, state.platform_start)
 
 
 def _is_settled(state: State, instance: Instance) -> bool:
