@@ -15,7 +15,7 @@ ONLY = [name.strip() for name in os.environ.get("ENDURANCE_ONLY", "").split(",")
 
 
 @pytest.mark.alone
-@pytest.mark.timeout(1200)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", seeds(size("ENDURANCE_SEEDS", 1)))
 def test_a_platform_endures(seed: int, tmp_path: Path) -> None:
     days = run_seed(seed, tmp_path, ONLY)

@@ -54,6 +54,18 @@ class Settings:
         return self.outside / "runs"
 
     @property
+    def repository(self) -> Path:
+        return self.outside / "repository"
+
+    @property
+    def kit(self) -> Path:
+        return self.outside / "kit"
+
+    @property
+    def lost_home(self) -> Path:
+        return self.outside / "lost"
+
+    @property
     def mail_log(self) -> Path:
         return self.outside / "mails"
 
@@ -83,7 +95,7 @@ def platform(settings: Settings) -> Yaml:
             "heartbeat": f"{receiver}/heartbeat",
             "heartbeat_every": "2s",
         },
-        "backup": {"to": str(settings.outside / "repository"), "every": NEVER, "keep_for": NEVER, "drill_every": 0},
+        "backup": {"to": str(settings.repository), "every": NEVER, "keep_for": NEVER, "drill_every": 0},
         "topics": {
             "orders": {},
             "readings": {},

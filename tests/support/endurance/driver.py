@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
 
-from support.endurance import checker, workloads
+from support.endurance import backups, checker, workloads
 from support.endurance.checker import Condition, DeadLetter
 from support.endurance.configuration import MANUAL, SERVER
 from support.endurance.operations import ACTIONS, FAULTS
@@ -18,7 +18,7 @@ from support.endurance.trace import Trace
 from support.endurance.watcher import Watcher, watching
 from support.endurance.workloads import ROUTES, Route, Sender
 from support.endurance.world import World, running_world
-from support.fake_clock import MINUTE
+from support.fake_clock import HOUR, MINUTE
 from support.waiting import wait_for
 
 RECOVERY_S = 150.0
@@ -80,6 +80,7 @@ class Driver:
         for step in each.actions:
             world.trace(f"action: {step}")
             ACTIONS[step.operation].apply(world, Random(f"{self._seed} {step}"), step.node)
+            self._prove_clean_status()
         time.sleep(HOLD_S)
         for step, fault in Random(f"{self._seed} {each}").sample(repairs, len(repairs)):
             world.trace(f"repair: {step}")
@@ -87,7 +88,9 @@ class Driver:
         self._recover()
 
     def finish(self) -> None:
-        """Run the batch jobs, after which no record may be pending."""
+        """Recover the server with the stored kit, and run the batch jobs, after which no record may be pending."""
+        backups.lose_machine(self._world, Random(self._seed), SERVER)
+        self._eventually(self._unhealthy, "the restored platform", attend=True)
         for name, route in ROUTES.items():
             if route.job:
                 acknowledged = self._acknowledged(route)
@@ -101,7 +104,7 @@ class Driver:
         world = self._world
         world.trace("recovery")
         acknowledged = {name: self._acknowledged(route) for name, route in ROUTES.items()}
-        sent = {record for sender in self._senders.values() for record in sender.sent}
+        sent = self._sent()
         heartbeats, recovered_at = world.receiver.heartbeats, world.now()
         for name, route in ROUTES.items():
             if not route.job:
@@ -113,6 +116,7 @@ class Driver:
             check = lambda: self._undelivered(name, acknowledged[name], may_be_pending=bool(route.job))  # noqa: B023, E731
             self._eventually(check, name, attend=True)
         self._eventually(self._unhealthy, "health", attend=True)
+        self._prove_clean_status()
         self._eventually(lambda: ["none was sent"] * (world.receiver.heartbeats == heartbeats), "heartbeat")
         self._eventually(self._wrong_release, "shop")
         self._eventually(lambda: self._watcher.silent() + self._unresolved(), "alerts", attend=True)
@@ -121,6 +125,25 @@ class Driver:
         counts = ", ".join(f"{name} {len(sender.acknowledged)}" for name, sender in self._senders.items())
         covered = {name: len(records) for name, records in self._covered.items() if records}
         world.trace(f"checked on day {world.days:.1f}; acknowledged: {counts}; covered by conditions: {covered}")
+
+    def _prove_clean_status(self) -> None:
+        """While the platform reports no condition, a record that is sent now must arrive on every route."""
+        sent = self._sent()
+        unproven = [route for route in ROUTES.values() if not route.job]
+        if self._world.near_future > self._world.now():
+            unproven.remove(ROUTES["window"])
+
+        def check() -> list[str]:
+            if self._watcher.current():
+                return []
+            stalled = {route: violations for route in unproven if (violations := self._not_flowing(route, sent))}
+            unproven[:] = stalled
+            return [violation for violations in stalled.values() for violation in violations]
+
+        self._eventually(check, "a clean status")
+
+    def _sent(self) -> set[str]:
+        return {record for sender in self._senders.values() for record in sender.sent}
 
     def _attend(self) -> None:
         """Act as the operator: acknowledge incidents, back up, remove dead letters, and retry tasks and rollouts.
@@ -137,10 +160,14 @@ class Driver:
                     world.hw(node, "stage", "acknowledge", unit)
             if timed_out := TIMED_OUT_ROLLOUT.match(condition.text):  # time jumped while the node was deploying
                 world.hw(SERVER, "upgrade", *timed_out.groups())
+            if condition.id == "offsite:kit":
+                backups.store_kit(world, node)
             if condition.id.startswith("backup:"):
                 world.hw(node, "backup", f"{world.settings.outside}/", "--keep", "1")
             for topic in set(re.findall(r"[\w.]+\.dlq", condition.text)):
                 self._dead_letters.update(workloads.take_dead_letters(world, node, topic))
+        if any(condition.kind == "process" or condition.id == "offsite:damage" for condition in alerted):
+            world.advance(HOUR)  # these describe past events, and expire
         for node in world.machines:
             for unit in world.units(node):
                 if unit["kind"] == "task" and unit["found"] == "failed":

@@ -18,9 +18,11 @@ from random import Random
 from headworks.host.stage_workers import WORKER_ARGUMENT
 from support import disks
 from support.cli import Done
-from support.endurance.configuration import EDGE, SERVER, TICK_S
+from support.endurance import backups
+from support.endurance.configuration import EDGE, PROGRAMS, SERVER, TICK_S
 from support.endurance.world import World
 from support.fake_clock import DAY, HOUR, MINUTE, YEAR
+from support.freezing import frozen_pids, process_table
 from support.waiting import wait_for
 
 NODES = (SERVER, EDGE)
@@ -32,6 +34,8 @@ UNITS = {
     EDGE: ("field/sensors", "field/uplink"),
 }
 STAGES = {SERVER: ("main/hooks", "main/counts", "main/archive"), EDGE: ("field/sensors", "field/uplink")}
+AGAINST_BACKUPS = ("full disk", "stale boot", "clock forward", "clock back")
+HANG_ALERTS = r"hung:|crashes:|main/db$"  # the database has a health check
 
 
 @dataclass(frozen=True)
@@ -219,26 +223,40 @@ def kill_worker(world: World, random: Random, node: str) -> None:
     wait_for(killed, f"the worker of {stage}")
 
 
+def freeze(world: World, random: Random, node: str) -> None:
+    """Freeze any lasting process. The platform must report that, and recover unless the program is the user's."""
+    box, receiver = world.machines[node], world.receiver
+    earlier = {process.pid for process in process_table(box)}
+    time.sleep(TICK_S)
+    lasting = [process for process in process_table(box) if process.pid in earlier]
+    kinds = {re.sub(r"\d+|/\S*/", "", process.command): process for process in lasting}
+    victim, open_alerts = kinds[random.choice(sorted(kinds))], set(receiver.open_alerts)
+    world.trace(f"  {node}: kill -STOP {victim.pid}, which is {victim.command[-120:]}")
+    alerts_before = len(receiver.alerts)
+    if box.run("kill", "-STOP", str(victim.pid)).code:  # it has just exited
+        return freeze(world, random, node)
+
+    def is_reported() -> bool:
+        new = {alert.about for alert in receiver.alerts[alerts_before:]} - open_alerts
+        return any(re.match(HANG_ALERTS, subject) for subject in new)
+
+    reported_s = world.pass_time_until(is_reported, "an alert about the frozen process")
+    world.trace(f"  reported after {reported_s:.0f} s")
+    if any(program.name in victim.command for program in PROGRAMS.iterdir()):
+        box.run("kill", "-CONT", str(victim.pid))
+    world.pass_time_until(lambda: victim.pid not in frozen_pids(box), "the end of the freeze")
+    return None
+
+
+def rotate_secrets(world: World, random: Random, node: str) -> None:
+    """Rotate the database's passwords for a stage and for its administrator."""
+    for name in ("db.main.archive.password", "db.admin.password"):
+        world.hw(node, "secret", "rotate", name).good()
+
+
 def power_cut(world: World, random: Random, node: str) -> None:
     world.machines[node].cut(journal=random.random() < 0.5)
     world.boot(node)
-
-
-def lose_machine(world: World, random: Random, node: str) -> None:
-    """Recover the server from its off-site repository.
-
-    The last backup is of the crashed machine, so the checker need not excuse the records since an earlier one.
-    """
-    box, kit = world.machines[node], world.settings.outside / "kit"
-    wait_for(lambda: world.hw(node, "backup").code == 0, "a complete backup of the running platform")
-    world.hw(node, "backup", "--drill").good()
-    kit.write_text(world.hw(node, "backup", "--kit").good().out)
-    box.power_cycle(journal=random.random() < 0.5)
-    box.clock.synchronize()
-    world.hw(node, "backup").good()
-    box.run("rm", "-r", box.home, *box.folder.iterdir()).good()
-    world.hw(node, "restore", str(kit), "--no-start").good()
-    world.hw(node, "up", "-d").good()
 
 
 def weeks_running(world: World, random: Random, node: str) -> None:
@@ -266,10 +284,13 @@ ACTIONS = {
     "restart": Action(restart, NODES, not_during=("full disk",)),
     "kill": Action(kill, NODES),
     "kill the worker": Action(kill_worker, NODES, not_during=("full disk",)),
+    "freeze": Action(freeze, not_during=("full disk",)),
+    "freeze at the edge": Action(freeze, (EDGE,), not_during=("full disk", "uplink outage")),
+    "rotate secrets": Action(rotate_secrets, not_during=("full disk",)),
     "power cut": Action(power_cut, NODES),
-    "lose the machine and recover": Action(
-        lose_machine, not_during=("full disk", "stale boot", "clock forward", "clock back")
-    ),
+    "rotate the backup key": Action(backups.rotate_key, not_during=AGAINST_BACKUPS),
+    "damage the repository": Action(backups.damage_repository, not_during=AGAINST_BACKUPS),
+    "lose the machine for a while": Action(backups.lose_machine_for_a_while, not_during=AGAINST_BACKUPS),
     "weeks running": Action(weeks_running),
     "weeks off": Action(weeks_off, NODES),
 }

@@ -7,7 +7,7 @@ import os
 import shutil
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -18,6 +18,7 @@ import pytest
 import yaml
 
 from headworks.client import Client
+from support import freezing
 from support.cli import Done
 from support.debian_programs import unpacked
 from support.endurance import configuration, outside
@@ -75,6 +76,10 @@ class World:
         for box in self.machines.values():
             box.clock.advance(seconds)
         self.trace(f"  {seconds:.0f} s pass, until {datetime.fromtimestamp(self.now(), UTC):%F %T}")
+
+    def pass_time_until(self, is_reached: Callable[[], object], what: str) -> float:
+        """Let time pass in small steps, and return how much."""
+        return freezing.pass_time_until(self.machines.values(), self.advance, is_reached, what)
 
     def set_clock(self, node: str, wall: float | None) -> None:
         """Set a wrong time, or with None, correct the clock as NTP does."""
