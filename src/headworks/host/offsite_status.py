@@ -75,6 +75,11 @@ class KitStatus(msgspec.Struct):
     """Written by `hw backup --kit`."""
 
     exported: str = ""  # see `BackupStatus.kit`
+    backup_at: float | None = None  # `BackupStatus.last_at` when it was printed
+
+    def is_current(self, backup: BackupStatus) -> bool:
+        """A kit that is newer than the last backup may have a key or a setting that this backup lacked."""
+        return self.exported == backup.kit or self.backup_at == backup.last_at
 
 
 class Keyring(msgspec.Struct):
@@ -144,7 +149,7 @@ def offsite_conditions(home: Path, settings: OffsiteSettings, now: Moment) -> It
         text = "the repository had lost data and was repaired, but some earlier backups cannot be restored"
         yield Condition("offsite:damage", text, command="hw backup --list", affects=(f"main/{TASK}",), kind=Kind.BACKUP)
     is_declared = not settings.task.replica_of  # one kit serves all servers
-    if is_declared and backup.last_at is not None and backup.kit != read_status(home, KitStatus).exported:
+    if is_declared and backup.last_at is not None and not read_status(home, KitStatus).is_current(backup):
         text = "the off-site backups have no current recovery kit; run `hw backup --kit` and store it elsewhere"
         yield Condition("offsite:kit", text, command="hw backup --kit", affects=(f"main/{TASK}",), kind=Kind.BACKUP)
 

@@ -93,10 +93,12 @@ def test_a_kit_recovers_a_platform_after_a_new_key_damage_and_the_return_of_the_
         with closing(sqlite3.connect(lost.folder / "plant.db")) as database:
             database.executescript("pragma journal_mode = wal; create table t as select 'in the WAL'")
             first = lost.hw("backup", "--json").good().json["snapshot"]
-            assert "replace your stored kit" in lost.hw("secret", "rotate", KEY).good().err
             largest_pack(lost.root / "repository").unlink()
             assert "repairing" in lost.hw("backup").good().err
+        assert "replace your stored kit" in lost.hw("secret", "rotate", KEY).good().err
+        assert "offsite:kit" in conditions(lost)
         kit = kit_of(lost)
+        assert "offsite:kit" not in conditions(lost)
         lost.hw("backup", "--revoke").good()
         lost.hw("down").good()
 

@@ -188,7 +188,7 @@ def _offsite(cli: CliContext, options: dict[str, Any]) -> Answer | None:
 
 
 def _print_kit(cli: CliContext, home: Path, offsite: Offsite) -> None:
-    from headworks.host.offsite_status import Keyring, KitStatus, read_status, write_status
+    from headworks.host.offsite_status import BackupStatus, Keyring, KitStatus, read_status, write_status
     from headworks.operations.offsite.keys import tested_kit
 
     try:
@@ -204,7 +204,7 @@ def _print_kit(cli: CliContext, home: Path, offsite: Offsite) -> None:
     if problems:
         cli.message("\n".join([*problems, "keep your stored kit as well"]), "red")
         raise click.exceptions.Exit(Exit.UNMET)
-    write_status(home, KitStatus(offsite.kit.digest))
+    write_status(home, KitStatus(offsite.kit.digest, read_status(home, BackupStatus).last_at))
     cli.message(
         "the kit has opened the repository, and unlocks all backups; store it securely, and not on this machine"
     )
