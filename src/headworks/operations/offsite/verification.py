@@ -53,7 +53,7 @@ class Verification:
     def _repair(self, report: str, corrupt: list[str]) -> None:
         restic = self._restic
         if self._may_repair:
-            self._progress.begin("repairing the repository")
+            self._progress.announce("the repository is damaged; repairing it")
             restic.clear_cache()  # it may have copies of the lost files
             if corrupt and not restic.salvage(corrupt):
                 self._set_aside(corrupt)
