@@ -60,7 +60,7 @@ def test_a_spec_keeps_its_structure() -> None:
 
 
 @pytest.mark.parametrize("options", [[], ["--json"]])
-def test_errors_and_hw_config_hide_passwords(
+def test_errors_and_the_text_of_hw_config_hide_passwords(
     tmp_path: Path, options: list[str], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HEADWORKS_HOME", str(tmp_path / "home"))
@@ -75,7 +75,8 @@ def test_errors_and_hw_config_hide_passwords(
         (tmp_path / "platform.yaml").write_text(text)
         assert bool(main([command, str(tmp_path), *options])) == fails
         output = "".join(capsys.readouterr())
-        assert "https://me:" in output and PASSWORD not in output
+        is_read_by_program = command == "config" and "--json" in options
+        assert "https://me:" in output and (PASSWORD in output) == is_read_by_program
     (tmp_path / "platform.yaml").write_text(f"platform: test\nenv: {{API_TOKEN: {PASSWORD}, [\n")
     assert main(["validate", str(tmp_path), *options]) and PASSWORD not in "".join(capsys.readouterr())
 

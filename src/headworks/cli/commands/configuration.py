@@ -438,13 +438,14 @@ def explain(field: str, json_schema: bool) -> None:
 def config(cli: CliContext, path: str | None, more: tuple[str, ...], origin: bool) -> None:
     """Show the applied configuration.
 
-    With PATH or --origin, shows the merged configuration files instead. Literal passwords are hidden.
+    With PATH or --origin, shows the merged configuration files instead. The text output hides literal passwords.
     """
     from headworks.config.inline_secrets import mask_settings, mask_value
 
     if not (path or more or origin):
+        applied = cli.client().config(everything=True)
         cli.show(
-            mask_settings(cli.client().config(everything=True)),
+            applied if cli.is_program else mask_settings(applied),
             _applied_lines,
             lambda response: sorted((response.get("spec") or {}).get("units") or {}),
         )
@@ -458,10 +459,9 @@ def config(cli: CliContext, path: str | None, more: tuple[str, ...], origin: boo
     if not path and not more and find_home.file_above(find_home.here()) is None:
         path = (cli.client().config().get("spec") or {}).get("root")  # the directory of the applied configuration
     loaded = read(cli, path, more)
-    rows = [
-        {"path": item.path, "value": mask_value(item.path.rpartition(".")[2], item.value), "origin": item.origin}
-        for item in settings(loaded)
-    ]
+    rows = [{"path": setting.path, "value": setting.value, "origin": setting.origin} for setting in settings(loaded)]
+    if not cli.is_program:
+        rows = [row | {"value": mask_value(row["path"].rpartition(".")[2], row["value"])} for row in rows]
     shown = rows if origin else [row for row in rows if row["origin"] != "default"]
     cli.show({"schema": "hw.settings/1", "settings": shown}, _settings, lambda _: [row["path"] for row in shown])
 

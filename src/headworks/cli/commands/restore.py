@@ -129,7 +129,7 @@ def _restore_from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> Non
         with fetching.downloaded(restic, cut, progress) as archive:
             description = restoring.description_of(archive)
             home = _home_for(cli, description)
-            _check_directory(description, options)
+            _warn_of_directory(cli, description, options)
             if not options["replace"]:
                 restoring.check_empty(home)
             fetching.check_space(cut, next(path for path in (home, *home.absolute().parents) if path.is_dir()))
@@ -174,14 +174,14 @@ def _run_hw(home: Path, *arguments: str) -> None:
         raise click.exceptions.Exit(status)
 
 
-def _check_directory(description: Answer, options: dict[str, Any]) -> None:
-    """Fail before the download if the platform could not be started afterwards."""
+def _warn_of_directory(cli: CliContext, description: Answer, options: dict[str, Any]) -> None:
+    """Warn before the download if the platform cannot be started afterwards."""
     directory = description.get("directory")
     if not directory or options["into"] or options["no_start"] or os.path.isdir(directory):
         return
     if not can_create(Path(directory)):
-        hint = "nothing was written; choose another directory with `--into DIRECTORY`"
-        raise Refused(f"cannot create {directory}, the directory of platform.yaml: permission denied", hint=hint)
+        remedy = "to start the platform elsewhere, restore with `--into DIRECTORY`"
+        cli.message(f"warning: cannot create {directory}, the directory of platform.yaml; {remedy}", "yellow")
 
 
 def _make_room(cli: CliContext, home: Path, options: dict[str, Any]) -> replacement.Owner | None:
