@@ -7,7 +7,6 @@ from typing import NamedTuple
 from headworks.model.specs import PlatformSpec, UnitSpec
 
 TASK, RECIPE = "backup", "restic"
-VERIFY_BYTES = 100_000_000
 
 
 class OffsiteSettings(NamedTuple):
@@ -20,7 +19,7 @@ class OffsiteSettings(NamedTuple):
     drill_directory: str
     exclude: list[str]
     append_only: bool = False
-    verify_bytes: int = VERIFY_BYTES
+    verify_bytes: int | None = None  # None: the default for the kind of repository
 
 
 def offsite_settings(platform: PlatformSpec | None) -> OffsiteSettings | None:
@@ -30,5 +29,6 @@ def offsite_settings(platform: PlatformSpec | None) -> OffsiteSettings | None:
         return None
     every_s, keep_s, drill_s = (float(task.env[f"BACKUP_{name}"]) for name in ("EVERY", "KEEP_FOR", "DRILL_EVERY"))
     directory, exclude = task.env["BACKUP_DRILL_DIRECTORY"], task.env["BACKUP_EXCLUDE"].splitlines()
-    append_only, verify_bytes = "BACKUP_APPEND_ONLY" in task.env, int(task.env.get("BACKUP_VERIFY", VERIFY_BYTES))
+    append_only = "BACKUP_APPEND_ONLY" in task.env
+    verify_bytes = int(task.env["BACKUP_VERIFY"]) if "BACKUP_VERIFY" in task.env else None
     return OffsiteSettings(task, every_s, keep_s, drill_s, directory, exclude, append_only, verify_bytes)

@@ -30,6 +30,7 @@ from support.http_proxy import PASSWORD, behind_proxy, http_proxy
 from support.nginx import wrapper_in
 from support.ports import free_port
 from support.processes import started
+from support.restic_repository import corrupt, largest_pack
 from support.ssh_server import ssh_server
 from support.waiting import wait_for
 
@@ -54,16 +55,6 @@ def conditions(here: Site) -> list[str]:
 
 def listed(here: Site, kit: str) -> list[dict]:
     return here.hw("restore", kit, "--list", "--json").good().json["backups"]
-
-
-def largest_pack(repository: Path) -> Path:
-    return max(repository.glob("data/*/*"), key=lambda path: path.stat().st_size)
-
-
-def corrupt(pack: Path) -> None:
-    pack.chmod(0o600)
-    with pack.open("r+b") as file:
-        file.write(bytes(1000))
 
 
 def forget_times(here: Site) -> None:
@@ -131,6 +122,22 @@ def test_a_proxied_service_never_starts_in_the_former_directory(monkeypatch: pyt
 
 
 @pytest.mark.nightly
+def test_the_home_is_restored_even_if_the_directory_of_the_configuration_cannot_be_created() -> None:
+    with site() as lost, site() as new:
+        up(lost)
+        lost.hw("backup").good()
+        kit = kit_of(lost)
+        lost.hw("down").good()
+        aside = lost.folder.rename(lost.root / "aside")
+        lost.folder.touch()
+        restored = new.hw("restore", kit)
+        lost.folder.unlink()
+        aside.rename(lost.folder)
+        assert restored.code == 3 and "--into" in restored.err
+        assert SecretFiles(new.home).copy(KEY) == SecretFiles(lost.home).copy(KEY)
+
+
+@pytest.mark.nightly
 def test_restores_and_drills_ignore_a_superseded_machine_that_has_not_noticed_yet() -> None:
     with site() as lost, site() as new:
         up(lost, every="1h")
@@ -188,7 +195,7 @@ def test_scheduled_backups_find_damage_daily_and_mark_the_backups_that_are_lost(
         kit = kit_of(here)
         (here.folder / "data").write_bytes(content := os.urandom(1 << 20))
         corrupt(largest_pack(here.root / "repository"))
-        assert "verifying" not in here.hw("backup", env=SCHEDULED).good().err
+        assert "repairing" not in here.hw("backup", env=SCHEDULED).good().err
         forget_times(here)
         assert "lost data of earlier backups" in here.hw("backup", env=SCHEDULED).good().err
         assert [cut["id"] for cut in listed(here, kit) if cut["damaged"]] == [first]

@@ -10,7 +10,7 @@ from pydantic import ValidationError
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, plain
 from headworks.config.schema.backup import Backup
 from headworks.config.schema.validate import ValidationContext
-from headworks.model.offsite import RECIPE, TASK, VERIFY_BYTES
+from headworks.model.offsite import RECIPE, TASK
 
 EVERY_S_MIN = 10.0
 DRILL_CHECK_S = 3600.0  # the drill task runs this often, and does nothing unless a drill is due
@@ -67,7 +67,7 @@ def with_backup_task(tree: MappingNode, context: ValidationContext, home: str | 
 def _later_settings(settings: Backup) -> dict[str, str]:
     """These bypass the recipe, whose pinned copy may be older. Defaults are omitted, to keep the task's digest."""
     env = {"BACKUP_APPEND_ONLY": "true"} if settings.append_only else {}
-    if settings.verify_per_day != VERIFY_BYTES:
+    if settings.verify_per_day is not None:
         env["BACKUP_VERIFY"] = str(settings.verify_per_day)
     return env
 

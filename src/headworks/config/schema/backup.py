@@ -9,7 +9,6 @@ from pydantic import Field
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Size, Text
 from headworks.config.schema.history import Added
 from headworks.config.schema.section import Section, one_or_many
-from headworks.model.offsite import VERIFY_BYTES
 
 
 class Backup(Section):
@@ -44,10 +43,10 @@ class Backup(Section):
     drill_directory: Constant = Field(
         default="", description="Where a drill stores its copy of the platform. Default: in the home."
     )
-    verify_per_day: Annotated[Size, Added("0.4.0")] = Field(
-        default=VERIFY_BYTES,
-        description="How much stored data the daily verification downloads and checks. Missing and truncated files "
-        "are found regardless of it.",
+    verify_per_day: Annotated[Size | None, Added("0.4.0")] = Field(
+        default=None,
+        description="How much stored data the daily verification reads. Missing and truncated files are found "
+        "regardless of it. Default: 100GB for a directory, and 100MB for a remote repository.",
     )
     append_only: Annotated[Boolean, Added("0.4.0")] = Field(
         default=False,

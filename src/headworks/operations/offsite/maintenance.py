@@ -11,12 +11,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from headworks.model.offsite import VERIFY_BYTES
 from headworks.operations.backup.progress import Progress
 from headworks.operations.offsite.catalog import SHORT_ID_CHARS, Catalog
 from headworks.operations.offsite.kit import Kit
 from headworks.operations.offsite.restic import Restic
-from headworks.operations.offsite.verification import Verification
+from headworks.operations.offsite.verification import Verification, default_read_bytes
 
 UPLOAD_S_MAX = 7 * 86400.0  # a younger part may belong to a backup that is in progress, or that is being retried
 CREDENTIALS = ("AWS_", "AZURE_", "B2_", "GOOGLE_", "OS_", "RCLONE_", "RESTIC_REST_")  # prefixes of variables
@@ -42,7 +41,8 @@ def with_trusted_access(kit: Kit, repository: str | None, shell: Mapping[str, st
 def maintain(restic: Restic, keep_s: float, progress: Progress, *, read_all: bool = False) -> Maintained:
     """Raises Error."""
     restic.unlock(has_waited=False)
-    may_lack_data = Verification(restic, progress, may_repair=True).run(math.inf if read_all else VERIFY_BYTES)
+    read_bytes = math.inf if read_all else default_read_bytes(restic)
+    may_lack_data = Verification(restic, progress, may_repair=True).run(read_bytes)
     snapshots, now = restic.snapshots(), time.time()
     catalog = Catalog.of(snapshots)
     if not catalog.cuts:

@@ -30,7 +30,7 @@ from headworks.operations.offsite.catalog import SHORT_ID_CHARS, Catalog, Cut, f
 from headworks.operations.offsite.cut_archive import CutArchive
 from headworks.operations.offsite.keys import open_or_create
 from headworks.operations.offsite.kit import Offsite
-from headworks.operations.offsite.verification import Unrepaired, Verification, damaged_among
+from headworks.operations.offsite.verification import Unrepaired, Verification, damaged_among, default_read_bytes
 from headworks.operations.services.removal import delete
 from headworks.operations.services.replicated import await_local_members
 
@@ -154,7 +154,10 @@ class _Shipment:
             return math.inf
         if not self._is_older(status.verified_at, VERIFY_S - self._settings.every_s):
             return None
-        return math.inf if status.corrupt_packs else self._settings.verify_bytes
+        if status.corrupt_packs:
+            return math.inf
+        configured = self._settings.verify_bytes
+        return default_read_bytes(self._restic) if configured is None else configured
 
     def _verify(self, catalog: Catalog, read_bytes: float | None) -> None:
         """Repair the repository, and forget the parts that cannot be reused. Raises Unrepaired."""

@@ -17,6 +17,8 @@ from headworks.operations.offsite.restic import Restic
 
 SET_ASIDE = "damaged"  # a directory in the repository that restic ignores
 REASON_CHARS_MAX = 200
+LOCAL_READ_BYTES = 100 * 10**9
+REMOTE_READ_BYTES = 100 * 10**6  # downloads can be metered or slow, and they delay the backup
 _CORRUPT_PACK = re.compile(r"(?:Pack ID does not match, want|pack) ([0-9a-f]{64})(?:, got| contains \d+ errors)")
 _INDEX_PROBLEM = re.compile(
     r"^.*(?:pack \w+: (?:does not exist|unexpected file size)|error loading index|LoadIndex|index is damaged).*$", re.M
@@ -85,6 +87,11 @@ class Verification:
                 (root / SET_ASIDE).mkdir(mode=0o700, exist_ok=True)
                 path.rename(root / SET_ASIDE / pack)
                 files.sync(path.parent)
+
+
+def default_read_bytes(restic: Restic) -> int:
+    """How much data a verification reads unless `verify_per_day` is set."""
+    return REMOTE_READ_BYTES if restic.local_path is None else LOCAL_READ_BYTES
 
 
 def corrupt_packs(report: str) -> list[str]:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from headworks.config.recipes.definitions import BACKUP_SOURCE_FILE, read_record, write_record
 from headworks.config.recipes.pins import admin_secret
-from headworks.model.offsite import RECIPE, TASK, VERIFY_BYTES, OffsiteSettings, offsite_settings
+from headworks.model.offsite import RECIPE, TASK, OffsiteSettings, offsite_settings
 from headworks.model.provisions import Provision
 from headworks.model.replication import Definition, ReplicaMember
 from headworks.model.state import State
@@ -67,7 +67,7 @@ def _declaration(settings: OffsiteSettings) -> str:
     block = {name: f"{value:.0f}s" for name, value in intervals.items()} | {"to": env.pop("RESTIC_REPOSITORY")}
     more: dict[str, object] = {"env": env, "exclude": settings.exclude, "drill_directory": settings.drill_directory}
     more["append_only"] = settings.append_only
-    if settings.verify_bytes != VERIFY_BYTES:
+    if settings.verify_bytes is not None:
         more["verify_per_day"] = f"{settings.verify_bytes}B"
     return json.dumps(block | {name: value for name, value in more.items() if value}, ensure_ascii=False)
 
