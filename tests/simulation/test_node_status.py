@@ -207,3 +207,26 @@ def test_failover_avoids_a_node_without_the_release_until_a_retry_succeeds(tmp_p
         assert scenario.status(scenario.systems[0]) == []
 
     simulate(tmp_path, 0, ("web",), script)
+
+
+@pytest.mark.parametrize("scan_s", [0.01, 0.1, 1.0, 3.0])
+def test_a_restarted_node_does_not_fetch_its_releases_again(tmp_path, monkeypatch, scan_s):
+    """The cluster's releases become known while the node is scanning its own."""
+
+    async def slow_thread(function, *arguments):
+        result = function(*arguments)
+        await asyncio.sleep(scan_s)
+        return result
+
+    async def script(scenario):
+        await scenario.deploy("v1")
+        await scenario.settle()
+        assert scenario.builds.jobs
+        scenario.builds.jobs.clear()
+        monkeypatch.setattr(asyncio, "to_thread", slow_thread)
+        for node in scenario.world.nodes.values():
+            node.power_off()
+            await scenario.settle()
+        assert not scenario.builds.jobs and not scenario.deviations()
+
+    simulate(tmp_path, 0, ("agent",), script)

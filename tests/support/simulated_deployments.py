@@ -41,6 +41,7 @@ class Builds:
     releases: dict[str, Release] = field(default_factory=dict)
     failing: set[str] = field(default_factory=set)
     killed: set[str] = field(default_factory=set)
+    jobs: list[str] = field(default_factory=list)  # the node of each job that was started
 
 
 class SimulatedJobs:
@@ -55,6 +56,7 @@ class SimulatedJobs:
 
     async def start(self, app: str, task: str) -> None:
         self.running[app] = task
+        self.system.builds.jobs.append(self.system.node.name)
         self.system._begin(self._prepare(msgspec.json.decode(task, type=FetchTask)))
 
     async def _prepare(self, task: FetchTask) -> None:

@@ -9,6 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from headworks.client import Client
+from headworks.model.assignments import FetchTask
+from headworks.operations.listener import Listener
+from headworks.operations.releases.deployment import releases_of
+from headworks.operations.releases.fetching import fetch
 from support.cli import Site
 from support.machines import machines
 from support.waiting import wait_for
@@ -74,3 +79,14 @@ def test_an_emptied_release_is_restored_from_its_kept_source(nodes: list[Site]) 
     edge.hw("up", "-d")
     wait_for(lambda: edge.units().get("pump", {}).get("ready"), "the service")
     assert "pump" in app_file.read_text()
+
+
+def test_fetching_a_release_again_keeps_the_directory_of_its_running_units(nodes):
+    first, edge = nodes
+    first.hw("deploy", source(first, "f", valve="node: edge")).good()
+    client = Client(edge.home)
+    (release,) = releases_of(client, "f")
+    addresses = {node["name"]: node["address"] for node in first.hw("node", "ls", "--json").json["nodes"]}
+    task = FetchTask("f", release["number"], "1", release["digest"], "", "", 0, (("first", addresses["first"]),))
+    fetch(Listener(print), client, task)
+    assert Path(f"/proc/{edge.units()['valve']['pid']}/cwd/app.yaml").exists()

@@ -63,23 +63,26 @@ def fetch(listener: Listener, client: Client, task: FetchTask) -> None:
             may_run_here=may_run_here,
             installation=task.installation,
         )
-
-        def known(app: str) -> dict[str, str]:
-            digests = {
-                entry["name"]: entry["digest"] for entry in releases_of(client, app) if entry["number"] != task.number
-            }
-            if (
-                digests.get(task.name) == task.digest
-                and not (AppFolder(client.home, app).versions / task.name).is_dir()
-            ):
-                del digests[task.name]  # deployed to another node before the app spanned several
-            return digests
-
-        prepared = prepare(source, context, known, listener)
+        prepared = prepare(source, context, partial(_known_releases, client, task), listener)
     release = prepared.release
     spec = msgspec.structs.replace(release.spec, engines=note.platform.engines)
     release = msgspec.structs.replace(release, spec=spec, number=task.number, by=task.by, at=task.at)
     announce(listener, client, replace(prepared, release=release), "sources/prepared")
+
+
+def _known_releases(client: Client, task: FetchTask, app: str) -> dict[str, str]:
+    """The digests of the releases whose directories must not be replaced, by name.
+
+    That includes the fetched release if this node already has it, because its units may be running.
+    """
+    has_directory = AppFolder(client.home, app).has(task.name)
+    digests = {}
+    for entry in releases_of(client, app):
+        is_same = (entry["name"], entry["digest"]) == (task.name, task.digest)
+        is_kept = has_directory if is_same else entry["number"] != task.number
+        if is_kept:
+            digests[entry["name"]] = entry["digest"]
+    return digests
 
 
 def _download(

@@ -18,7 +18,6 @@ from typing import NamedTuple
 import msgspec
 
 from headworks.core.cluster.own_assignment import to_prepare
-from headworks.core.releases.deployed_apps import releases_of
 from headworks.home import Layout
 from headworks.host.releases.folders import AppFolder
 from headworks.model.assignments import LATER, ClusterRelease, FetchTask
@@ -110,11 +109,13 @@ class ReleaseFetch:
 
     async def _turn(self) -> float:
         ended = self._attempts.keys() - self._jobs.running.keys()  # before the scan, which must see their results
-        prepared = await asyncio.to_thread(self._scan_releases, self._controller.state)
+        secrets = await asyncio.to_thread(_change_times, Path(self._home, Layout.SECRETS))
+        installed = await asyncio.to_thread(self._installed_releases, self._controller.state)
+        prepared = self._cluster_releases_among(installed)  # after the scan, during which the registry can change
         if prepared != self._prepared:
             self._prepared = prepared
             self._notify()
-        await self._update_failures(ended)
+        self._update_failures(ended, secrets)
         seen = self._members.seen.get(self._name)
         if seen is None or not self._jobs.can_start:
             return RETRY_S
@@ -151,7 +152,7 @@ class ReleaseFetch:
                 await self._start(app, missing[0], known[missing[0]])
         return wait_s
 
-    async def _update_failures(self, ended: set[str]) -> None:
+    def _update_failures(self, ended: set[str], secrets: dict[str, int]) -> None:
         """Record jobs that died silently, forget obsolete failures, and end the backoff if a secret has changed."""
         for app in ended & self._attempts.keys():
             if (number := self._attempts.pop(app)) not in self._prepared.get(app, ()):
@@ -159,7 +160,6 @@ class ReleaseFetch:
                 self.failed(
                     app, number, f"the job that prepares the release exited without a result; see {log}", again=True
                 )
-        secrets = await asyncio.to_thread(_change_times, Path(self._home, Layout.SECRETS))
         self._failed = {
             (app, number): failure if secrets == self._secrets else failure._replace(retry_at=0.0)
             for (app, number), failure in self._failed.items()
@@ -171,20 +171,19 @@ class ReleaseFetch:
         failure = self._failed.get((app, number))
         return failure.retry_at if failure is not None and failure.request in (LATER, self._request(app)) else 0.0
 
-    def _scan_releases(self, state: State) -> dict[str, tuple[int, ...]]:
-        """The cluster releases that are in the local state and have their directory."""
-        prepared = {}
-        for app, known in self._registry.releases.items():
-            versions = AppFolder(Path(self._home), app).versions
-            numbers = [
-                release.number
-                for release in releases_of(state, app)
-                if release.number in known
-                and release.digest == known[release.number].digest
-                and (versions / release.name).is_dir()
-            ]
-            prepared[app] = tuple(numbers)
-        return prepared
+    def _installed_releases(self, state: State) -> dict[tuple[str, int], str]:
+        """The digests of the local releases that have their directory, by app and number."""
+        return {
+            (release.app, release.number): release.digest
+            for release in state.releases.values()
+            if AppFolder(Path(self._home), release.app).has(release.name)
+        }
+
+    def _cluster_releases_among(self, installed: dict[tuple[str, int], str]) -> dict[str, tuple[int, ...]]:
+        return {
+            app: tuple(number for number in sorted(known) if installed.get((app, number)) == known[number].digest)
+            for app, known in self._registry.releases.items()
+        }
 
     def _has_failed(self, app: str, number: int) -> bool:
         failure = self._failed.get((app, number))
