@@ -138,14 +138,20 @@ def test_crashes_that_are_minutes_apart_are_one_condition(plant: Plant) -> None:
 
 def test_the_heartbeat_stops_before_a_frozen_worker_is_replaced(plant: Plant) -> None:
     box, pings = plant.box, plant.receiver.pings
-    (worker,) = plant.pids("headworks.stage.worker")
-    freeze(box, worker)
-    box.clock.advance(EVIDENCE_S_MAX)
-    count = len(pings)
-    for _ in range(3):
-        box.clock.advance(1)
-        let_work_finish(box)
-    assert len(pings) <= count + 1 or worker not in frozen_pids(box)  # one may have been under way
+    for _ in range(5):  # a worker that is frozen just before it feeds its watchdog is replaced too early
+        pings.clear()
+        plant.await_(lambda: len(pings) > 1, "heartbeats")
+        (worker,) = plant.pids("headworks.stage.worker")
+        freeze(box, worker)
+        box.clock.advance(EVIDENCE_S_MAX)
+        count = len(pings)
+        for _ in range(3):
+            box.clock.advance(1)
+            let_work_finish(box)
+        if worker in frozen_pids(box):
+            break
+    assert worker in frozen_pids(box)
+    assert len(pings) <= count + 1  # one may have been under way
     box.run("kill", "-CONT", str(worker))
     plant.await_(lambda: len(pings) > count + 2, "further heartbeats")
 
