@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 
 from headworks.model.device_values import NUMERIC, compared_number, example, is_placeholder, number_or_text
 from headworks.model.field_types import TEXT, FieldTypes
-from headworks.streams.sql_functions import NUMERIC_AGGREGATES
+from headworks.streams.sql_functions import NUMERIC_AGGREGATES, TIME_WEIGHTED_AVG
 
 _TOKEN = re.compile(
     r"""'(?:[^']|'')*'|`(?:[^`]|``)*`|\[[^\]]*\]|[\d.]+e[-+]\d+|[\w$.]+|->>?(?:\s*-)?|\S""", re.IGNORECASE
@@ -148,6 +148,9 @@ def _aggregated(nodes: list[_Node]) -> Iterator[tuple[list[_Node], str]]:
         )
         if before == "percentile":
             argument = argument[: [*(child.word for child in argument), ","].index(",")]
+        if before == TIME_WEIGHTED_AVG:
+            for is_comma, part in groupby(argument, lambda child: child.word == ","):
+                yield from () if is_comma else _operands(list(part), "number")
         is_single = argument and not {",", "order"} & {child.word for child in argument}
         if before in ("sum", "avg", "total", "min", "max", *NUMERIC_AGGREGATES) and is_single:
             yield from _operands(argument, "extreme" if before in ("min", "max") else "number")

@@ -11,17 +11,19 @@ import sqlite3
 from array import array
 from collections.abc import Callable
 from functools import partial
-from math import sqrt
+from math import isnan, nan, sqrt
 from typing import Any
 from weakref import proxy
 
 NUMERIC_AGGREGATES = ("stddev", "stddev_pop", "percentile", "median")
+TIME_WEIGHTED_AVG = "time_weighted_avg"
 
 
 class QueryDatabase(sqlite3.Connection):
     """Remembers why a function failed, since SQLite reports only that it did."""
 
     failure = ""
+    window: tuple[float, float] | None = None  # the bounds of the window that is being queried, in seconds
 
     def reason(self, error: Exception) -> str:
         """The message for an error of a query."""
@@ -36,6 +38,9 @@ def connect(file: str = ":memory:") -> QueryDatabase:
         database.create_function(name, arguments, partial(_call, weak, name, function), deterministic=True)
     for (name, arguments), aggregate in _AGGREGATES.items():
         database.create_aggregate(name, arguments, aggregate)
+    weighted: Callable[[], Any] = partial(_TimeWeighted, weak)
+    for arguments in (2, 3):
+        database.create_aggregate(TIME_WEIGHTED_AVG, arguments, weighted)
     return database
 
 
@@ -116,6 +121,42 @@ class _Extreme:
 
     def finalize(self) -> Any:
         return self._value
+
+
+class _TimeWeighted:
+    """Each value holds until the next one, or the end of the window. `before` holds until the first one.
+
+    The time in which the value is null does not count. Of equal times, the last row wins.
+    """
+
+    def __init__(self, database: QueryDatabase) -> None:
+        if database.window is None:
+            raise ValueError("it requires a window")
+        self._start, self._end = database.window
+        self._times = array("d", [self._start])
+        self._values = array("d", [nan])
+        self._earliest = self._end
+
+    def step(self, value: Any, time: float, before: Any = None) -> None:
+        if not self._start <= time < self._end:
+            raise ValueError("the time is outside the window")
+        if time < self._earliest:
+            self._earliest = time
+            self._values[0] = nan if before is None else float(before)
+        self._times.append(time)
+        self._values.append(nan if value is None else float(value))
+
+    def finalize(self) -> float | None:
+        area = covered_s = 0.0
+        until = self._end
+        order = sorted(range(len(self._times)), key=self._times.__getitem__)
+        for index in reversed(order):
+            held_s = round(until - self._times[index], 3)  # timestamps are whole milliseconds
+            until = self._times[index]
+            if held_s and not isnan(self._values[index]):
+                area += self._values[index] * held_s
+                covered_s += held_s
+        return area / covered_s if covered_s else None
 
 
 _SCALARS: dict[tuple[str, int], Callable[..., Any]] = {

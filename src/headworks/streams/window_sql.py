@@ -1,7 +1,7 @@
 """Runs a SELECT over all records of a window, in a temporary SQLite database.
 
     query = WindowQuery("select unit as key, avg(celsius) as celsius from records group by unit")
-    results, failed = query.run(enumerate(records), start_ms)
+    results, failed = query.run(enumerate(records), start_ms, end_ms)
 
 The table and its columns are those of `record_sql.py`. Rows are stored in timestamp order, so that the result does not
 depend on how partitions were interleaved. If the query fails, bisection finds the records that cause the failure.
@@ -62,11 +62,14 @@ class WindowQuery:
         """Values that the query probably misinterprets."""
         return self._reader.warnings
 
-    def run(self, records: Iterable[tuple[int, Record]], time_ms: int) -> tuple[list[Record], dict[int, str]]:
+    def run(
+        self, records: Iterable[tuple[int, Record]], time_ms: int, end_ms: int | None = None
+    ) -> tuple[list[Record], dict[int, str]]:
         """Run the query on numbered records. Return the results, and the error of each excluded record by number.
 
-        Results have the timestamp `time_ms` unless the query selects a `time`.
+        `time_ms` is the start of the window, and the timestamp of the results unless the query selects a `time`.
         """
+        self._database.window = None if end_ms is None else (time_ms / 1000, end_ms / 1000)
         self._columns, self._types = {name: name for name in METADATA_COLUMNS}, {}
         failed, remaining = dict[int, str](), iter(records)
         try:

@@ -194,6 +194,8 @@ def _window(declared: Declared, settings: Stage, sql: str) -> float:
     if settings.window is None:
         if settings.late:
             declared.refuse(("late",), "`late` requires `window`", "add a `window:`, such as 1m", key=True)
+        if re.search(r"(?i)\btime_weighted_avg\s*\(", _with_files(sql) or ""):
+            declared.refuse(("sql",), "`time_weighted_avg` requires `window`", "add a `window:`, such as 1m")
         return 0.0
     if settings.sql is None:
         declared.refuse(

@@ -254,18 +254,19 @@ class TopicTarget:
             for record in records:
                 if fault := record_schema(schema.text).fault(record.value):
                     raise Refused(f"cannot write to {self._topic}: {fault}", code="invalid_record")
-        return [self._signed(record) for record in records]
-
-    def _signed(self, record: Record) -> Record:
-        """Replace the source's schema version in a record with the target's."""
-        if self._spec is None or self._spec.schema is None:
-            return record
-        rest = tuple(header for header in record.headers if header[0] not in SCHEMA_HEADERS)
-        return dead_letters.with_provenance(record._replace(headers=rest), self._group, self._spec)
+        return [signed_record(record, self._group, self._spec) for record in records]
 
     def close(self) -> None:
         self._writers = {}
         self._client.close()
+
+
+def signed_record(record: Record, producer: str, topic: TopicSpec | None) -> Record:
+    """Replace the source's schema version in a record with the target's."""
+    if topic is None or topic.schema is None:
+        return record
+    rest = tuple(header for header in record.headers if header[0] not in SCHEMA_HEADERS)
+    return dead_letters.with_provenance(record._replace(headers=rest), producer, topic)
 
 
 def ensure_topic(client: KafkaClient, topic: str, partitions: int) -> tuple[str, int]:

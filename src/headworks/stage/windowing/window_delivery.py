@@ -240,7 +240,7 @@ class WindowDelivery(Delivery):
         count = 0
         for start_ms, end_ms in windows:
             undecodable = dict[int, str]()
-            records, failed = self._query.run(self._decoded(end_ms, undecodable), start_ms)
+            records, failed = self._query.run(self._decoded(end_ms, undecodable), start_ms, end_ms)
             if failed := failed | undecodable:
                 self._reject_failed(end_ms, failed)
             results += records
