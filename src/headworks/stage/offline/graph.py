@@ -1,0 +1,34 @@
+"""The graph that the topics of the platform form between stages. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from graphlib import CycleError, TopologicalSorter
+
+from headworks.errors import Refused
+from headworks.model.stages import StageSpec, without_topic_options
+from headworks.names import short
+
+
+def feeds(writer: StageSpec, reader: StageSpec) -> bool:
+    """Whether one stage writes to the source of another."""
+    return reader.source in map(without_topic_options, writer.targets)
+
+
+def reachable(specs: Mapping[str, StageSpec], roots: Iterable[str]) -> list[str]:
+    """The roots, followed by all stages that their results can reach."""
+    names = list(dict.fromkeys(roots))
+    for name in names:  # the list grows
+        names.extend([other for other, spec in specs.items() if other not in names and feeds(specs[name], spec)])
+    return names
+
+
+def downstream(specs: Mapping[str, StageSpec], roots: Iterable[str]) -> list[str]:
+    """Like `reachable`, with each stage after those that feed it. Raises Refused if they form a cycle."""
+    names = reachable(specs, roots)
+    writers = {name: [other for other in names if feeds(specs[other], specs[name])] for name in names}
+    try:
+        return list(TopologicalSorter(writers).static_order())
+    except CycleError as error:
+        cycle = " → ".join(map(short, error.args[1]))
+        raise Refused(f"cannot run stages that form a cycle: {cycle}") from None

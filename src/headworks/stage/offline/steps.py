@@ -1,0 +1,181 @@
+"""The offline counterparts of deliveries: they drive the same transforms and windows, but have no positions.
+
+Read next: `runner.py`, which connects them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from headworks.errors import Refused
+from headworks.model.record_schema import record_schema
+from headworks.model.specs import TopicSchema
+from headworks.model.stages import StageSpec
+from headworks.stage.interface import Batch, Position
+from headworks.stage.kafka.topics import OffsetPositions
+from headworks.stage.rules.alert_rule import AlertRule
+from headworks.stage.transforms.state_store import StateStore
+from headworks.stage.transforms.transform import Transform
+from headworks.stage.windowing.window_buffer import WindowBuffer
+from headworks.stage.windowing.window_grid import grid_of
+from headworks.stage.windowing.windows import Windows
+from headworks.streams.log.record_batch import Record
+from headworks.streams.window_sql import WindowQuery
+
+Rejected = list[tuple[Record, str]]  # dead letters, each with its reason
+
+
+class Processed(NamedTuple):
+    """The outcome of a batch, a window or a check of timers."""
+
+    records: list[Record]
+    rejected: Rejected
+
+
+def schema_fault(schema: TopicSchema | None, record: Record) -> str:
+    """Why a topic with this schema refuses a record, or an empty string."""
+    return record_schema(schema.text).fault(record.value) if schema and schema.violation == "refuse" else ""
+
+
+def decoded(records: Sequence[Record], decoders: Sequence[Callable[[Record], Record]]) -> Processed:
+    """Pass each record through all decoders."""
+    if not decoders:
+        return Processed(list(records), [])
+    processed = Processed([], [])
+    for record in records:
+        try:
+            result = record
+            for decode in decoders:
+                result = decode(result)
+            processed.records.append(result)
+        except Refused as error:
+            processed.rejected.append((record, error.message))
+    return processed
+
+
+class TransformStep:
+    """A stage without a window. `schema` is that of its target; for `bisects`, see `Runner`."""
+
+    def __init__(
+        self, source: str, transform: Transform, store: StateStore, schema: TopicSchema | None, *, bisects: bool
+    ) -> None:
+        self._source = source
+        self._transform = transform
+        self._store = store
+        self._schema = schema
+        self._bisects = bisects
+
+    @property
+    def warning(self) -> str:
+        """See `Transform`."""
+        return self._transform.warning
+
+    def apply(self, partition: int, records: list[Record], now_ms: int) -> Processed:
+        """Transform a batch. If it is refused as a whole, bisection finds the records at fault."""
+        try:
+            result = self._transform.apply(self._source, partition, records)
+        except Refused as error:
+            if not self._bisects:
+                raise
+            fault = error.message
+        else:
+            if not (fault := self._fault(result.records)):
+                self._store.commit()
+                return Processed(result.records, [(records[at], reason) for at, reason in result.failed.items()])
+        self._store.rollback()
+        if len(records) == 1:
+            return Processed([], [(records[0], fault)])
+        middle = len(records) // 2
+        first, second = (self.apply(partition, half, now_ms) for half in (records[:middle], records[middle:]))
+        return Processed(first.records + second.records, first.rejected + second.rejected)
+
+    def _fault(self, results: Sequence[Record]) -> str:
+        if self._schema is None:
+            return ""
+        return next(filter(None, (schema_fault(self._schema, result) for result in results)), "")
+
+
+class RuleStep(TransformStep):
+    """An alert rule. Its transitions get the time of the runner's clock."""
+
+    def __init__(self, source: str, rule: AlertRule) -> None:
+        super().__init__(source, rule, rule.store, None, bisects=True)
+        self.rule = rule
+
+    def apply(self, partition: int, records: list[Record], now_ms: int) -> Processed:
+        transitions, rejected = super().apply(partition, records, now_ms)
+        return Processed([record._replace(timestamp_ms=now_ms) for record in transitions], rejected)
+
+    def check_timers(self, now_ms: int) -> Processed:
+        """Fire the timers that are due."""
+        transitions = self.rule.check_timers(self.rule.timers.now, self.rule.timers.heard_s)
+        self._store.commit()
+        return Processed([record._replace(timestamp_ms=now_ms) for record in transitions], [])
+
+
+class WindowStep:
+    """A stage with a window. `schema` is that of its target."""
+
+    def __init__(self, spec: StageSpec, env: Mapping[str, str], schema: TopicSchema | None) -> None:
+        self._query = WindowQuery(spec.sql)
+        self._grid = grid_of(spec.window_s, env)
+        self._windows = Windows(self._grid, round(spec.late_s * 1000), {})
+        self._buffer = WindowBuffer()
+        self._schema = schema
+        self._input_at_ms = 0
+
+    @property
+    def warning(self) -> str:
+        """See `Transform`."""
+        return "; ".join(self._query.warnings)
+
+    def apply(self, partition: int, records: list[Record], now_ms: int) -> Processed:
+        """Add records to their windows."""
+        # `Windows` takes a negative offset for a record that an earlier process has dead-lettered.
+        records = [record if record.offset >= 0 else record._replace(offset=0) for record in records]
+        batch = Batch(partition, records, OffsetPositions(records, ""), Position(0))
+        assignment = self._windows.assign(batch, Position(0), now_ms)
+        for end_ms, accepted in assignment.accepted.items():
+            self._buffer.add(end_ms, partition, accepted)
+            self._input_at_ms = now_ms
+        late = [(record, "the record arrived late, after its window had closed") for record in assignment.late]
+        future = [(record, "the record's timestamp is more than a day ahead") for record in assignment.future]
+        return Processed([], late + future)
+
+    def watermark(self, now_ms: int) -> int:
+        """The time up to which a live stage would close its windows, if no upstream stage held it back."""
+        return self._windows.watermark(now_ms, now_ms - self._input_at_ms)
+
+    def complete_until(self, watermark_ms: float) -> float:
+        """The time before which all results have been written, once the windows up to a watermark have closed."""
+        return self._grid.bounds(max(0, int(watermark_ms)))[0]
+
+    def has_due(self, watermark_ms: float) -> bool:
+        """See `Windows`."""
+        return self._windows.has_due(watermark_ms)
+
+    def close_oldest(self) -> Processed:
+        """Run the query on the oldest window."""
+        start_ms, end_ms = self._windows.close_oldest()
+        results, failed = self._query.run(self._numbered(end_ms), start_ms, end_ms)
+        processed = Processed([], [])
+        if failed:
+            processed.rejected.extend((record, failed[at]) for at, record in self._numbered(end_ms) if at in failed)
+        self._buffer.remove(end_ms)
+        for result in results:
+            if fault := schema_fault(self._schema, result):
+                processed.rejected.append((result, fault))
+            else:
+                processed.records.append(result)
+        return processed
+
+    def _numbered(self, end_ms: int) -> Iterator[tuple[int, Record]]:
+        return enumerate(record for _, records in self._buffer.read(end_ms) for record in records)
+
+    def close(self) -> None:
+        """Discard the open windows."""
+        self._buffer.close()
+
+
+Step = TransformStep | WindowStep
