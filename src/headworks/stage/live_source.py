@@ -119,6 +119,11 @@ class LiveSource:
             return -inf
         return min(self._commit_at, self.sender_blocked_at())
 
+    def payloads(self, start: int, end: int) -> list[Record]:
+        """The well-formed records between two offsets of the batch that is being written."""
+        records = (record for record in self._pending if start <= record.offset < end)
+        return [record for record in records if MALFORMED not in dict(record.headers)]
+
     def acknowledge(self, places: Mapping[int, Position]) -> None:
         if self._pending and places[0].offset > self._pending[-1].offset:
             self._pending = []
