@@ -4,8 +4,20 @@ from __future__ import annotations
 
 from headworks.connectors.databases import POSTGRESQL, SQLITE
 from headworks.connectors.declaration import Connector, Problem, choice
+from headworks.model.stages import Address
 
+FROM_SOURCE = "*"  # in `table` and `upsert`: as in the captured source
 NANOSECONDS = {"days": 86_400 * 10**9, "s": 10**9, "ms": 10**6, "us": 10**3, "ns": 1}  # by unit of `epoch`
+
+
+def is_table_pattern(name: str) -> bool:
+    """Whether the name is `*` or `SCHEMA.*`."""
+    return name.rpartition(".")[2] == FROM_SOURCE
+
+
+def source_table(target: Address) -> str:
+    """The table that a target replicates from a capture with `tables=`."""
+    return target.options.get("from_table") or target.name.rpartition(".")[2]
 
 
 def upsert_key(option: str) -> tuple[str, ...]:

@@ -23,6 +23,7 @@ from headworks.model.device_values import NUMERIC, compared_number, is_placehold
 from headworks.model.escaping import encode_json
 from headworks.model.field_types import BOOLEAN, FLOAT64, FRACTIONAL, JSON_NULL, FieldType, FieldTypes, fits
 from headworks.model.wire_format import without_schema_id
+from headworks.streams.captured_changes import CHANGE_HEADER, INPUT_HEADER
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import decoding_fault, text_of
 from headworks.streams.sql_aggregates import Aggregates
@@ -34,14 +35,15 @@ from headworks.streams.sql_statements import ALONE, METADATA_COLUMNS, columns_of
 from headworks.streams.sql_text import normalized
 from headworks.streams.sql_timestamps import TimeOperand
 from headworks.streams.typed_records import (
+    TYPES_HEADER,
     decode_columns,
     decode_fields,
     field_text,
     parse_types,
     raw_types,
-    without_types,
 )
 
+_HIDDEN_HEADERS = (TYPES_HEADER, CHANGE_HEADER, INPUT_HEADER)
 FIELDS_MAX = 900  # columns of a row; SQLite limits the parameters of a statement
 SHAPES_MAX = 500  # cached combinations of fields
 SIGNATURES_MAX = 5000  # cached combinations of value types, over all shapes
@@ -108,8 +110,8 @@ def original_of(name: str, layout: Layout, fields: Mapping[str, Any], record: Re
 
 
 def headers_column(record: Record) -> str | None:
-    """The headers as a JSON object, without the declaration of types."""
-    headers = record.headers and without_types(record.headers)
+    """The headers as a JSON object, without those that describe types and captured changes."""
+    headers = record.headers and [header for header in record.headers if header[0] not in _HIDDEN_HEADERS]
     return encode_json({name: text_of(value) for name, value in headers}).decode() if headers else None
 
 

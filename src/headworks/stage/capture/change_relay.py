@@ -1,0 +1,120 @@
+"""Keeps captured changes valid for a replica when a stage transforms them.
+
+A query can filter out an updated row, which the replica must then delete, or the record that ends a snapshot. The relay
+numbers the inputs in a header to find those without a result. It adds records only for an upsert target, or for a topic
+that is fed by `tables=`.
+
+Read next: `streams/captured_changes.py`, `stage/databases/table_replica.py`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+
+from msgspec.structs import replace
+
+from headworks.connectors.table_targets import is_table_pattern, source_table
+from headworks.errors import Conflict
+from headworks.model.stages import Address, StageSpec
+from headworks.stage.transforms.transform import Result
+from headworks.streams.captured_changes import END_KEY, INPUT_HEADER, CapturedChange, change_of, table_of, with_change
+from headworks.streams.log.record_batch import Record, header_text
+from headworks.streams.sql_expressions import Origin, result_origins
+from headworks.streams.sql_statements import ALONE, METADATA_COLUMNS, columns_of, missing_columns, state_references
+from headworks.streams.typed_records import declared_types, without_types
+
+_FILTER = re.compile(r"\b(where|join|having|limit|except|intersect|json_each|json_tree)\b", re.IGNORECASE)
+
+
+class ChangeRelay:
+    """Runs the transform of one delivery. Records that were not captured are unaffected."""
+
+    def __init__(self, spec: StageSpec, target: Address) -> None:
+        self._spec, self._target = spec, target
+        state = state_references(spec.sql, spec.lookups)
+        self._sql = state.sql
+        self._is_replica = "upsert" in target.options or is_table_pattern(target.name)
+        self._sets_key = self._selects("key") or "key" in dict(spec.fields)
+        self._is_traceable = bool(spec.sql) and not state.names and not self._selects("headers")
+        self._may_filter = not self._is_traceable or bool(_FILTER.search(self._sql))
+
+    def _selects(self, column: str) -> bool:
+        """Whether the query computes this metadata column."""
+        unchanged = Origin(sources=(column,))
+        return bool(self._sql) and result_origins(self._sql, {column: unchanged}).get(column, unchanged) != unchanged
+
+    def apply(self, transform: Callable[[Sequence[Record]], Result], records: Sequence[Record]) -> Result:
+        """Transform a batch in one call. Raises Conflict if the query uses a column that the source has lost."""
+        if not self._spec.changes_records or not any(change_of(record) for record in records if record.headers):
+            return transform(records)
+        may_add = self._is_replica or (self._target.in_kafka and any(map(table_of, records)))
+        is_traced = may_add and self._is_traceable
+        if is_traced and any(map(self._needs_result, records)):
+            result = self._apply_traced(transform, records)
+        else:
+            result = transform(records)
+        keys = set() if self._sets_key else {record.key for record in records}
+        keeps_end = is_traced or not self._may_filter
+        outputs = [_relabeled(output, has_key=output.key in keys, keeps_end=keeps_end) for output in result.records]
+        return result._replace(records=outputs)
+
+    def _needs_result(self, record: Record) -> bool:
+        change = change_of(record)
+        return bool(change and (record.value is None or change.last or (change.op == "update" and self._may_filter)))
+
+    def _apply_traced(self, transform: Callable[[Sequence[Record]], Result], records: Sequence[Record]) -> Result:
+        numbered = [
+            record._replace(headers=(*record.headers, (INPUT_HEADER, b"%d" % index)))
+            for index, record in enumerate(records)
+        ]
+        result = transform(numbered)
+        groups = [list[Record]() for _ in records]
+        for output in result.records:
+            headers = tuple([header for header in output.headers if header[0] != INPUT_HEADER])
+            groups[int(header_text(output, INPUT_HEADER))].append(output._replace(headers=headers))
+        outputs = list[Record]()
+        for index, (record, group) in enumerate(zip(records, groups, strict=True)):
+            change = change_of(record)
+            if change and change.op == "begin":
+                self._check_columns(record)
+            if change and (not group or change.op == "end"):
+                outputs += self._substitutes(record, change, has_failed=index in result.failed)
+            else:
+                outputs += group
+        return result._replace(records=outputs)
+
+    def _substitutes(self, record: Record, change: CapturedChange, *, has_failed: bool) -> list[Record]:
+        """The records that a replica needs for an input without a result."""
+        if change.op == "end":
+            return [record]
+        if change.op == "snapshot" and change.last:
+            return [with_change(record._replace(key=END_KEY, value=None), replace(change, op="end"))]
+        if has_failed or self._sets_key:
+            return []
+        if change.op == "update" and self._target.options.get("truncate") != "false":
+            return [with_change(record._replace(value=None), replace(change, op="delete"))]
+        # A query that names `value` handles tombstones itself, unless that is a column of the table.
+        return [record] if record.value is None and ALONE in declared_types(record) else []
+
+    def _check_columns(self, marker: Record) -> None:
+        types, target = declared_types(marker), self._target
+        is_applied = "upsert" in target.options and table_of(marker) in ("", source_table(target))
+        if not types or not is_applied or self._spec.fields:
+            return
+        if missing := missing_columns(self._sql, list({*METADATA_COLUMNS, ALONE, *columns_of(types)})):
+            message = f"cannot replace the rows of {target.name}: its source has no column {', '.join(missing)}"
+            raise Conflict(message, hint=f"update the query; the columns are {', '.join(types)}")
+
+
+def _relabeled(output: Record, *, has_key: bool, keeps_end: bool) -> Record:
+    """Remove the claims of the headers that the transform has invalidated."""
+    if (change := change_of(output)) is None:
+        return output
+    if change.op == "begin":
+        output = output._replace(headers=without_types(output.headers))
+        if not (keeps_end or table_of(output)):
+            change = CapturedChange("truncate", change.key)
+    elif has_key:
+        return output
+    return with_change(output, change if has_key else replace(change, key=()))

@@ -1,0 +1,71 @@
+"""The headers by which a captured record describes its source. Pure.
+
+    hw-change: {"op":"update","key":["shop","id"]}
+    hw-table: orders
+
+A snapshot that replaces earlier rows starts with a truncate marker (`truncation.py`) whose operation is `begin`, and
+ends with the record that has `last`. A capture with `tables=` sends an end marker for that, adds `hw-table`, and
+prefixes its keys with the table. A capture with `table=` flags its last row instead, so its consumers get no extra
+record.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import Literal
+
+import msgspec
+
+from headworks.streams.log.record_batch import Headers, Record, header_text
+from headworks.streams.typed_records import CACHED_HEADERS_MAX
+
+CHANGE_HEADER, TABLE_HEADER = "hw-change", "hw-table"
+INPUT_HEADER = "hw-change-input"  # exists only while a query runs; see `stage/capture/change_relay.py`
+END_KEY = b"hw-snapshot-end"
+Operation = Literal["begin", "snapshot", "end", "insert", "update", "delete", "truncate"]
+
+
+class CapturedChange(msgspec.Struct, frozen=True, omit_defaults=True):
+    """`key` lists the columns of the source's primary key. It is empty once a transform has replaced the record key."""
+
+    op: Operation
+    key: tuple[str, ...] = ()
+    last: bool = False
+
+
+@lru_cache(maxsize=CACHED_HEADERS_MAX)
+def change_header(change: CapturedChange) -> Headers:
+    """The header for a change."""
+    return ((CHANGE_HEADER, msgspec.json.encode(change)),)
+
+
+def change_of(record: Record) -> CapturedChange | None:
+    """None unless the record has a valid header."""
+    for name, value in record.headers:
+        if name == CHANGE_HEADER:
+            return _parse(value)
+    return None
+
+
+@lru_cache(maxsize=CACHED_HEADERS_MAX)
+def _parse(header: bytes | None) -> CapturedChange | None:
+    try:
+        return msgspec.json.decode(header or b"", type=CapturedChange)
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return None
+
+
+def with_change(record: Record, change: CapturedChange | None) -> Record:
+    """Replace or remove the header."""
+    headers = tuple([header for header in record.headers if header[0] != CHANGE_HEADER])
+    return record._replace(headers=headers + change_header(change) if change else headers)
+
+
+def table_of(record: Record) -> str:
+    """The table of a record from a capture with `tables=`; otherwise empty."""
+    return header_text(record, TABLE_HEADER)
+
+
+def key_prefix(table: str) -> bytes:
+    """Keeps the keys of different tables apart in a topic."""
+    return f"{table}:".encode() if table else b""
