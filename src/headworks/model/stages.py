@@ -23,6 +23,7 @@ from headworks.model.alert_rules import Alarms, RuleSpec
 from headworks.model.compatibility import Since
 
 Start = Literal["oldest", "newest"]
+LateRecords = Literal["process", "skip"]
 PayloadFormat = Literal["json", "text", "form", "influx"]
 SHARED = "shared"  # in place of a cluster
 READS_HERE = "stage"  # the first word of the offset metadata that marks a stage's position
@@ -40,6 +41,7 @@ class StateSpec(msgspec.Struct, frozen=True):
 
     expire_s: float = 0.0  # 0: never
     size_bytes_max: int = 256 * 1024 * 1024
+    late: Annotated[LateRecords, Since("0.4.0", restarts=True, ignorable=False)] = "process"
 
 
 class StageSpec(msgspec.Struct, frozen=True):
@@ -64,6 +66,8 @@ class StageSpec(msgspec.Struct, frozen=True):
     state: Annotated[StateSpec | None, Since("0.3.0", restarts=True, ignorable=False)] = None
     # for the stage that an alert rule expands to
     rule: Annotated[RuleSpec | None, Since("0.3.0", restarts=True, ignorable=False)] = None
+    # a topic that also receives the unchanged payloads of a source that cannot be replayed
+    raw: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
 
     @property
     def addresses(self) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ Read next: `lookup_sources.py`, `streams/sql_lookups.py`.
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
 from pkgutil import resolve_name
@@ -19,7 +20,7 @@ from headworks.extras import install_command
 from headworks.foundation.durations import duration
 from headworks.model.stages import Address, StageSpec
 from headworks.stage.transforms.lookup_sources import Clients, LookupSource
-from headworks.streams.sql_lookups import LookupTables
+from headworks.streams.sql_lookups import LookupRow, LookupTables
 from headworks.streams.sql_statements import joined_query_problem
 
 TIME_FRACTION = 0.2  # slow lookups are refreshed less often
@@ -34,11 +35,19 @@ class _Lookup:
 
 
 class Lookups:
-    """The lookups of one delivery."""
+    """The lookups of one delivery. The tables in `given` have these fixed rows, and their addresses are not used."""
 
-    def __init__(self, stage: StageSpec, clients: Clients) -> None:
+    def __init__(
+        self, stage: StageSpec, clients: Clients, given: Mapping[str, Sequence[LookupRow]] | None = None
+    ) -> None:
         self._sql, self.tables = stage.sql, LookupTables(stage.sql)
-        self._lookups = {name: _create(name, text, clients) for name, text in stage.lookups.items()}
+        self._lookups = dict[str, _Lookup]()
+        for name, text in stage.lookups.items():
+            if given is not None and name in given:
+                columns = [*(column for row in given[name] for column in row), *self.tables.qualified_columns(name)]
+                self.tables.replace(name, dict.fromkeys(columns or ["key"]), given[name])
+            else:
+                self._lookups[name] = _create(name, text, clients)
         self._checked_columns: object = None
 
     def refresh(self) -> bool:
