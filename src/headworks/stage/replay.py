@@ -5,8 +5,10 @@ It runs with the stage's user, directory and environment, reads a `Replay` from 
 
 from __future__ import annotations
 
+import os
 import sys
 import threading
+from collections.abc import Mapping
 from contextlib import closing
 from typing import Any, Protocol, runtime_checkable
 
@@ -21,6 +23,8 @@ from headworks.stage.interface import Position, Rewirable, Source
 from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.route import Route
+from headworks.stage.windowing.window_grid import grid_of
+from headworks.stage.windowing.window_replay import PARTIAL_HINT, Aligned, WindowReplay, closed_until, keeping_closed
 from headworks.streams.client.group_offsets import offsets_at
 
 EARLIEST, LATEST, STORED = "earliest", "latest", "stored"
@@ -34,6 +38,7 @@ class Replay(msgspec.Struct, frozen=True):
     start: str
     in_topic: tuple[int, int | None] | None
     is_dry_run: bool = True
+    allows_partial_windows: bool = False
 
 
 class Move(msgspec.Struct, frozen=True):
@@ -50,6 +55,7 @@ class Outcome(msgspec.Struct, frozen=True):
 
     moves: list[Move]
     error: dict[str, Any] | None = None
+    notices: list[str] = []
 
 
 @runtime_checkable
@@ -64,19 +70,22 @@ def replay(request: Replay) -> Outcome:
     """Move the position of each target."""
     spec = replace(request.spec, instances=1, start="newest" if request.start == LATEST else "oldest")
     moves = list[Move]()
+    notices = list[str]()
     try:
         for route in routes_of(spec, 1, threading.Event()):
-            moves += _move(route, request)
+            outcome = _move(route, request)
+            moves += outcome.moves
+            notices += outcome.notices
     except Error as error:
         return Outcome(moves, error.to_dict())
-    return Outcome(moves)
+    return Outcome(moves, notices=list(dict.fromkeys(notices)))
 
 
-def _move(route: Route, request: Replay) -> list[Move]:
+def _move(route: Route, request: Replay) -> Outcome:
     target = ClaimedTarget(route, target_of, lambda: request.home)
     with closing(source_of(route)) as source, closing(target):
         partitions = source.open()
-        after = _requested(route, source, request)
+        requested = _requested(route, source, request)
         target.on_question = "continue" if request.start == STORED else "fork"
         if request.is_dry_run:
             before = target.peek(source.name)
@@ -85,12 +94,33 @@ def _move(route: Route, request: Replay) -> list[Move]:
                 hint = "wait until the change to the chain of stages has completed"
                 raise Conflict(f"cannot replay {source.name}: the stage still reads {former.name}", hint=hint)
             before = dict(target.open(source.name, partitions))
-            if after:
-                target.write([], after)
-                target.flush()
-                source.keep(after)
+        after, notice = _aligned(route, request, requested, before)
+        if after and not request.is_dry_run:
+            target.write([], after)
+            target.flush()
+            source.keep(after)
     old, new = ({number: position.offset for number, position in side.items()} for side in (before, after or before))
-    return [Move(route.target.shown, number, old.get(number), new.get(number)) for number in partitions]
+    moves = [Move(route.target.shown, number, old.get(number), new.get(number)) for number in partitions]
+    return Outcome(moves, notices=[notice] if notice else [])
+
+
+def _aligned(route: Route, request: Replay, requested: dict[int, Position], stored: Mapping[int, Position]) -> Aligned:
+    """The positions from which a stage with a `window` writes only complete windows."""
+    spec = route.spec
+    if not (spec.window_s and requested) or request.allows_partial_windows:
+        return Aligned(requested)
+    closed_ms = closed_until(stored)
+    if request.start == LATEST:
+        return keeping_closed(requested, closed_ms)
+    if request.in_topic is None:
+        if closed_ms and request.start != EARLIEST:
+            message = f"cannot replay {route.source.name} from {request.start[:80]!r}: that may be within a window"
+            raise Refused(message, hint=f"use `--from earliest`, or {PARTIAL_HINT}")
+        return Aligned(requested)
+    grid = grid_of(spec.window_s, os.environ)
+    with route.client(route.source) as client:
+        windows = WindowReplay(client, route.source.name, grid, late_ms=round(spec.late_s * 1000), closed_ms=closed_ms)
+        return windows.align(requested)
 
 
 def _requested(route: Route, source: Source, request: Replay) -> dict[int, Position]:

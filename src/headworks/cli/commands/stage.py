@@ -64,17 +64,24 @@ def try_stage(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
     help="earliest, latest, an offset or time in a topic, a value of a table's `by` column, or stored.",
 )
 @click.option("--target", metavar="ADDRESS", help="Move the position of this target only.")
+@click.option("--partial-windows", is_flag=True, help="Start exactly there, even if that splits a window.")
 @click.option("--yes", is_flag=True, help="Move the positions instead of showing them.")
 @output_options
 @click.pass_obj
-def replay_stage(cli: CliContext, name: str, start: str, target: str | None, yes: bool) -> None:
+def replay_stage(
+    cli: CliContext, name: str, start: str, target: str | None, *, partial_windows: bool, yes: bool
+) -> None:
     """Reprocess a stage's source from a given position.
 
     The stage is stopped while its position is reset. Records already delivered to its targets are not removed.
+    A stage with a window restarts at the beginning of a window whose records are all retained.
     """
     from headworks.operations.topics.stage_replay import move_positions
 
-    cli.show(move_positions(cli.client(), name, start, target, confirmed=yes, report=cli.message), _positions_table)
+    response = move_positions(
+        cli.client(), name, start, target, confirmed=yes, report=cli.message, partial_windows=partial_windows
+    )
+    cli.show(response, _positions_table)
     if not yes:
         cli.message("nothing was changed; add --yes to move the positions")
 

@@ -18,13 +18,15 @@ from headworks.client import Answer, Client, name_of
 from headworks.config.run_environment import Launch
 from headworks.connectors.table import SOURCES, parse_address, shown_address
 from headworks.errors import Error, NotFound, Refused, from_dict
-from headworks.model.specs import UnitSpec
+from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stages import StageSpec
 from headworks.names import short
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.listener import Reporter
 from headworks.operations.topics.positions import parse_position
-from headworks.stage.replay import STORED, Outcome, Replay
+from headworks.stage.offline.graph import reachable
+from headworks.stage.replay import LATEST, STORED, Outcome, Replay
+from headworks.streams.sql_statements import state_references
 from headworks.system import stage_history
 from headworks.system.runs.spawn_request import Installation, expand
 
@@ -32,14 +34,18 @@ WAIT_S = 10.0
 
 
 def move_positions(
-    client: Client, name: str, start: str, target: str | None, *, confirmed: bool, report: Reporter
+    client: Client,
+    name: str,
+    start: str,
+    target: str | None,
+    *,
+    confirmed: bool,
+    report: Reporter,
+    partial_windows: bool = False,
 ) -> Answer:
     """Compute the new positions, store them if `confirmed`, and return `hw.replay/1`."""
     platform = applied_spec(client)
-    unit = platform.units.get(name if "/" in name else f"main/{name}")
-    if unit is None or unit.stage is None:
-        stages = ", ".join(sorted(short(known) for known, spec in platform.units.items() if spec.stage)) or "none"
-        raise NotFound(f"cannot find the stage {name[:80]}", hint=f"stages on this node: {stages}")
+    unit = find_stage(platform, name)
     launch = expand(Installation(str(client.home), secret=b""), platform, unit, f"{unit.full_name}#0")
     spec = _with_target(msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec), target)
     if not SOURCES[parse_address(spec.source).kind].replayable:
@@ -47,7 +53,7 @@ def move_positions(
         raise Refused(f"cannot replay {name}: its source cannot be read again", hint=hint)
     in_topic = parse_position(start) if parse_address(spec.source).in_kafka and start != STORED else None
     home = stage_history.stage_home(client.home, stage_history.load(client.home), platform.name, unit)
-    request = Replay(spec, home, start, in_topic)
+    request = Replay(spec, home, start, in_topic, allows_partial_windows=partial_windows)
     outcome = _run(client.home, unit, launch, request)
     if outcome.error is not None:
         raise from_dict(outcome.error)
@@ -58,8 +64,42 @@ def move_positions(
         for moved in dict.fromkeys(move.target for move in outcome.moves):
             report(f"the position for {moved} was moved", "yellow")
         raise from_dict(outcome.error)
+    for notice in outcome.notices:
+        report(notice, "yellow")
+    is_rewound = start not in (LATEST, STORED) and any((move.after or 0) < (move.before or 0) for move in outcome.moves)
+    repeating = counting_twice(platform, unit.full_name, spec) if is_rewound else []
+    if repeating:
+        names = ", ".join(map(short, repeating))
+        report(f"these downstream stages would count the replayed records twice: {names}", "yellow")
+        report(f"to replace their results instead, use `hw stage recompute {name} --from TIME`", "yellow")
     positions = msgspec.to_builtins(outcome.moves)
-    return {"schema": "hw.replay/1", "stage": unit.full_name, "done": confirmed, "positions": positions}
+    return {
+        "schema": "hw.replay/1",
+        "stage": unit.full_name,
+        "done": confirmed,
+        "positions": positions,
+        "counted_twice": repeating,
+    }
+
+
+def find_stage(platform: PlatformSpec, name: str) -> UnitSpec:
+    """The unit of a stage, by its short or full name. Raises NotFound."""
+    unit = platform.units.get(name if "/" in name else f"main/{name}")
+    if unit is None or unit.stage is None:
+        stages = ", ".join(sorted(short(known) for known, spec in platform.units.items() if spec.stage)) or "none"
+        raise NotFound(f"cannot find the stage {name[:80]}", hint=f"stages on this node: {stages}")
+    return unit
+
+
+def counting_twice(platform: PlatformSpec, name: str, replayed: StageSpec) -> list[str]:
+    """The downstream stages that aggregate or append the records of a replay, rather than overwrite rows."""
+    specs = {known: unit.stage for known, unit in platform.units.items() if unit.stage} | {name: replayed}
+    return [reader for reader in reachable(specs, [name])[1:] if not _is_idempotent(specs[reader])]
+
+
+def _is_idempotent(spec: StageSpec) -> bool:
+    has_state = spec.window_s or spec.rule or state_references(spec.sql, spec.lookups).names
+    return not has_state and all("upsert=" in target for target in spec.targets)
 
 
 def _with_target(spec: StageSpec, target: str | None) -> StageSpec:
@@ -94,8 +134,8 @@ def _request(client: Client, verb: str, instances: list[str]) -> None:
         raise Error(f"cannot {verb} the stage: {request['result']}", hint=f"hw why {short(instances[0])}")
 
 
-def _run(home: Path, unit: UnitSpec, launch: Launch, request: Replay) -> Outcome:
-    """Files that the program creates must belong to the stage's user."""
+def process_options(home: Path, unit: UnitSpec, launch: Launch) -> dict[str, Any]:
+    """The `subprocess` arguments for a program that acts for a stage. Its files must belong to the stage's user."""
     credentials: dict[str, Any] = {}
     if os.geteuid() == 0:
         account = pwd.getpwnam(unit.user) if unit.user else pwd.getpwuid(home.stat().st_uid)
@@ -103,14 +143,16 @@ def _run(home: Path, unit: UnitSpec, launch: Launch, request: Replay) -> Outcome
         credentials = (
             {"user": account.pw_uid, "group": account.pw_gid, "extra_groups": groups} if account.pw_uid else {}
         )
+    return {"cwd": launch.directory, "env": launch.env | {"HEADWORKS_TOKEN": "", "HEADWORKS_SOCKET": ""}, **credentials}
+
+
+def _run(home: Path, unit: UnitSpec, launch: Launch, request: Replay) -> Outcome:
     result = subprocess.run(
         [sys.executable, "-P", "-m", "headworks.stage.replay"],
         input=msgspec.json.encode(request),
         stdout=subprocess.PIPE,
-        cwd=launch.directory,
-        env=launch.env | {"HEADWORKS_TOKEN": "", "HEADWORKS_SOCKET": ""},
         check=False,
-        **credentials,
+        **process_options(home, unit, launch),
     )
     if result.returncode:
         raise Error(f"cannot move the positions: the replay program exited with status {result.returncode}")

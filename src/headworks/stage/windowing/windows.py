@@ -45,6 +45,11 @@ def split_mark(position: Position) -> tuple[Position, Mark | None]:
     return Position(position.offset, match[1]), Mark(int(match[2]), int(match[3]))
 
 
+def with_mark(position: Position, mark: Mark) -> Position:
+    """The inverse of `split_mark`."""
+    return Position(position.offset, f"{position.note}{WINDOW}{mark.closed_ms}:{mark.seen}")
+
+
 class Assignment(NamedTuple):
     """The records of a batch: accepted ones by the end of their window, and rejected ones."""
 
@@ -186,8 +191,8 @@ class Windows:
         checkpoint = {}
         for partition, position in positions.items():
             first = next(iter(self._first_positions[partition].values()), position)
-            mark = f"{self._closed_in(partition)}:{max(position.offset, self.seen(partition))}"
-            checkpoint[partition] = Position(first.offset, f"{first.note}{WINDOW}{mark}")
+            mark = Mark(self._closed_in(partition), max(position.offset, self.seen(partition)))
+            checkpoint[partition] = with_mark(first, mark)
         return checkpoint
 
     def _closed_in(self, partition: int) -> int:

@@ -1,0 +1,88 @@
+"""A replay gives a stage either all records of a window or none."""
+
+from collections import Counter
+
+import pytest
+
+from headworks.errors import Refused
+from headworks.stage.interface import Batch, Position
+from headworks.stage.kafka.fetch_buffer import read_until
+from headworks.stage.kafka.topics import OffsetPositions
+from headworks.stage.windowing.window_grid import WindowGrid
+from headworks.stage.windowing.window_replay import WindowReplay
+from headworks.stage.windowing.windows import Windows, split_mark
+from headworks.streams.client.interface import END
+from headworks.streams.log.record_batch import Record
+from support.inside import Inside
+
+START_MS = 1_700_000_000_000
+GRID = WindowGrid(10_000)
+
+
+@pytest.fixture
+def client(tmp_path):
+    with Inside(tmp_path) as broker, broker.cluster() as client:
+        client.create_topic("in", 2, {"retention.ms": "-1"})
+        yield client
+
+
+def produce(client, partition, *seconds):
+    records = [Record(b"k", b"1", (), START_MS + second * 1000) for second in seconds]
+    client.producer().append("in", records, partition)
+
+
+def replayed(client, offsets, *, closed_s=40, late_s=0):
+    """The number of records of each window, by its end."""
+    replay = WindowReplay(client, "in", GRID, late_ms=late_s * 1000, closed_ms=closed_s and START_MS + closed_s * 1000)
+    positions = replay.align(dict(enumerate(map(Position, offsets)))).positions
+    counts = Counter()
+    for number, stored in positions.items():
+        position, mark = split_mark(stored)
+        end = client.offsets([("in", number)], END)["in", number]
+        records = list(read_until(client, "in", {number: position.offset}, {number: end}))
+        batch = Batch(number, records, OffsetPositions(records, ""), Position(end))
+        assignment = Windows(GRID, 0, {number: mark} if mark else {}).assign(batch, position, 2 * START_MS)
+        assert not assignment.late
+        counts.update({(end_ms - START_MS) // 1000: len(window) for end_ms, window in assignment.accepted.items()})
+    return counts
+
+
+def test_a_position_within_a_window_moves_to_its_start(client):
+    produce(client, 0, 1, 11, 9, 15, 21)
+    produce(client, 1, 12, 2, 25)
+    assert replayed(client, [3, 2]) == {20: 3, 30: 2}
+
+
+def test_a_whole_topic_is_replayed_even_if_its_first_record_is_not_the_oldest(client):
+    produce(client, 0, 11, 1)
+    assert replayed(client, [0, 0]) == {10: 1, 20: 1}
+
+
+def test_windows_that_have_lost_records_are_skipped_if_they_have_a_result(client):
+    produce(client, 0, 11)
+    client.delete_records([("in", 0)])
+    produce(client, 0, 18, 21, 31)
+    produce(client, 1, 1, 12, 22)
+    assert replayed(client, [1, 0]) == {30: 2, 40: 1}
+    assert replayed(client, [1, 0], late_s=5) == {40: 1}
+    assert replayed(client, [1, 0], closed_s=10) == {20: 2, 30: 2, 40: 1}
+    assert replayed(client, [1, 0], closed_s=0) == {10: 1, 20: 2, 30: 2, 40: 1}
+
+
+def test_an_emptied_partition_may_have_had_records_of_any_window(client):
+    produce(client, 0, 31)
+    client.delete_records([("in", 0)])
+    produce(client, 1, 32, 41)
+    assert replayed(client, [1, 0]) == {50: 1}
+
+
+def test_closed_windows_stay_closed_at_the_end_of_the_topic(client):
+    aligned = WindowReplay(client, "in", GRID, late_ms=0, closed_ms=START_MS).align({0: Position(0)})
+    assert split_mark(aligned.positions[0]) == (Position(0), (START_MS, 0))
+
+
+def test_a_compacted_topic_is_refused(client):
+    produce(client, 0, 1)
+    client.change_configs("in", {"cleanup.policy": "compact"})
+    with pytest.raises(Refused, match="compacted"):
+        replayed(client, [0, 0])
