@@ -185,6 +185,7 @@ classes:                        # settings that units inherit and can override
   ready-by-page: {ready: {http: "http://127.0.0.1:${port}/", status: 200}}
 
 topics:                         # available to any Kafka client at $HEADWORKS_BOOTSTRAP; inspect them with `hw topic`
+  payloads: {retention: 30d}
   levels:
     partitions: 2               # maximum parallelism of a consumer group; can only be increased
     replicas: 1                 # replication factor; always 1 on the embedded broker
@@ -217,7 +218,7 @@ stages:                         # services that move records; they also accept a
     from: levels
     sql: select site, celsius - previous.celsius as rise from records left join sites on tank = key
     lookup: {sites: "csv:sites.csv"}    # further tables: a file, a database table or a compacted topic
-    state: {expire: 7d, max_size: 256MB}    # bounds `previous` and `last_output`
+    state: {expire: 7d, max_size: 256MB, late: skip}    # bounds `previous` and `last_output`
     to: rise
   hourly:
     from: warm
@@ -227,6 +228,11 @@ stages:                         # services that move records; they also accept a
     to: parquet:archive/?every=1d
   alarms: {from: warm, to: alarms, command: [awk, "/pump-1/"]}   # a program that reads and writes JSON lines
   # meter: {from: "modbus://plc/1", to: readings, fields: {level: holding 0 int16 * 0.01}}   # needs the extra modbus
+  hooks:
+    from: webhook:/levels
+    listen: {http: "tcp://127.0.0.1:8417"}
+    to: hooks
+    raw: payloads               # a topic that keeps the unchanged payloads, for `hw stage recompute`
   typed:
     from: levels
     to: typed

@@ -49,10 +49,11 @@ class ParquetArchive:
         if not is_installed(extra := self._target.kind):
             message = f"cannot read {self._target.shown}: the extra `{extra}` is not installed"
             raise Refused(message, hint=install_command(extra))
-        from headworks.stage.archives.parquet import file_prefix
+        from headworks.stage.archives.parquet import RECOMPUTED, file_prefix
 
         prefix = re.escape(file_prefix(group_of(stage.position_name(*split_app(unit.full_name)), self._target)))
-        self._pattern = re.compile(rf"(?P<date>date=[\d-]+/)?{prefix}(?P<writer>{TAG.pattern})?-\d+\.parquet")
+        writer = f"{TAG.pattern}|{re.escape(RECOMPUTED)}"
+        self._pattern = re.compile(rf"(?P<date>date=[\d-]+/)?{prefix}(?P<writer>{writer})?-\d+\.parquet")
         self.warning = f"{name} has several Parquet targets; reading {self._target.shown}" if targets[1:] else ""
 
     def files(self, period: range, *, newest_first: bool = False) -> Iterator[ArchiveFile]:

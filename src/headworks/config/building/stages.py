@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.config.building.declared import Declared
+from headworks.config.building.raw_payloads import check_raw_topics
 from headworks.config.building.stage_tables import build_lookups, check_lookup_topics, check_state
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.text_files import read_text
@@ -87,7 +88,10 @@ def build_stage(declared: Declared) -> StageSpec | None:
         options={name: declared.text(text, "options", name, secrets=True) for name, text in settings.options.items()},
         fields=_fields(declared, settings, source),
         lookups={} if settings.bypass else lookups,
-        state=StateSpec(settings.state.expire, settings.state.max_size) if settings.state else None,
+        state=StateSpec(settings.state.expire, settings.state.max_size, settings.state.late)
+        if settings.state
+        else None,
+        raw=declared.text(settings.raw, "raw") if settings.raw else "",
     )
     if (sql or stage.state) and (text := _with_files(sql)) is not None:
         check_state(declared, stage, text)
@@ -270,6 +274,7 @@ def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
     _check_former_names(declarations)
     stages = [(declared, stage) for declared, _, stage in declarations]
     _check_filtered_replicas(stages)
+    check_raw_topics(stages, topics)
     written = {target for _, stage in stages for target in stage.target_topics}
     for declared, stage in stages:
         check_lookup_topics(declared, stage, topics)

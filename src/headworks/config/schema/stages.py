@@ -14,7 +14,7 @@ from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.section import Section, one_or_many
 from headworks.config.schema.units import Service
 from headworks.model.specs import UnitSpec
-from headworks.model.stages import PayloadFormat, StageSpec, Start, StateSpec
+from headworks.model.stages import LateRecords, PayloadFormat, StageSpec, Start, StateSpec
 
 
 class StageState(Section):
@@ -27,6 +27,11 @@ class StageState(Section):
     max_size: Size = Field(
         default=StateSpec().size_bytes_max,
         description="The memory for the state of each target. At this limit, the stage waits and raises an alert.",
+    )
+    late: Annotated[LateRecords, one_of, StoredIn(StateSpec, "late")] = Field(
+        default="process",
+        description="`skip` counts a record that is older than the newest of its key as late, and does not run the "
+        "query on it. `process` takes records in the order of arrival.",
     )
 
 
@@ -59,6 +64,11 @@ class Stage(Service):
         default=None,
         description="The format of the source's payloads: `json`, which includes plain values and is the default with "
         "`fields`; `text`; `form` for `a=1&b=2`; or `influx` for InfluxDB line protocol.",
+    )
+    raw: Annotated[Text | None, StoredIn(StageSpec, "raw")] = Field(
+        default=None,
+        description="A declared topic that keeps the unchanged payloads of an MQTT or HTTP source, so that "
+        "`hw stage recompute` can apply corrected `fields` to them.",
     )
     sql: Text | None = Field(
         default=None,

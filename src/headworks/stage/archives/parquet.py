@@ -43,6 +43,7 @@ EVERY_S = 3600.0
 RECORDS_MAX = 200_000  # of one file
 BYTES_MAX = 64 * 1024 * 1024  # of the records of one file
 GROUP_RECORDS_MAX, GROUP_BYTES_MAX = 8192, 2 * 1024 * 1024  # of a row group, which is decoded at once
+RECOMPUTED = "+recomputed"  # follows the prefix in the files of `hw stage recompute`
 POSITIONS = b"headworks.positions"  # file metadata: [offset, note] by partition
 NUMBER = b"headworks.number"  # file metadata: the sequence number in the file name
 

@@ -72,7 +72,7 @@ class Columns:
 
     def __init__(self, schema: pa.Schema) -> None:
         self._columns = {
-            field.name: ColumnState(_field_type(field.type), FITS_DOUBLE in (field.metadata or {}))
+            field.name: ColumnState(field_type_of(field.type), FITS_DOUBLE in (field.metadata or {}))
             for field in schema
             if field.name not in ("key", "time")
         }
@@ -172,9 +172,10 @@ def _arrow_type(field_type: FieldType) -> pa.DataType:
     return pa.list_(pa.field("element", element)) if field_type.is_array else element
 
 
-def _field_type(arrow_type: pa.DataType) -> FieldType:
+def field_type_of(arrow_type: pa.DataType) -> FieldType:
+    """The type of the values in a column."""
     if pa.types.is_list(arrow_type):
-        return _field_type(arrow_type.value_type)._replace(is_array=True)
+        return field_type_of(arrow_type.value_type)._replace(is_array=True)
     if pa.types.is_decimal(arrow_type):
         return decimal_type(arrow_type.precision, arrow_type.scale)
     return next((FieldType(kind) for kind, known in _ARROW.items() if known == arrow_type), TEXT)

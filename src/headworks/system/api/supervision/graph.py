@@ -125,6 +125,8 @@ def configured(specs: Iterable[UnitSpec]) -> Iterable[Edge]:
                 yield Edge(TOPIC + spec.stage.source, unit_id, "reads")
             yield from (Edge(TOPIC + topic, unit_id, "reads") for topic in spec.stage.lookup_topics.values())
             yield from (Edge(unit_id, TOPIC + target, "writes") for target in spec.stage.target_topics)
+            if spec.stage.raw:
+                yield Edge(unit_id, TOPIC + spec.stage.raw, "writes")
 
 
 def most_connected(edges: Iterable[Edge]) -> str:

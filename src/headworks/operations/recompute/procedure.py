@@ -1,0 +1,168 @@
+"""Runs a recompute as a procedure. Replacing a range is idempotent, so an interrupted one simply starts over."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks.client import Answer, Client
+from headworks.config.run_environment import Launch
+from headworks.connectors.table import parse_address
+from headworks.errors import Conflict, Error, NotFound, Refused
+from headworks.foundation import files
+from headworks.host.procedures import Record, journal_file, read_record
+from headworks.model.stages import StageSpec, group_of
+from headworks.names import short
+from headworks.operations.applied_spec import applied_spec
+from headworks.operations.archives import archive_stages
+from headworks.operations.procedures import Procedure, Progress
+from headworks.operations.recompute.chain import Chain, Member, Order, Outcome
+from headworks.operations.recompute.plan import plan_of
+from headworks.operations.recompute.processes import StageProcess, with_spools
+from headworks.operations.topics.stage_replay import find_stage, process_options
+from headworks.stage.offline.graph import reachable
+from headworks.stage.recompute.messages import Archive
+from headworks.stage.recompute.ranges import TimeRange
+from headworks.system import stage_history
+from headworks.system.runs.spawn_request import Installation, expand
+
+NAME = "recompute"
+COMPUTING, REPLACING = "computing", "replacing"
+
+
+class Journal(Record):
+    """While `REPLACING`, the order has the end of the range, and some targets may already have the new rows."""
+
+    order: Order
+
+
+def recompute(client: Client, order: Order, show: Progress, *, confirmed: bool) -> Answer:
+    """Preview a recompute or, if `confirmed`, perform it. Returns `hw.recompute/1`."""
+    with _opened(client, show) as procedure:
+        if (journal := procedure.record) is not None:
+            hint = f"resume it with `{journal.resume}`, or give up with `{journal.abort}`"
+            raise Conflict(f"cannot recompute {order.stage[:80]}: {journal.title} is unfinished", hint=hint)
+        run = _Run(client, order, procedure)
+        return run.perform() if confirmed else run.preview()
+
+
+def resume(client: Client, show: Progress, *, force: bool) -> Answer:
+    """Finish an interrupted recompute."""
+    with _opened(client, show) as procedure:
+        if procedure.record is None:
+            raise NotFound("cannot resume: no recompute is unfinished on this node", hint="see `hw status`")
+        order = procedure.record.order
+        return _Run(client, replace(order, force=order.force or force), procedure).perform()
+
+
+def abort(client: Client, show: Progress) -> None:
+    """Give up an interrupted recompute. Targets that it has replaced keep the new rows."""
+    with _opened(client, show) as procedure:
+        procedure.abort(lambda _: None)
+
+
+def _opened(client: Client, show: Progress) -> AbstractContextManager[Procedure[Journal]]:
+    client.platform()  # without a platform, no directory is created
+    return Procedure.open(journal_file(client.home, NAME), Journal, NAME, show)
+
+
+class _Run:
+    def __init__(self, client: Client, order: Order, procedure: Procedure[Journal]) -> None:
+        self._home, self._procedure = client.home, procedure
+        self._platform = applied_spec(client)
+        self._order = replace(order, stage=short(find_stage(self._platform, order.stage).full_name))
+        specs = {short(name): unit.stage for name, unit in self._platform.units.items() if unit.stage}
+        self._launches = {name: self._launch(name) for name in reachable(specs, [self._order.stage])}
+        specs |= {name: _spec_of(launch) for name, launch in self._launches.items()}
+        self._plan = plan_of(specs, self._order.stage, order.targets)
+        self._superseded_file = journal_file(self._home, NAME).with_name("superseded.json")
+        self._superseded = read_record(self._superseded_file, dict[str, TimeRange]) or {}  # by topic
+
+    def preview(self) -> Answer:
+        with self._chain() as chain:
+            return self._response(chain.preview(), done=False)
+
+    def perform(self) -> Answer:
+        procedure = self._procedure
+        if is_new := procedure.record is None:
+            self._enter(COMPUTING, self._order)
+        try:
+            with self._chain() as chain:
+                outcome = chain.replace(self._before_writing)
+        except Error:
+            if is_new and procedure.record and procedure.record.phase == COMPUTING:
+                procedure.finish()
+            else:
+                procedure.report("the recompute is unfinished; continue with `hw stage recompute --resume`")
+            raise
+        procedure.finish()
+        return self._response(outcome, done=True)
+
+    def _enter(self, phase: str, order: Order) -> None:
+        command, title = "hw stage recompute", f"the recompute of {order.stage}"
+        journal = Journal(order, title=title, resume=f"{command} --resume", abort=f"{command} --abort")
+        self._procedure.enter(journal, phase)
+
+    def _before_writing(self, period: TimeRange) -> None:
+        """A later recompute that starts at an intermediate topic would bring the old results back."""
+        self._enter(REPLACING, replace(self._order, end_ms=period.end_ms))
+        for job in self._plan.jobs[1:]:
+            start_ms, end_ms = self._superseded.get(job.spec.source, period)
+            self._superseded[job.spec.source] = TimeRange(min(start_ms, period.start_ms), max(end_ms, period.end_ms))
+        files.replace(self._superseded_file, msgspec.json.encode(self._superseded), durable=True)
+
+    @contextmanager
+    def _chain(self) -> Iterator[Chain]:
+        platform, history = self._platform, stage_history.load(self._home)
+        first, *others = self._plan.jobs
+        if self._order.archive:
+            first = replace(first, archive=self._archive_of(first.spec))
+        with with_spools([first, *others], self._superseded_file.parent) as jobs, ExitStack() as stack:
+            members = []
+            for job in jobs:
+                unit = find_stage(platform, job.name)
+                home = stage_history.stage_home(self._home, history, platform.name, unit)
+                options = process_options(self._home, unit, self._launches[job.name])
+                process = StageProcess(replace(job, home=home, topics=platform.topics), options, self._procedure.report)
+                members.append(Member(job, stack.enter_context(closing(process)).run))
+            yield Chain(members, self._order, self._superseded.get(first.spec.source))
+
+    def _launch(self, name: str) -> Launch:
+        unit = find_stage(self._platform, name)
+        return expand(Installation(str(self._home), secret=b""), self._platform, unit, f"{unit.full_name}#0")
+
+    def _archive_of(self, reader: StageSpec) -> Archive:
+        if reader.fields or reader.raw:
+            message = f"cannot recompute {self._order.stage} from an archive: it needs the original payloads"
+            raise Refused(message, hint="omit --archive")
+        for name, unit in archive_stages(self._platform, "parquet").items():
+            if unit.stage and unit.stage.source == reader.source and not unit.stage.changes_records:
+                launch = self._launch(name)
+                target = next(at for at in map(parse_address, _spec_of(launch).targets) if at.kind == "parquet")
+                group = group_of(unit.stage.position_name(unit.app, unit.name), target)
+                return Archive(str(Path(launch.directory, target.place)), group)
+        message = f"cannot find an archive of {parse_address(reader.source).shown}"
+        raise NotFound(
+            message, hint="it needs a stage on this node that copies the topic unchanged to `parquet:DIRECTORY`"
+        )
+
+    def _response(self, outcome: Outcome, *, done: bool) -> Answer:
+        return {
+            "schema": "hw.recompute/1",
+            "stage": self._order.stage,
+            "done": done,
+            "from": outcome.range.start_ms / 1000,
+            "until": outcome.range.end_ms / 1000,
+            "targets": msgspec.to_builtins(outcome.replacements),
+            "uncorrected": msgspec.to_builtins([*outcome.uncorrected, *self._plan.uncorrected]),
+            "needs_force": outcome.doubts,
+            "warnings": outcome.warnings,
+        }
+
+
+def _spec_of(launch: Launch) -> StageSpec:
+    return msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec)

@@ -1,0 +1,87 @@
+"""The JSON lines between `hw stage recompute` and the process of a stage: one `Job`, then requests and responses."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+import msgspec
+
+from headworks.model.specs import TopicSpec
+from headworks.model.stage_home import StageHome
+from headworks.model.stages import StageSpec
+from headworks.stage.recompute.ranges import ALL_TIME, NEVER_MS, TimeRange
+from headworks.stage.windowing.window_grid import WindowGrid
+
+Step = Literal["mark", "settle", "compute", "compare", "replace"]
+OVERTAKEN = "recompute_overtaken"  # the code of the Conflict for input that has changed since its mark
+
+
+class Archive(msgspec.Struct, frozen=True):
+    """The Parquet files of one stage."""
+
+    directory: str
+    group: str
+
+
+class Job(msgspec.Struct, frozen=True):
+    """The part of one stage. `spec` has only the targets that are corrected, or that lead to one."""
+
+    name: str
+    spec: StageSpec
+    keeps_time: bool  # so do all stages after it
+    needs_history: bool  # input from outside the range can affect the range, here or downstream
+    home: StageHome = StageHome()
+    topics: dict[str, TopicSpec] = {}
+    output_fd: int = -1  # its spool
+    input_fd: int | None = None  # the spool of the stage before it
+    archive: Archive | None = None  # of the first stage's source
+
+
+class Request(msgspec.Struct, frozen=True):
+    """A step to run."""
+
+    step: Step
+    range: TimeRange = ALL_TIME
+    is_truncated: bool = False  # the input lacks the oldest records
+    force: bool = False
+
+
+class Replacement(msgspec.Struct, frozen=True):
+    """The rows of a target in the range. `rejected` results violate its types or constraints."""
+
+    stage: str
+    target: str
+    rows_before: int
+    rows_after: int
+    rejected: int = 0
+
+
+class Uncorrected(msgspec.Struct, frozen=True):
+    """A target that keeps its old results."""
+
+    stage: str
+    target: str
+    reason: str
+
+
+class Report(msgspec.Struct, omit_defaults=True):
+    """The result of a step. `doubts` are signs of missing input, which only the user can rule out."""
+
+    grid: WindowGrid | None = None
+    complete_from_ms: int = 0  # older input has been deleted
+    oldest_record_ms: int = NEVER_MS  # of the input
+    oldest_result_ms: int = NEVER_MS
+    oldest_row_ms: int = NEVER_MS  # in the targets
+    pending_ms: int = NEVER_MS  # of the oldest record that the live stage has not delivered
+    replacements: list[Replacement] = []
+    uncorrected: list[Uncorrected] = []
+    doubts: list[str] = []
+    warnings: list[str] = []
+
+
+class Response(msgspec.Struct, omit_defaults=True):
+    """Progress, or the end of a step."""
+
+    progress: str = ""
+    report: Report | None = None
+    error: dict[str, Any] | None = None

@@ -1,0 +1,39 @@
+"""The interface of a target in which a time range can be replaced."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from pkgutil import resolve_name
+from typing import Protocol, cast
+
+from headworks.stage.recompute.messages import Replacement, Request
+from headworks.stage.recompute.ranges import TimeCounts, TimeRange
+from headworks.stage.route import Route
+from headworks.streams.log.record_batch import Record
+
+CONSTRUCTORS = {  # by kind of address; imported on first use, because the drivers are extras
+    "sqlite": "headworks.stage.recompute.table_range:sqlite_range",
+    "postgresql": "headworks.stage.recompute.table_range:postgresql_range",
+    "parquet": "headworks.stage.recompute.archive_range:ArchiveRange",
+}
+
+
+class RangeTarget(Protocol):
+    """Works beside the live stage: it neither fences that nor moves its position. No connection outlasts a call."""
+
+    def open(self) -> str:
+        """Return why no range can be replaced, if so. Raises Refused if the rows may belong to other writers."""
+
+    def oldest_ms(self) -> int:
+        """The time of the oldest row, or `NEVER_MS`."""
+
+    def count(self, period: TimeRange) -> TimeCounts:
+        """The stored rows in a range."""
+
+    def replace(self, request: Request, chunks: Iterable[list[Record]], check: Callable[[], None]) -> Replacement:
+        """Replace the range. `check` runs once the rows to delete are fixed; if it raises, nothing changes."""
+
+
+def range_target_of(route: Route) -> RangeTarget:
+    """Create the target of a route, without connecting."""
+    return cast(RangeTarget, resolve_name(CONSTRUCTORS[route.target.kind])(route))

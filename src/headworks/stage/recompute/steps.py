@@ -1,0 +1,241 @@
+"""The steps of a recompute for one stage. The package's docstring explains their order."""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
+from functools import partial
+from operator import attrgetter
+
+from headworks.connectors.table import parse_address
+from headworks.errors import Conflict, Refused
+from headworks.foundation.sizes import pluralize
+from headworks.stage.assemble import client_of, routes_of
+from headworks.stage.kafka.topic_target import signed_record
+from headworks.stage.offline.runner import OfflineStage, Output, Runner
+from headworks.stage.recompute.live_delivery import LiveDelivery
+from headworks.stage.recompute.messages import OVERTAKEN, Job, Replacement, Report, Request, Uncorrected
+from headworks.stage.recompute.range_target import RangeTarget, range_target_of
+from headworks.stage.recompute.ranges import ALL_TIME, TimeCounts, TimeRange, keeps_time
+from headworks.stage.recompute.spool import Spool
+from headworks.stage.recompute.topic_snapshot import Coverage, TopicSnapshot
+from headworks.stage.route import Route
+from headworks.stage.windowing.window_grid import grid_of
+from headworks.streams.log.record_batch import Record
+from headworks.streams.sql_state import LAST_OUTPUT
+from headworks.streams.sql_statements import state_references
+
+SETTLE_S, POLL_S = 30.0, 0.2  # for a live stage to finish the range
+KEYS_MAX = 1_000_000  # whose first record is noted
+_time_of = attrgetter("timestamp_ms")
+
+
+class StageSteps:
+    """Runs with the environment of the stage. `progress` receives a line of text for each chunk of records."""
+
+    def __init__(self, job: Job, progress: Callable[[str], object]) -> None:
+        self._job, self._progress = job, progress
+        self._routes = [route._replace(stage_name=job.name) for route in routes_of(job.spec, 1, threading.Event())]
+        self._source = parse_address(job.spec.raw or job.spec.source)
+        self._client = client_of(self._source)
+        self._spool = Spool(job.output_fd)
+        self._state = state_references(job.spec.sql, job.spec.lookups)
+        self._first_times = dict[bytes | None, int]()  # by key
+        self._targets = list[tuple[LiveDelivery, RangeTarget]]()
+        self._deliveries = list[LiveDelivery]()
+        self._marked = self._snapshot()
+        self._archive = None
+        if job.archive is not None:
+            from headworks.stage.recompute.archive_input import ArchiveInput
+
+            self._archive = ArchiveInput(job.archive)
+
+    def run(self, request: Request) -> Report:
+        """Run one step."""
+        steps = {
+            "mark": self._mark,
+            "settle": self._settle,
+            "compute": self._compute,
+            "compare": self._compare,
+            "replace": self._replace,
+        }
+        with closing(self._client):
+            return steps[request.step](request)
+
+    def _snapshot(self) -> TopicSnapshot:
+        return TopicSnapshot(self._client, self._source.name)
+
+    def _runner(self, emit: Callable[[Output], None]) -> closing[Runner]:
+        stage, home = OfflineStage(self._job.name, self._job.spec, dict(os.environ)), os.environ.get("HEADWORKS_HOME")
+        return closing(Runner([stage], emit, topics=self._job.topics, home=home or "", clients=client_of))
+
+    # --- mark
+
+    def _mark(self, _: Request) -> Report:
+        job, report = self._job, Report()
+        report.grid = grid_of(job.spec.window_s, os.environ) if job.spec.window_s else None
+        self._targets.clear()
+        self._deliveries.clear()
+        for route in () if job.spec.raw else self._routes:  # raw payloads are committed together with their results
+            delivery = LiveDelivery(route, job.home, report.grid)
+            if not route.target.in_kafka:
+                target = range_target_of(route)
+                if reason := target.open():
+                    report.uncorrected.append(Uncorrected(job.name, route.target.shown, reason))
+                    continue
+                report.oldest_row_ms = min(report.oldest_row_ms, target.oldest_ms())
+                self._targets.append((delivery, target))
+            if report.grid is not None:
+                delivery.note_closed_windows(self._marked)
+            self._deliveries.append(delivery)
+        self._marked = self._snapshot()
+        if job.input_fd is None:
+            report.oldest_record_ms, report.complete_from_ms, report.doubts = self._coverage()
+        for delivery in self._deliveries:
+            for records in delivery.pending(self._marked):
+                report.pending_ms = min([report.pending_ms, *map(_time_of, records)])
+        return report
+
+    def _coverage(self) -> Coverage:
+        if self._archive is not None:
+            self._archive.ends_in(self._marked)
+            return self._archive.coverage()
+        if "compact" in self._client.topic_configs(self._source.name).get("cleanup.policy", ""):
+            message = f"cannot recompute: {self._source.name} is compacted, so it lacks earlier records"
+            raise Refused(message, hint="use `hw stage replay`, or --archive")
+        return self._marked.coverage()
+
+    # --- settle
+
+    def _settle(self, request: Request) -> Report:
+        source, deadline = self._snapshot(), time.monotonic() + SETTLE_S
+        for delivery in self._deliveries:
+            while self._affects(delivery.route, delivery.pending(source), request.range):
+                name, target = self._job.name, delivery.route.target.shown
+                if time.monotonic() > deadline:
+                    hint = f"choose an earlier --until, or wait for its backlog, window or file; see `hw why {name}`"
+                    raise Refused(f"cannot recompute: {name} has not finished this range for {target}", hint=hint)
+                self._progress(f"waiting for the live stage to finish the range for {target}")
+                time.sleep(POLL_S)
+        return Report()
+
+    def _affects(self, route: Route, chunks: Iterable[list[Record]], period: TimeRange) -> bool:
+        """Whether source records can lead to rows in the range."""
+        job = self._job
+        if job.spec.window_s or (job.keeps_time if route.target.in_kafka else keeps_time(job.spec)):
+            return any(map(period.select, chunks))
+        if route.target.in_kafka:
+            return any(chunks)
+        results = list[Record]()
+        with self._runner(lambda output: results.extend(period.select(output.records))) as runner:
+            for records in chunks:
+                runner.feed(job.name, records)
+                if results:
+                    return True
+        return False
+
+    # --- compute
+
+    def _compute(self, request: Request) -> Report:
+        job, report = self._job, Report()
+        period = ALL_TIME if job.needs_history else request.range
+        rejected_count, first_reason = 0, ""
+
+        def emit(output: Output) -> None:
+            nonlocal rejected_count, first_reason
+            self._store(output)
+            report.oldest_result_ms = min([report.oldest_result_ms, *map(_time_of, output.records)])
+            for record, reason in output.rejected:
+                if request.range.select([record]):
+                    rejected_count += 1
+                    first_reason = first_reason or reason
+
+        self._spool.clear()
+        with self._runner(emit) as runner:
+            for records in self._counted(self._input(period), "read"):
+                report.oldest_record_ms = min([report.oldest_record_ms, *map(_time_of, records)])
+                self._note_keys(records)
+                runner.feed(job.name, records if job.needs_history else period.select(records))
+            runner.finish()
+            report.warnings += [f"{job.name}: {warning}" for warning in runner.warnings.values()]
+        self._spool.flush()
+        if rejected_count:
+            report.warnings.append(f"{job.name} fails on {pluralize(rejected_count, 'record')}: {first_reason}")
+        return report
+
+    def _input(self, period: TimeRange) -> Iterator[list[Record]]:
+        if self._job.input_fd is not None:
+            yield from Spool(self._job.input_fd).read(self._source.name)
+        elif self._archive is not None:
+            yield from self._archive.read(period)
+            yield from self._marked.merged(self._archive.ends_in(self._marked))
+        else:
+            yield from self._marked.merged(self._marked.first_offsets(period))
+
+    def _note_keys(self, records: Sequence[Record]) -> None:
+        if self._state.names and len(self._first_times) < KEYS_MAX:
+            for record in records:
+                self._first_times.setdefault(record.key, record.timestamp_ms)
+
+    def _store(self, output: Output) -> None:
+        routes = [self._routes[self._job.spec.targets.index(target)] for target in output.targets]
+        records, topic = output.records, self._job.topics.get(routes[0].target.shown)
+        if topic is not None and topic.schema is not None:
+            records = [signed_record(record, routes[0].target_group, topic) for record in records]
+        self._spool.add(tuple(route.target.shown for route in routes), records)
+
+    def _counted(self, chunks: Iterable[list[Record]], verb: str) -> Iterator[list[Record]]:
+        count = 0
+        for records in chunks:
+            yield records
+            count += len(records)
+            self._progress(f"{verb} {count:,} records")
+
+    # --- compare
+
+    def _compare(self, request: Request) -> Report:
+        name, period = self._job.name, request.range
+        report = Report(doubts=self._state_doubts(period) if request.is_truncated else [])
+        stored = [(delivery.route, target.count) for delivery, target in self._targets]
+        stored += [(route, partial(_count_in_topic, route)) for route in self._routes if route.target.in_kafka]
+        for route, count in stored:
+            before = count(period)
+            after = TimeCounts(record.timestamp_ms for chunk in self._results(route, period) for record in chunk)
+            if missing := before.rows_missing_from(after):
+                rows = pluralize(missing, "record" if route.target.in_kafka else "row")
+                report.doubts.append(f"{route.target.shown} has {rows} without a new result at the same time")
+            if not route.target.in_kafka:
+                report.replacements.append(Replacement(name, route.target.shown, before.total, after.total))
+        return report
+
+    def _state_doubts(self, period: TimeRange) -> list[str]:
+        if self._state.columns_of(LAST_OUTPUT):
+            return [f"`{LAST_OUTPUT}` in {self._job.name} may depend on records that are no longer retained"]
+        cold = sum(period.start_ms <= time_ms < period.end_ms for time_ms in self._first_times.values())
+        return [f"{self._job.name} has no earlier record to warm the state of {pluralize(cold, 'key')}"] if cold else []
+
+    def _results(self, route: Route, period: TimeRange) -> Iterator[list[Record]]:
+        return filter(None, map(period.select, self._spool.read(route.target.shown)))
+
+    # --- replace
+
+    def _replace(self, request: Request) -> Report:
+        report = Report()
+        for delivery, target in self._targets:
+            results = self._counted(self._results(delivery.route, request.range), "wrote")
+            check = partial(self._check_arrivals, delivery, request.range)
+            report.replacements.append(target.replace(request, results, check))
+        return report
+
+    def _check_arrivals(self, delivery: LiveDelivery, period: TimeRange) -> None:
+        if self._affects(delivery.route, delivery.arrived(self._snapshot(), self._marked), period):
+            message = f"cannot replace rows of {delivery.route.target.shown}: records keep arriving for this range"
+            raise Conflict(message, hint="try again later, or choose an earlier --until", code=OVERTAKEN)
+
+
+def _count_in_topic(route: Route, period: TimeRange) -> TimeCounts:
+    with route.client(route.target) as client:
+        return TimeCounts(TopicSnapshot(client, route.target.name).times_of_results(period))

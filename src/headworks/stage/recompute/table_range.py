@@ -1,0 +1,161 @@
+"""Replaces a time range of a table in one transaction. The column `time` selects the rows."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
+from typing import Any
+
+from headworks.errors import Refused
+from headworks.foundation.sizes import pluralize
+from headworks.stage.databases.database import table_name
+from headworks.stage.databases.sqlite_writer import SqliteWriter
+from headworks.stage.databases.table_positions import POSITIONS, TablePositions
+from headworks.stage.databases.table_rows import RowMapper
+from headworks.stage.databases.table_schema import TableSchema
+from headworks.stage.databases.table_writer import TableWriter, insert_statement
+from headworks.stage.positions.table_slots import TableSlots
+from headworks.stage.recompute.messages import Replacement, Request
+from headworks.stage.recompute.ranges import BUCKETS_MAX, NEVER_MS, TimeCounts, TimeRange
+from headworks.stage.route import Route
+from headworks.streams.log.record_batch import Record
+
+REJECTED_MAX = 1000  # each costs several statements while the table is locked
+_SECONDS = 'cast(round("time" * 1000) as bigint)'
+_TIMESTAMP = 'cast(round(extract(epoch from "time") * 1000) as bigint)'
+_MILLISECONDS = {  # the column types that hold a record's time exactly, and the SQL that returns it
+    "sqlite": dict.fromkeys(("", "real", "double", "float", "numeric", "integer", "timestamp", "datetime"), _SECONDS),
+    "postgresql": {
+        "timestamp with time zone": _TIMESTAMP,
+        "timestamp without time zone": _TIMESTAMP,
+        "double precision": _SECONDS,
+        "numeric": _SECONDS,
+    },
+}
+
+
+class TableRange:
+    """`RangeTarget` for a table."""
+
+    def __init__(self, database: TableWriter, route: Route) -> None:
+        self._database, self._route = database, route
+        self._name = table_name(database, route.target.name)
+        self._schema = TableSchema(database, route.target.name, TablePositions(database, route))
+        self._mapper = RowMapper(database, self._schema, route.target.options)
+        self._rejections = list[str]()
+
+    def open(self) -> str:
+        with closing(TableSlots(self._database, self._route)) as slots:
+            if not slots.open_existing():
+                return f"the stage has never written to it, since there is no table {POSITIONS}"
+            self._begin()
+            columns, key = self._schema.table.columns, self._mapper.key_columns()
+            if "upsert" in self._route.target.options and "time" not in key:
+                return "its `upsert` key does not include `time`"
+            if columns and not self._time_ms():
+                return "it has no column `time` that holds the records' timestamps"
+            if slots.has_other_writers():
+                raise self._refusal("another stage or node has also written to it", "exclude it with --target")
+        return ""
+
+    def oldest_ms(self) -> int:
+        with closing(self._database):
+            self._begin()
+            if not self._schema.table.columns:
+                return NEVER_MS
+            oldest = f'select min("time") as "time" from {self._name}'
+            ((time_ms,),) = self._database.select(f"select {self._time_ms()} from ({oldest}) oldest")
+        return NEVER_MS if time_ms is None else int(time_ms)
+
+    def count(self, period: TimeRange) -> TimeCounts:
+        with closing(self._database):
+            self._begin()
+            return self._count(period)
+
+    def replace(self, request: Request, chunks: Iterable[list[Record]], check: Callable[[], None]) -> Replacement:
+        self._rejections.clear()
+        with closing(self._database) as database:
+            self._begin()
+            before = self._count(request.range)
+            if before.total:
+                where, bounds = self._where(request.range)
+                database.execute(f"delete from {self._name} {where}", bounds)
+            written = TimeCounts(time_ms for records in chunks for time_ms in self._insert(records))
+            after = self._count(request.range)
+            check()
+            if not after.has_times_of(written):
+                hint = "declare `time` in `fields`, or exclude the table with --target"
+                raise self._refusal("its column `time` does not receive the records' timestamps", hint)
+            if (missing := before.rows_missing_from(after)) and not request.force:
+                problem = "; ".join([f"{pluralize(missing, 'row')} would get no replacement", *self._rejections[:1]])
+                raise self._refusal(problem, "if that is intended, add --force")
+            database.commit()
+        route = self._route
+        return Replacement(route.stage_name, route.target.shown, before.total, after.total, len(self._rejections))
+
+    def _begin(self) -> None:
+        self._database.connect()
+        self._schema.refresh()
+
+    def _time_ms(self) -> str:
+        column = self._schema.table.columns.get("time")
+        return _MILLISECONDS[self._route.target.kind].get(column.type, "") if column else ""
+
+    def _where(self, period: TimeRange) -> tuple[str, list[Any]]:
+        convert, mark = self._database.types.time_conversion(self._schema.table.columns["time"]), self._database.mark
+        return f'where "time" >= {mark} and "time" < {mark}', [*map(convert, period)]
+
+    def _count(self, period: TimeRange) -> TimeCounts:
+        if not self._time_ms():
+            return TimeCounts(())
+        where, bounds = self._where(period)
+        times = f"select {self._time_ms()} as ms from {self._name} {where}"
+        query = f"select ms - ms / {BUCKETS_MAX} * {BUCKETS_MAX}, count(*) from ({times}) times group by 1"
+        return TimeCounts.of_buckets(dict(self._database.select(query, bounds)))
+
+    def _insert(self, records: Sequence[Record]) -> list[int]:
+        """Bisect around the records that the live stage would dead-letter. Returns the times of the others."""
+        if self._mapper.key_columns() and any(record.value is None for record in records):
+            raise self._refusal("a tombstone could delete a row outside the range", "use `hw stage replay`")
+        self._database.execute("savepoint chunk")
+        try:
+            self._write(records)
+            times_ms = [record.timestamp_ms for record in records]
+        except Refused as error:
+            self._database.execute("rollback to chunk")
+            self._schema.refresh()
+            times_ms = self._insert_halves(records, error)
+        self._database.execute("release chunk")
+        return times_ms
+
+    def _insert_halves(self, records: Sequence[Record], error: Refused) -> list[int]:
+        if middle := len(records) // 2:
+            return self._insert(records[:middle]) + self._insert(records[middle:])
+        self._rejections.append(error.message)
+        if len(self._rejections) > REJECTED_MAX:
+            raise self._refusal(f"it rejects more than {REJECTED_MAX:,} results", error.message)
+        return []
+
+    def _write(self, records: Sequence[Record]) -> None:
+        database, runs = self._database, self._mapper.runs(records)
+        table, key = self._schema.table, self._mapper.key_columns()
+        if not key:
+            database.append(table, runs)
+            return
+        for run in runs:
+            database.execute_many(insert_statement(database, table.name, run.columns, key), run.rows)
+
+    def _refusal(self, reason: str, hint: str) -> Refused:
+        return Refused(f"cannot replace rows of {self._route.target.shown}: {reason}", hint=hint)
+
+
+def sqlite_range(route: Route) -> TableRange:
+    """The constructor for SQLite."""
+    return TableRange(SqliteWriter(route.target.place), route)
+
+
+def postgresql_range(route: Route) -> TableRange:
+    """The constructor for PostgreSQL."""
+    from headworks.stage.databases.postgresql_writer import PostgresqlWriter
+
+    return TableRange(PostgresqlWriter(route.target.place), route)

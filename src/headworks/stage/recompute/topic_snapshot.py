@@ -1,0 +1,108 @@
+"""Reads a topic up to fixed end offsets, without a consumer group."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator, Mapping
+from functools import partial
+from itertools import chain, islice
+from operator import attrgetter
+from typing import NamedTuple
+
+from headworks.errors import Conflict, Refused, Unavailable
+from headworks.stage.kafka.chain_state import id_of
+from headworks.stage.recompute.messages import OVERTAKEN
+from headworks.stage.recompute.ranges import NEVER_MS, TimeRange
+from headworks.stage.recompute.spool import CHUNK_RECORDS
+from headworks.streams.client.dead_letters import REDRIVEN, for_group
+from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch
+from headworks.streams.log.producer_state import TRANSACTIONAL
+from headworks.streams.log.record_batch import Record
+
+WAIT_MS = 1000
+FIRST_RECORDS = 3  # deleted records are presumed to be no newer than the newest of these, some of which may be late
+_NO_READER = "recompute.to."  # a stage for which nothing was redriven, because it reads the originals
+
+
+class Coverage(NamedTuple):
+    """The history that an input has; see `Report`."""
+
+    oldest_ms: int
+    complete_from_ms: int
+    doubts: list[str]
+
+
+class TopicSnapshot:
+    """The records that a topic has now. `starts` and `ends` are offsets by partition."""
+
+    def __init__(self, client: KafkaClient, name: str) -> None:
+        self._client, self.name = client, name
+        self.id, self._count = id_of(client, name)
+        self.starts, self.ends = self.offsets_at(START), self.offsets_at(END)
+
+    def offsets_at(self, time_ms: int) -> dict[int, int]:
+        """The offset of each partition's first record at or after a time."""
+        offsets = self._client.offsets([(self.name, number) for number in range(self._count)], time_ms)
+        return {number: offset for (_, number), offset in offsets.items()}
+
+    def first_offsets(self, period: TimeRange) -> dict[int, int]:
+        """Where to start reading for a range. Raises Conflict if retention may have reached it since the snapshot."""
+        offsets, starts = self.offsets_at(period.start_ms), self.offsets_at(START)
+        if any(self.starts[number] < starts[number] >= offset for number, offset in offsets.items()):
+            raise Conflict(f"cannot recompute: {self.name} has just deleted records", hint="try again", code=OVERTAKEN)
+        return offsets
+
+    def coverage(self) -> Coverage:
+        """The time from which the topic has all records."""
+        oldest_ms, complete_from_ms, doubts = NEVER_MS, 0, list[str]()
+        for number, start in self.starts.items():
+            records = islice(chain.from_iterable(self.read(number, start)), CHUNK_RECORDS)
+            times_ms = [record.timestamp_ms for record in records]
+            oldest_ms = min([oldest_ms, *times_ms])
+            if start and times_ms:
+                complete_from_ms = max(complete_from_ms, max(times_ms[:FIRST_RECORDS]) + 1)
+            elif start:
+                doubts.append(f"all records of partition {number} of {self.name} have been deleted")
+        if oldest_ms == NEVER_MS:
+            raise Refused(f"cannot recompute: {self.name} has no records", hint="if it has an archive, add --archive")
+        return Coverage(oldest_ms, complete_from_ms, doubts)
+
+    def read(self, partition: int, offset: int, group: str = _NO_READER) -> Iterator[list[Record]]:
+        """The records of a partition from an offset on, as a group receives them."""
+        for _, records in self._batches(partition, offset, group):
+            yield records
+
+    def merged(self, offsets: Mapping[int, int]) -> Iterator[list[Record]]:
+        """Merging by time keeps the records of a key in order even if added partitions have moved the key."""
+        partitions = [chain.from_iterable(self.read(number, offset)) for number, offset in offsets.items()]
+        records = heapq.merge(*partitions, key=attrgetter("timestamp_ms"))
+        while chunk := list(islice(records, CHUNK_RECORDS)):
+            yield chunk
+
+    def times_of_results(self, period: TimeRange) -> Iterator[int]:
+        """The timestamps in a range. Raises Refused for a record outside a transaction, which no stage has written."""
+        for number, offset in self.offsets_at(period.start_ms).items():
+            for batch, records in self._batches(number, offset, _NO_READER):
+                selected = period.select(records)
+                if selected and isinstance(batch, StoredBatch) and not batch.header.attributes & TRANSACTIONAL:
+                    raise Refused(
+                        f"cannot recompute: another producer wrote record {selected[0].offset} of {self.name}-{number}",
+                        hint=f"choose another range, or start at a stage that reads {self.name}",
+                    )
+                yield from [record.timestamp_ms for record in selected]
+
+    def _batches(self, partition: int, offset: int, group: str) -> Iterator[tuple[RecordBatch, list[Record]]]:
+        end = self.ends[partition]
+        while offset < end:
+            for batch in self._client.persist(partial(self._fetch, partition, offset)):
+                records = [record for record in batch.records if offset <= record.offset < end]
+                if any(name == REDRIVEN for headers in {record.headers for record in records} for name, _ in headers):
+                    records = [own for record in records if (own := for_group(record, self.name, group))]
+                yield batch, records
+                offset = batch.following
+
+    def _fetch(self, partition: int, offset: int) -> list[RecordBatch]:
+        batches = list(self._client.fetch({(self.name, partition): offset}, WAIT_MS))
+        if not batches:
+            raise Unavailable(f"cannot read {self.name}-{partition} from offset {offset}: the broker returned nothing")
+        return batches
