@@ -74,10 +74,15 @@ def layers_of(home: Path, digest: str) -> list[str]:
     return list(_applied_with_digest(home, digest).layers)
 
 
+def changed_files(applied: AppliedFrom) -> list[str]:
+    """The configuration files whose contents have changed since they were applied."""
+    return [shortest_path(file) for file, mark in applied.files.items() if _mark(file) != mark]
+
+
 def edited(home: Path, digest: str) -> str | None:
     """A warning if the files differ from the applied configuration, with the command that applies them."""
     applied = _applied_with_digest(home, digest)
-    changed = [shortest_path(file) for file, mark in applied.files.items() if _mark(file) != mark]
+    changed = changed_files(applied)
     has_moved = applied.release_in(applied.folder) != applied.release  # the directory is a symlink
     if not (changed or has_moved) or _has_same_digest(home, applied):
         return None

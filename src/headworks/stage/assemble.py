@@ -8,10 +8,10 @@ from __future__ import annotations
 import json
 import os
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from importlib import import_module
-from typing import cast
+from typing import TYPE_CHECKING, cast
 
 from headworks.connectors.declaration import Connector
 from headworks.connectors.table import SOURCES, TARGETS, parse_address, write_interval_s
@@ -23,6 +23,7 @@ from headworks.model.field_types import FieldTypes
 from headworks.model.stages import Address, StageSpec, group_of
 from headworks.names import split_app
 from headworks.stage import incidents
+from headworks.stage.capture.change_relay import ChangeRelay
 from headworks.stage.dead_letters import DeadLetters
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Ends, Source, Target
@@ -31,6 +32,7 @@ from headworks.stage.kafka.chain_state import Wiring
 from headworks.stage.kafka.topics import TopicSource
 from headworks.stage.live_source import LiveSource
 from headworks.stage.positions.claimed_target import ClaimedTarget
+from headworks.stage.raw_payloads import RawPayloadDelivery
 from headworks.stage.route import Route
 from headworks.stage.transforms.decoding import RecordDecoder, target_types
 from headworks.stage.transforms.state_store import StateStore
@@ -45,6 +47,9 @@ from headworks.streams.sql_statements import state_references
 from headworks.streams.typed_records import NO_TYPES
 from headworks.unit.calls import Endpoint, call, variable
 from headworks.unit.topics import Topics
+
+if TYPE_CHECKING:
+    from headworks.streams.sql_lookups import LookupRow
 
 REQUEST_TIMEOUT_S = 5.0  # request timeout; the delivery then reports why it is waiting, and retries
 
@@ -64,6 +69,8 @@ def deliveries_of(spec: StageSpec, number: int, stopping: threading.Event) -> li
             ends = ends._replace(may_idle=source.is_interruptible)
         title = route.target.shown if route.target.is_shared else route.target.label
         deliveries.append(_delivery_of(title, ends, route))
+        if not (spec.window_s or spec.rule):
+            deliveries[-1].relay = ChangeRelay(spec, route.target)
     return deliveries
 
 
@@ -85,6 +92,8 @@ def _delivery_of(title: str, ends: Ends, route: Route) -> Delivery:
     transform = transform_of(spec, home, route.stopping, target_types(route), store=store)
     if is_stateful:
         return StatefulDelivery(title, ends, transform, route=route, store=store)
+    if spec.raw:
+        return RawPayloadDelivery(title, ends, transform, spec.raw)
     return Delivery(title, ends, transform if TARGETS[route.target.kind].transactional else WithOffsets(transform))
 
 
@@ -124,9 +133,10 @@ def transform_of(
     *,
     store: StateStore | None = None,
     clients: Callable[[Address], KafkaClient] | None = None,
+    lookup_rows: Mapping[str, Sequence[LookupRow]] | None = None,
 ) -> Transform:
     """Create a stage's transform. `types` are the field types that its target requires, `env` is for a program, and
-    `clients` for lookups in topics.
+    `clients` for lookups in topics. `lookup_rows` replaces the sources of lookups.
     """
     transform: Transform = Program(stage.program, env, stopping) if stage.program else Unchanged()
     if stage.plugin:
@@ -138,7 +148,7 @@ def transform_of(
         if stage.lookups:
             from headworks.stage.transforms.lookups import Lookups
 
-            lookups = Lookups(stage, clients or client_of)
+            lookups = Lookups(stage, clients or client_of, lookup_rows)
         if state_references(stage.sql, stage.lookups).names:
             transform = StatefulSql(stage, types, lookups, store or StateStore("sql"))
         else:

@@ -1,9 +1,9 @@
-"""`hw test`: builds and tests an app as `hw deploy` does, without creating a release.
+"""`hw test`: runs pipeline tests, and builds and tests an app as `hw deploy` does, without creating a release.
 
-Tests run in a temporary copy, even for a deployed app: in its release directory they could modify the files and data of
-running programs.
+An app's commands run in a temporary copy, even if it is deployed: in its release directory they could modify the files
+and data of running programs.
 
-Read next: `operations/releases/preparation.py`.
+Read next: `operations/releases/preparation.py`, `cli/topics/pipeline_tests.py`.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from headworks.cli.options import output_options, timeout
 from headworks.client import Answer, Client
 from headworks.client.responses import Apps
 from headworks.errors import NotFound, Refused
+from headworks.exit_codes import Exit
+from headworks.foundation.sizes import pluralize
 from headworks.model.releases import source_label
 
 if TYPE_CHECKING:
@@ -27,20 +29,67 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.argument("source", type=click.Path(), metavar="DIRECTORY|ARCHIVE|APP")
+@click.argument("source", required=False, type=click.Path(), metavar="[DIRECTORY|FILE|ARCHIVE|APP]")
 @click.argument("units", nargs=-1, metavar="[UNIT]...")
 @click.option("--deployed", is_flag=True, help="Test the deployed app even if a local directory has the same name.")
+@click.option("--pipelines", is_flag=True, help="Run only the pipeline tests of an app's directory.")
+@click.option(
+    "--config",
+    "layers",
+    metavar="FILE",
+    multiple=True,
+    type=click.Path(),
+    help="Use this platform.yaml for pipeline tests. Repeat it to add overlays.",
+)
 @timeout
 @output_options
 @click.pass_obj
-def test(cli: CliContext, source: str, units: tuple[str, ...], deployed: bool, timeout_s: float | None) -> None:
-    """Build an app and run its tests without deploying it.
+def test(
+    cli: CliContext,
+    source: str | None,
+    units: tuple[str, ...],
+    *,
+    deployed: bool,
+    pipelines: bool,
+    layers: tuple[str, ...],
+    timeout_s: float | None,
+) -> None:
+    """Run pipeline tests, or build and test an app.
 
-    Runs the `build:` and `test:` commands in a temporary copy, as `hw deploy` does. For a deployed APP, the current
-    release is copied. With UNIT, only that unit's tests run.
+    Pipeline tests are the files `*.hwtest.yaml` beside a platform.yaml or app.yaml, or in `tests/`. They need no
+    running platform. Without an argument, those of the nearest configuration run.
 
-    Exits with status 1 if a command fails.
+    For an app, also runs the `build:` and `test:` commands in a temporary copy, as `hw deploy` does. For a deployed
+    APP, the current release is copied. With UNIT, only that unit's tests run.
+
+    Exits with status 1 if a test or command fails.
     """
+    from headworks.cli.topics.pipeline_tests import run_pipeline_tests, verdict_lines
+    from headworks.config.deployed_app import APP_FILES
+    from headworks.config.reading.locate import FILE_NAMES, file_in
+    from headworks.operations.pipeline_tests.cases import SUFFIX, files_in
+    from headworks.operations.pipeline_tests.working_copy import has_app
+
+    path = Path(source or ".")
+    is_yaml = path.name.endswith(SUFFIX) or path.name in (*FILE_NAMES, *APP_FILES)
+    has_tests = not deployed and bool(files_in(path) or file_in(path))
+    only_pipelines = pipelines or source is None or is_yaml or (has_tests and not has_app(path))
+    if only_pipelines and (units or deployed):
+        raise click.UsageError("UNIT and --deployed apply only to the `test:` commands of an app")
+    more: Answer = {}
+    if only_pipelines or (files_in(path) and not (units or deployed)):
+        report = run_pipeline_tests(cli, path, layers)
+        if only_pipelines or not report["passed"]:
+            cli.show(report, verdict_lines, lambda data: [entry["name"] for entry in data["tests"]])
+            raise click.exceptions.Exit(Exit.OK if report["passed"] else Exit.FAILED)
+        cli.message(f"{pluralize(len(report['tests']), 'pipeline test')} passed; --pipelines skips the app's build")
+        more = {"pipeline_tests": len(report["tests"])}
+    response = _test_app(cli, source or ".", units, deployed, timeout_s) | more
+    cli.show(response, lambda data, _: _result(data), lambda data: [data["release"]])
+
+
+def _test_app(cli: CliContext, source: str, units: tuple[str, ...], deployed: bool, timeout_s: float | None) -> Answer:
+    """`hw.test/1`."""
     from contextlib import nullcontext
     from dataclasses import replace
 
@@ -64,11 +113,10 @@ def test(cli: CliContext, source: str, units: tuple[str, ...], deployed: bool, t
         tested = run_tests(
             replace(app_source, path=path, deadline=deadline), platform_context(client), Listener(cli.message), units
         )
-    response: Answer = {
+    return {
         "schema": "hw.test/1", "app": tested.app, "release": tested.release, "source": app_source.origin,
         "commands": tested.commands, "units": dict(tested.units),
     }  # fmt: skip
-    cli.show(response, lambda data, _: _result(data), lambda data: [data["release"]])
 
 
 def _current_release(client: Client, app: str) -> Source:
@@ -91,7 +139,8 @@ def _current_release(client: Client, app: str) -> Source:
 
 
 def _result(response: Answer) -> list[str]:
-    outcome = "passed its tests" if response["commands"] else "has no tests (no `test:` in app.yaml)"
+    has_tests = response["commands"] or response.get("pipeline_tests")
+    outcome = "passed its tests" if has_tests else "has no tests (no `test:` in app.yaml)"
     lines = [f"{response['app']} {response['release']} ({source_label(response['source'])}) {outcome}"]
     if any(response["units"].values()):
         lines += [f"  {name}: {'passed' if count else 'no tests'}" for name, count in response["units"].items()]

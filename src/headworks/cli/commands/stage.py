@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.options import output_options
 from headworks.cli.text import Display, columns
+from headworks.cli.topics.stage_recompute import recompute
 from headworks.client import Answer
 from headworks.client.responses import AcknowledgedIncidents
 from headworks.foundation.sizes import pluralize
@@ -14,7 +17,10 @@ from headworks.foundation.sizes import pluralize
 
 @click.group()
 def stage() -> None:
-    """Preview and replay stages."""
+    """Preview, replay and recompute stages."""
+
+
+stage.add_command(recompute)
 
 
 @stage.command()
@@ -41,16 +47,21 @@ def ack(cli: CliContext, name: str) -> None:
     help="Number of recent records to read.",
 )
 @click.option("--sql", help="Use this query instead of the configured one.")
+@click.option("--edited", is_flag=True, help="Run the stage as the configuration files now declare it.")
+@click.option("--file", type=click.Path(), help="Like --edited, with this platform.yaml or app.yaml.")
+@click.option("--compare", is_flag=True, help="Show how the edited stage, or --sql, changes the results.")
+@click.option("--save", metavar="NAME", help="Save the records and results as the pipeline test NAME.hwtest.yaml.")
 @output_options
 @click.pass_obj
-def try_stage(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
+def try_stage(cli: CliContext, name: str, **options: Any) -> None:
     """Preview the output of a stage.
 
-    Transforms the newest source records without writing to the targets.
+    Transforms the newest source records without writing to the targets. Runs the applied stage by default, and warns
+    if the file differs.
     """
-    from headworks.cli.topics.stage_preview import preview
+    from headworks.cli.topics.stage_preview import PreviewOptions, preview
 
-    preview(cli, name, limit, sql)
+    preview(cli, name, PreviewOptions(**options))
 
 
 @stage.command("replay")

@@ -3,41 +3,42 @@
 from __future__ import annotations
 
 import json
-import os
 import sys
 import threading
-import time
-from collections.abc import Iterator, Mapping
-from contextlib import chdir, closing, contextmanager
-from functools import partial, reduce
+from contextlib import closing
+from functools import partial
 from pkgutil import resolve_name
-from typing import cast
+from typing import NamedTuple, cast
 
-import msgspec
+from msgspec.structs import replace
 
 from headworks.cli.context import CliContext, print_lines
 from headworks.cli.text import Display
+from headworks.cli.topics.pipeline_tests import diff_lines
 from headworks.cli.topics.records import line_of, print_records
-from headworks.config.run_environment import Launch, RunFacts, expand_unit
+from headworks.config.reading.variables import escape
 from headworks.connectors.table import SOURCES, parse_address, shown_address
 from headworks.errors import NotFound, Refused
 from headworks.foundation.sizes import pluralize
-from headworks.model.field_types import FieldTypes
-from headworks.model.schema_types import schema_types
-from headworks.model.specs import UnitSpec
-from headworks.model.stages import FORMAT_FIELD, Address, StageSpec, without_topic_options
-from headworks.names import short
+from headworks.model.specs import TopicSpec
+from headworks.model.stages import FORMAT_FIELD, Address, StageSpec
 from headworks.nodes.topic_location import uses_shared
 from headworks.operations.applied_spec import applied_spec
+from headworks.operations.pipeline_tests.cases import Entry
+from headworks.operations.pipeline_tests.differences import differences, entry_of
+from headworks.operations.pipeline_tests.recording import current_lookup_rows, recorded_test, save_test
+from headworks.operations.pipeline_tests.working_copy import WorkingCopy
 from headworks.operations.topics.as_read import TopicReader
 from headworks.operations.topics.connection import connected
+from headworks.operations.topics.edited_stage import edit_notice, edited_copy
 from headworks.operations.topics.field_proposal import proposal
 from headworks.operations.topics.records import newest_records
-from headworks.stage.assemble import routes_of, source_of, transform_of
+from headworks.operations.topics.stage_replay import find_stage
+from headworks.stage.assemble import routes_of, source_of
 from headworks.stage.interface import Preview, Previewable
-from headworks.stage.transforms.decoding import avro_decoder, with_schema_types
-from headworks.stage.transforms.transform import Transform
-from headworks.stage.windowing.window_grid import grid_of
+from headworks.stage.offline.runner import Output, Runner, source_decoders, stage_process
+from headworks.stage.offline.steps import Rejected, decoded
+from headworks.streams.captured_changes import change_of
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
@@ -45,34 +46,129 @@ from headworks.streams.record_fields import RecordFields
 from headworks.streams.sql_statements import stage_query_problem
 from headworks.streams.sql_text import LONE_WINDOW_FUNCTION, has_lone_window_function
 from headworks.streams.typed_records import raw_types
-from headworks.streams.window_sql import WindowQuery
+
+REASONS_MAX = 3
 
 
-def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
-    """Print the results. `sql` overrides the stage's own query."""
-    unit, launch = _launch(cli, name)
-    stage = msgspec.json.decode(launch.env["HEADWORKS_STAGE"], type=StageSpec)
-    if sql is not None:
-        if problem := stage_query_problem(sql, stage.lookups):
-            raise Refused(f"cannot run this query: {problem[0]}", hint="select from the table `records`")
-        if not stage.window_s and has_lone_window_function(sql):
-            cli.message("; ".join(LONE_WINDOW_FUNCTION), "yellow")
-        stage = msgspec.structs.replace(stage, sql=sql, program=(), plugin="")
-    source = parse_address(stage.source)
+class PreviewOptions(NamedTuple):
+    """The options of the command."""
+
+    limit: int
+    sql: str | None
+    edited: bool
+    file: str | None
+    compare: bool
+    save: str | None
+
+
+class _Sample(NamedTuple):
+    """`topics` has the declaration of a shared source, which another node may own."""
+
+    records: list[Record]
+    topics: dict[str, TopicSpec]
+
+
+class _Outcome(NamedTuple):
+    results: list[Record]
+    rejected: Rejected
+    warning: str
+
+
+def preview(cli: CliContext, name: str, options: PreviewOptions) -> None:
+    """Print the results, or their differences from those of the applied stage."""
+    home = cli.home.absolute()
+    applied = WorkingCopy(applied_spec(cli.client()))
+    is_edited = options.edited or options.file or (options.compare and options.sql is None)
+    copy = edited_copy(home, applied.platform, name, options.file) if is_edited else applied
+    unit = find_stage(copy.platform, name)
+    if options.sql is not None:
+        copy = _with_sql(cli, copy, unit.full_name, options.sql)
+    elif not is_edited and (notice := edit_notice(home, applied.platform, unit)):
+        cli.message(notice, "yellow")
+    stage = copy.expanded(copy.platform.units[unit.full_name], str(home))
+    source = parse_address(stage.spec.source)
     origin = source.name or source.shown
-    with chdir(launch.directory), _in_zone(launch.env.get("TZ", "UTC")):  # addresses use paths relative to it
-        inputs = (
-            _newest(cli, source, limit, launch, moves=uses_shared(unit))
-            if source.in_kafka
-            else _sample(cli, unit.name, stage, limit)
-        )
-        if inputs is None:
+    with stage_process(stage):  # addresses use paths relative to its directory
+        if source.in_kafka:
+            sample = _newest(cli, source, options.limit, moves=uses_shared(unit))
+        elif (records := _sample(cli, unit.name, stage.spec, options.limit)) is not None:
+            sample = _Sample(records, {})
+        else:
             return
-        if not inputs:
-            raise NotFound(f"cannot preview {name}: {origin} has no records")
-        clients = partial(_lookup_client, cli, uses_shared(unit))
-        transform = transform_of(stage, str(cli.home), None, _target_types(cli, stage), launch.env, clients=clients)
-        results, failed, warning = _run_transform(stage, transform, inputs, launch.env)
+    if not sample.records:
+        raise NotFound(f"cannot preview {name}: {origin} has no records")
+    outcome = _run(cli, copy, name, sample)
+    if options.compare:
+        _print_comparison(cli, _run(cli, applied, name, sample), outcome)
+    else:
+        _print_results(cli, name, outcome.results)
+    sys.stdout.flush()
+    counts = (
+        f"{pluralize(len(sample.records), 'record')} from {origin} produced {pluralize(len(outcome.results), 'result')}"
+    )
+    cli.message(f"{counts}; nothing was written")
+    if unit.bypass and options.sql is None:
+        cli.message("records pass unchanged, because of `bypass: true`", "yellow")
+    for _, reason in outcome.rejected[:REASONS_MAX]:
+        cli.message(f"would be dead-lettered: {reason}", "yellow")
+    if outcome.warning:
+        cli.message(outcome.warning, "yellow")
+    inputs = decoded(sample.records, source_decoders(stage, sample.topics | copy.platform.topics)).records
+    if not inputs:
+        raise NotFound(f"cannot preview {name}: {origin} has no records that can be decoded")
+    if options.save:
+        rows = current_lookup_rows(stage, partial(_lookup_client, cli, uses_shared(unit)))
+        path = save_test(options.save, recorded_test(copy, stage.name, inputs, rows, str(home)))
+        cli.message(f"saved {path}; it contains real data, so review it before you commit it")
+    elif not options.compare:
+        _propose_fields(cli, stage.spec, inputs, is_bypassed=unit.bypass)
+
+
+def _with_sql(cli: CliContext, copy: WorkingCopy, name: str, sql: str) -> WorkingCopy:
+    stage = copy.stages[name]
+    if problem := stage_query_problem(sql, stage.lookups):
+        raise Refused(f"cannot run this query: {problem[0]}", hint="select from the table `records`")
+    if not stage.window_s and has_lone_window_function(sql):
+        cli.message("; ".join(LONE_WINDOW_FUNCTION), "yellow")
+    unit = replace(copy.platform.units[name], stage=replace(stage, sql=escape(sql), program=(), plugin=""))
+    return copy._replace(platform=replace(copy.platform, units=copy.platform.units | {name: unit}))
+
+
+def _run(cli: CliContext, copy: WorkingCopy, name: str, sample: _Sample) -> _Outcome:
+    """The outcome for the stage's first target."""
+    home = str(cli.home.absolute())
+    unit = find_stage(copy.platform, name)
+    stage = copy.expanded(unit, home)
+    stage = stage._replace(spec=replace(stage.spec, targets=stage.spec.targets[:1]))
+    outputs = list[Output]()
+    topics = sample.topics | copy.platform.topics
+    clients = partial(_lookup_client, cli, uses_shared(unit))
+    has_changes = any(map(change_of, sample.records))
+    runner = Runner(
+        [stage], outputs.append, topics=topics, home=home, clients=clients, bisects=False, has_changes=has_changes
+    )
+    with closing(runner):
+        runner.feed(stage.name, sample.records)
+        runner.finish()
+        results = [record for output in outputs for record in output.records]
+        rejected = [letter for output in outputs for letter in output.rejected]
+        return _Outcome(results, rejected, runner.warnings.get(stage.name, ""))
+
+
+def _print_comparison(cli: CliContext, applied: _Outcome, edited: _Outcome) -> None:
+    diff = differences(_entries(applied), _entries(edited))
+    cli.show(
+        {"schema": "hw.stage-comparison/1", "changed": bool(diff), "diff": diff},
+        lambda _, display: ["- applied, + edited", *diff_lines(diff, display)] if diff else ["the results are equal"],
+    )
+
+
+def _entries(outcome: _Outcome) -> list[Entry]:
+    results = [entry_of(record, with_headers=False) for record in outcome.results]
+    return results + [{"value": {"dead letter": entry_of(record)["value"]}} for record, _ in outcome.rejected]
+
+
+def _print_results(cli: CliContext, name: str, results: list[Record]) -> None:
     if cli.form == "json":
         entries = [json.loads(RecordFields(0, record).line(name)) for record in results]
         cli.show({"schema": "hw.records/1", "records": entries}, lambda *_: [])
@@ -82,19 +178,11 @@ def preview(cli: CliContext, name: str, limit: int, sql: str | None) -> None:
     else:
         display = cli.display()
         print_lines([_line(record, display) for record in results])
-    sys.stdout.flush()
-    cli.message(
-        f"{pluralize(len(inputs), 'record')} from {origin} produced {pluralize(len(results), 'result')}; "
-        "nothing was written"
-    )
-    if unit.bypass and sql is None:
-        cli.message("records pass unchanged, because of `bypass: true`", "yellow")
-    for reason in failed[:3]:
-        cli.message(f"would be dead-lettered: {reason}", "yellow")
-    if warning:
-        cli.message(warning, "yellow")
-    connector = SOURCES[source.kind]
-    is_raw = not (connector.replayable and (stage.changes_records or raw_types(inputs[-1]) or unit.bypass))
+
+
+def _propose_fields(cli: CliContext, stage: StageSpec, inputs: list[Record], *, is_bypassed: bool) -> None:
+    connector = SOURCES[parse_address(stage.source).kind]
+    is_raw = not (connector.replayable and (stage.changes_records or raw_types(inputs[-1]) or is_bypassed))
     lacks_fields = not connector.check_fields and dict(stage.fields).keys() <= {FORMAT_FIELD}
     if is_raw and lacks_fields and (lines := proposal(inputs, stage.payload_format)):
         cli.message("to give the values types, check these keys and add them to the stage:")
@@ -106,52 +194,23 @@ def _lookup_client(cli: CliContext, is_shared: bool, _: Address) -> KafkaClient:
         return cluster.another(cluster.patience_s)
 
 
-@contextmanager
-def _in_zone(zone: str) -> Iterator[None]:
-    """SQLite and the transforms take the stage's zone from the process."""
-    before, os.environ["TZ"] = os.environ.pop("TZ", None), zone
-    time.tzset()
-    try:
-        yield
-    finally:
-        del os.environ["TZ"]
-        os.environ.update({} if before is None else {"TZ": before})
-        time.tzset()
-
-
-def _target_types(cli: CliContext, stage: StageSpec) -> FieldTypes:
-    """The types that the schema of the first target requires of a query's results."""
-    topic = applied_spec(cli.client()).topics.get(without_topic_options(stage.targets[0])) if stage.sql else None
-    return schema_types(topic.schema.text) if topic and topic.schema else {}
-
-
 def _line(record: Record, display: Display) -> str:
     """Format a record as `hw topic tail` does, but without partition and offset, which it does not have yet."""
     return line_of(0, record._replace(offset=0), display).replace(f"  {'0@0':8}", "", 1)
 
 
-def _newest(cli: CliContext, source: Address, limit: int, launch: Launch, *, moves: bool) -> list[Record]:
-    """The latest records of a topic, decoded as in the stage. `moves`: it uses the shared topics on every node."""
-    steps = [avro] if (avro := avro_decoder(launch.env)) else []
+def _newest(cli: CliContext, source: Address, limit: int, *, moves: bool) -> _Sample:
+    """The latest records of a topic. `moves`: the stage uses the shared topics on every node."""
+    declared = None
     if source.kind == "kafka" and not source.is_shared:
         with connect(source.place) as cluster:
             latest = newest_records(cluster, source.name, limit)
     else:
         with connected(cli.client(), shared=source.is_shared or moves) as (cluster, topics_info):
-            latest, reader = (
-                newest_records(cluster, source.name, limit),
-                TopicReader(cli.client(), source.name, topics_info),
-            )
-        steps.append(reader.convert)
-        if source.kind == "topic" and reader.spec and reader.spec.schema:
-            steps.append(partial(with_schema_types, schema=reader.spec.schema))
-    decoded = []
-    for _, record in latest:
-        try:
-            decoded.append(reduce(lambda result, step: step(result), steps, record))
-        except Refused as error:
-            cli.message(f"record {record.offset} would be dead-lettered: {error.message}", "yellow")
-    return decoded
+            latest = newest_records(cluster, source.name, limit)
+            declared = TopicReader(cli.client(), source.name, topics_info).spec
+    topics = {source.name: declared} if declared and source.kind == "topic" else {}
+    return _Sample([record for _, record in latest], topics)
 
 
 def _sample(cli: CliContext, name: str, stage: StageSpec, limit: int) -> list[Record] | None:
@@ -171,42 +230,3 @@ def _sample(cli: CliContext, name: str, stage: StageSpec, limit: int) -> list[Re
     if warning:
         cli.message(warning, "yellow")
     return None if rows and not records else records
-
-
-def _launch(cli: CliContext, name: str) -> tuple[UnitSpec, Launch]:
-    """The applied spec of a stage, and its launch parameters with variables and secrets expanded."""
-    platform = cli.client().config(everything=True)["spec"] or {"units": {}}
-    stages = {full: entry for full, entry in platform["units"].items() if entry.get("stage")}
-    full = name if "/" in name else f"main/{name}"
-    if full not in stages:
-        known = ", ".join(short(entry) for entry in sorted(stages)) or "none"
-        raise NotFound(f"cannot find the stage {name}", hint=f"available stages: {known}")
-    facts = RunFacts(
-        str(cli.home),
-        f"{full}#0",
-        time.time(),
-        platform["name"],
-        platform["root"],
-        interpreter_dir=os.path.dirname(sys.executable),
-        path=os.environ.get("PATH", ""),
-    )
-    unit = msgspec.convert(stages[full], UnitSpec)
-    return unit, expand_unit(unit, facts)
-
-
-def _run_transform(
-    stage: StageSpec, transform: Transform, inputs: list[Record], env: Mapping[str, str]
-) -> tuple[list[Record], list[str], str]:
-    """The results, the reasons for dead letters, and any warning."""
-    if not stage.window_s:
-        result = transform.apply(parse_address(stage.source).name, 0, inputs)
-        return result.records, list(result.failed.values()), transform.warning
-    query, grid, windows = WindowQuery(stage.sql), grid_of(stage.window_s, env), dict[int, list[Record]]()
-    for record in inputs:
-        windows.setdefault(grid.bounds(record.timestamp_ms)[0], []).append(record)
-    results, errors = list[Record](), list[str]()
-    for start_ms in sorted(windows):
-        records, failed = query.run(enumerate(windows[start_ms]), start_ms)
-        results += records
-        errors += failed.values()
-    return results, errors, "; ".join(query.warnings)

@@ -27,9 +27,19 @@ from headworks.model.schema_types import schema_types
 from headworks.model.specs import TopicSchema, TopicSpec
 from headworks.model.stages import Address, StageSpec, without_topic_options
 from headworks.stage.assemble import transform_of
+from headworks.stage.capture.change_relay import ChangeRelay
 from headworks.stage.kafka.topic_target import signed_record
 from headworks.stage.offline.graph import downstream
-from headworks.stage.offline.steps import Processed, Rejected, RuleStep, Step, TransformStep, WindowStep, decoded
+from headworks.stage.offline.steps import (
+    Processed,
+    Rejected,
+    Relayed,
+    RuleStep,
+    Step,
+    TransformStep,
+    WindowStep,
+    decoded,
+)
 from headworks.stage.rules.alert_rule import PRECISION, AlertRule
 from headworks.stage.transforms.decoding import avro_decoder, with_schema_types
 from headworks.stage.transforms.state_store import StateStore
@@ -71,7 +81,8 @@ class Runner:
     """Changes the process's directory and time zone while a stage runs, so no other thread may depend on them.
 
     `topics` has the declared topics, `home` the plugins, and `clients` connects to the topics of lookups. Without
-    `bisects`, a program that fails on a batch raises Refused instead of being retried on its parts.
+    `bisects`, a program that fails on a batch raises Refused instead of being retried on its parts. With
+    `has_changes`, the input may have captured changes, whose results differ by target.
     """
 
     def __init__(
@@ -83,12 +94,14 @@ class Runner:
         home: str = "",
         clients: Callable[[Address], KafkaClient] | None = None,
         bisects: bool = True,
+        has_changes: bool = False,
     ) -> None:
         self._emit = emit
         self._topics = topics or {}
         self._home = home
         self._clients = clients
         self._bisects = bisects
+        self._has_changes = has_changes
         self._started_ms = 0
         self._clock_ms: int | None = None
         by_name = {stage.name: stage for stage in stages}
@@ -96,30 +109,42 @@ class Runner:
         self._nodes = [node for name in order for node in self._nodes_of(by_name[name])]
 
     def _nodes_of(self, stage: OfflineStage) -> Iterator[_Node]:
-        """Targets without a schema receive the same records, so they share a step."""
+        """Targets that receive the same records share a step."""
         groups = dict[str, list[str]]()
         for target in stage.spec.targets:
-            groups.setdefault(target if self._schema(target) else "", []).append(target)
+            groups.setdefault(target if self._has_changes or self._schema(target) else "", []).append(target)
         decoders = source_decoders(stage, self._topics)
         for targets in groups.values():
             with stage_process(stage):
-                step = self._step(stage, self._schema(targets[0]))
+                step = self._step(stage, targets[0])
             yield _Node(stage, tuple(targets), decoders, step)
 
     def _schema(self, target: str) -> TopicSchema | None:
         topic = self._topics.get(without_topic_options(target))
         return topic.schema if topic else None
 
-    def _step(self, stage: OfflineStage, schema: TopicSchema | None) -> Step:
+    def _step(self, stage: OfflineStage, target: str) -> Step:
+        schema = self._schema(target)
         spec = stage.spec
         if spec.window_s:
             return WindowStep(spec, stage.env, schema)
         source = parse_address(spec.source).name
         store = StateStore("sql")
         types = schema_types(schema.text) if schema else {}
-        transform = transform_of(spec, self._home, None, types, stage.env or None, store=store, clients=self._clients)
+        transform = transform_of(
+            spec,
+            self._home,
+            None,
+            types,
+            stage.env or None,
+            store=store,
+            clients=self._clients,
+            lookup_rows=stage.lookup_rows,
+        )
         if isinstance(transform, AlertRule):
             return RuleStep(source, transform)
+        if self._has_changes:
+            transform = Relayed(transform, ChangeRelay(spec, parse_address(target)))
         return TransformStep(source, transform, store, schema, bisects=self._bisects)
 
     @property
@@ -191,10 +216,9 @@ class Runner:
             self._deliver(node, processed)
 
     def _apply(self, node: _Node, records: Sequence[Record], partition: int) -> None:
-        now_ms = int(time.time() * 1000) if self._clock_ms is None else self._clock_ms
         with stage_process(node.stage):
             inputs, undecodable = decoded(records, node.decoders)
-            results, rejected = node.step.apply(partition, inputs, now_ms) if inputs else Processed([], [])
+            results, rejected = node.step.apply(partition, inputs, self._clock_ms) if inputs else Processed([], [])
         self._deliver(node, Processed(results, undecodable + rejected))
 
     def _deliver(self, node: _Node, processed: Processed) -> None:

@@ -5,18 +5,21 @@ Read next: `runner.py`, which connects them.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from headworks.errors import Refused
 from headworks.model.record_schema import record_schema
 from headworks.model.specs import TopicSchema
 from headworks.model.stages import StageSpec
+from headworks.stage.capture.change_relay import ChangeRelay
 from headworks.stage.interface import Batch, Position
 from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.rules.alert_rule import AlertRule
 from headworks.stage.transforms.state_store import StateStore
-from headworks.stage.transforms.transform import Transform
+from headworks.stage.transforms.transform import Result, Transform
 from headworks.stage.windowing.window_buffer import WindowBuffer
 from headworks.stage.windowing.window_grid import grid_of
 from headworks.stage.windowing.windows import Windows
@@ -54,6 +57,21 @@ def decoded(records: Sequence[Record], decoders: Sequence[Callable[[Record], Rec
     return processed
 
 
+class Relayed:
+    """A `Transform` that keeps captured changes valid for one target, as a delivery does."""
+
+    def __init__(self, transform: Transform, relay: ChangeRelay) -> None:
+        self._transform = transform
+        self._relay = relay
+
+    @property
+    def warning(self) -> str:
+        return self._transform.warning
+
+    def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
+        return self._relay.apply(partial(self._transform.apply, topic, partition), records)
+
+
 class TransformStep:
     """A stage without a window. `schema` is that of its target; for `bisects`, see `Runner`."""
 
@@ -71,7 +89,7 @@ class TransformStep:
         """See `Transform`."""
         return self._transform.warning
 
-    def apply(self, partition: int, records: list[Record], now_ms: int) -> Processed:
+    def apply(self, partition: int, records: list[Record], now_ms: int | None) -> Processed:
         """Transform a batch. If it is refused as a whole, bisection finds the records at fault."""
         try:
             result = self._transform.apply(self._source, partition, records)
@@ -97,15 +115,15 @@ class TransformStep:
 
 
 class RuleStep(TransformStep):
-    """An alert rule. Its transitions get the time of the runner's clock."""
+    """An alert rule. Its transitions get the time of the runner's clock, if it has one."""
 
     def __init__(self, source: str, rule: AlertRule) -> None:
         super().__init__(source, rule, rule.store, None, bisects=True)
         self.rule = rule
 
-    def apply(self, partition: int, records: list[Record], now_ms: int) -> Processed:
+    def apply(self, partition: int, records: list[Record], now_ms: int | None) -> Processed:
         transitions, rejected = super().apply(partition, records, now_ms)
-        return Processed([record._replace(timestamp_ms=now_ms) for record in transitions], rejected)
+        return Processed([record._replace(timestamp_ms=now_ms or 0) for record in transitions], rejected)
 
     def check_timers(self, now_ms: int) -> Processed:
         """Fire the timers that are due."""
@@ -130,8 +148,10 @@ class WindowStep:
         """See `Transform`."""
         return "; ".join(self._query.warnings)
 
-    def apply(self, partition: int, records: list[Record], now_ms: int) -> Processed:
+    def apply(self, partition: int, records: list[Record], now_ms: int | None) -> Processed:
         """Add records to their windows."""
+        if now_ms is None:
+            now_ms = int(time.time() * 1000)
         # `Windows` takes a negative offset for a record that an earlier process has dead-lettered.
         records = [record if record.offset >= 0 else record._replace(offset=0) for record in records]
         batch = Batch(partition, records, OffsetPositions(records, ""), Position(0))
