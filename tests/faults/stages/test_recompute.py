@@ -1,0 +1,483 @@
+"""Recomputing beside live stages that the test steps by hand, with a real broker and real targets."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+import time
+import uuid
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import psycopg
+import pyarrow.parquet as pq
+import pytest
+from msgspec.structs import replace
+
+from headworks.errors import Conflict, Corrupt, Refused, Unavailable
+from headworks.model.stages import StageSpec
+from headworks.operations.recompute.chain import Chain, Member, Order
+from headworks.operations.recompute.plan import plan_of
+from headworks.operations.recompute.processes import with_spools
+from headworks.stage.recompute import archive_range, steps, table_range
+from headworks.stage.recompute.messages import Archive
+from headworks.stage.recompute.ranges import TimeRange
+from headworks.streams.client.connect import connect
+from headworks.streams.client.dead_letters import redriven
+from headworks.streams.log.record_batch import Record
+from support.postgresql import postgresql
+from support.stages import catch_up, consume, stages_by_hand
+from support.waiting import wait_for
+
+MINUTE_MS = 60_000
+START_MS = (int(time.time()) // 86_400 - 2) * 86_400_000
+TABLE, FILES = "sqlite:out.db?table=results", "parquet:files/"
+SAME, TENFOLD, SUM = "select n from records", "select n * 10 as n from records", "select sum(n) as n from records"
+
+
+def at(minute):
+    return None if minute is None else START_MS + minute * MINUTE_MS
+
+
+class Pipeline:
+    """Record n has the value n, and the time `at(n)`."""
+
+    def __init__(self, client, process):
+        self.client, self.process, self.id = client, process, uuid.uuid4().hex[:8]
+        self.source, self.middle = f"source{self.id}", f"middle{self.id}"
+        self.specs, self.live = {}, {}
+        self.before = {}  # by step: a function that runs before it
+        client.create_topic(self.source, 1, {})
+
+    def send(self, *numbers, topic=None, partition=None):
+        records = [Record(b"k", json.dumps({"n": n}).encode(), (), at(n)) for n in numbers]
+        self.client.producer().append(topic or self.source, records, partition)
+
+    def stage(self, target, sql=SAME, name="first", source=None, **settings):
+        if name in self.live:
+            self.live[name]._close()
+        self.specs[name] = StageSpec(source or self.source, (target,), sql, formerly=name + self.id, **settings)
+        self.live[name] = catch_up(self.process(self.specs[name]))
+
+    def deliver(self, *numbers):
+        self.send(*numbers)
+        for delivery in self.live.values():
+            catch_up(delivery)
+
+    def step_until(self, target, expected):
+        def is_reached():
+            for delivery in self.live.values():
+                delivery._step()
+            return rows(target) == expected
+
+        wait_for(is_reached, "the windows to close")
+
+    def expire(self):
+        self.client.delete_records([(self.source, 0)])
+
+    @contextmanager
+    def chain(self, start=None, end=None, *, force=False, archive=False, superseded=None):
+        jobs = plan_of(self.specs, "first").jobs
+        if archive:
+            jobs[0] = replace(jobs[0], archive=Archive("archive", f"main.archive{self.id}.to.parquet.archive"))
+        with with_spools(jobs, Path()) as jobs:
+            yield Chain([*map(self._member, jobs)], Order("first", at(start), at(end), force=force), superseded)
+
+    def _member(self, job):
+        stage = steps.StageSteps(job, lambda _: None)
+
+        def run(request):
+            self.before.get(request.step, lambda: None)()
+            return stage.run(request)
+
+        return Member(job, run)
+
+    def recompute(self, *period, **options):
+        with self.chain(*period, **options) as chain:
+            return chain.replace(lambda _: None)
+
+
+def execute(target, statement):
+    place = target.partition("?")[0]
+    is_file = place.startswith("sqlite:")
+    with closing(sqlite3.connect(place[7:]) if is_file else psycopg.connect(place)) as database, database:
+        cursor = database.execute(statement)
+        return cursor.fetchall() if cursor.description else None
+
+
+def file_rows():
+    stored = (row for path in Path("files").glob("*.parquet") for row in pq.read_table(path).to_pylist())
+    return sorted(stored, key=lambda row: row["time"])
+
+
+def rows(target):
+    if target == FILES:
+        return [row["n"] for row in file_rows()]
+    return [n for (n,) in execute(target, "select n from results order by time")]
+
+
+def counts(outcome):
+    return [(item.rows_before, item.rows_after) for item in outcome.replacements]
+
+
+@pytest.fixture(scope="module")
+def server():
+    with postgresql() as running:
+        yield running
+
+
+@pytest.fixture
+def line(broker, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(steps, "SETTLE_S", -1.0)
+    with connect(broker.address) as client, stages_by_hand(broker.address, monkeypatch) as process:
+        yield Pipeline(client, process)
+
+
+@pytest.fixture(params=["sqlite", "upsert", "postgresql", "parquet"])
+def target(request):
+    if request.param != "postgresql":
+        return {"sqlite": TABLE, "upsert": f"{TABLE}&upsert=key,time", "parquet": FILES}[request.param]
+    url = request.getfixturevalue("server").url("postgres")
+    execute(url, "drop table if exists results, headworks_positions")
+    return f"{url}?table=results"
+
+
+def edited(line, target, sql=TENFOLD):
+    line.send(1, 2, 3, 4)
+    line.stage(target)
+    line.stage(target, sql)
+
+
+def test_only_the_range_is_replaced_and_the_live_stage_continues(line, target):
+    edited(line, target)
+    with line.chain(2, 4) as chain:
+        assert counts(chain.preview()) == [(2, 2)]
+    assert rows(target) == [1, 2, 3, 4]
+    for _ in range(2):
+        assert counts(line.recompute(2, 4)) == [(2, 2)]
+        assert rows(target) == [1, 20, 30, 4]
+    line.send(5)
+    line.live["first"]._step()
+    line.live["first"]._target.flush()
+    line.recompute(3)
+    line.deliver(6)
+    assert rows(target) == [1, 20, 30, 40, 50, 60]
+
+
+def test_rows_without_a_replacement_are_deleted_only_with_force(line, target):
+    edited(line, target, f"{TENFOLD} where n != 2")
+    with pytest.raises(Refused, match="1 row without a new result"):
+        line.recompute()
+    assert rows(target) == [1, 2, 3, 4]
+    assert counts(line.recompute(force=True)) == [(4, 3)]
+    assert rows(target) == [10, 30, 40]
+
+
+def test_rows_that_the_old_query_dropped_are_added(line, target):
+    line.send(1, 2)
+    line.stage(target, f"{SAME} where 0")
+    line.stage(target)
+    assert counts(line.recompute()) == [(0, 2)]
+    assert rows(target) == [1, 2]
+
+
+def test_a_record_that_arrives_in_the_range_meanwhile_is_kept(line, target):
+    edited(line, target)
+    late = [0]
+    line.before["replace"] = lambda: late and line.deliver(late.pop())
+    line.recompute(force=True)
+    assert rows(target) == [0, 10, 20, 30, 40]
+
+
+def test_continuous_arrivals_end_the_attempts_unless_they_are_outside_the_range(line):
+    edited(line, TABLE)
+    line.before["replace"] = lambda: line.deliver(5)
+    with pytest.raises(Conflict, match="keep arriving"):
+        line.recompute(1, 6)
+    assert rows(TABLE) == [1, 2, 3, 4, 50, 50, 50]
+    line.recompute(1, 5)
+    assert rows(TABLE) == [10, 20, 30, 40, 50, 50, 50, 50]
+
+
+def test_undelivered_records_limit_the_range(line, target):
+    edited(line, target)
+    line.send(5)
+    with pytest.raises(Refused, match="has not finished this range"):
+        line.recompute(1, 6, force=True)
+    with pytest.raises(Refused, match="the range ends at"):
+        line.recompute(5)
+    assert line.recompute().range.end_ms == at(5)
+    line.deliver(6)
+    assert rows(target) == [10, 20, 30, 40, 50, 60]
+
+
+def test_windows_are_rounded_state_is_warmed_and_late_records_are_included(line):
+    line.send(1, 9, 12, 18, 25, 31)
+    line.stage(line.middle, "select n - previous.n as n from records")
+    line.stage(TABLE, SUM, "totals", line.middle, window_s=600)
+    line.step_until(TABLE, [8, 9, 7])
+    line.stage(line.middle, "select 10 * (n - previous.n) as n from records")
+    assert line.recompute(15, 16).range == (at(10), at(20))
+    assert rows(TABLE) == [8, 90, 7]
+    with pytest.raises(Refused, match="totals has not finished"):
+        line.recompute(15, 31)
+    with pytest.raises(Refused, match="records can still arrive"):
+        line.recompute(15, 9999)
+    line.deliver(29)
+    assert line.recompute().range == (0, at(30))
+    assert rows(TABLE) == [80, 90, 70 - 20]
+
+
+def test_state_follows_a_key_into_an_added_partition(line):
+    line.client.add_partitions(line.source, 2)
+    line.send(1, 2, partition=1)
+    line.send(4, 8, partition=0)
+    line.stage(line.middle)
+    line.stage(TABLE, "", "store", line.middle)
+    line.stage(line.middle, "select n - previous.n as n from records")
+    line.recompute()
+    assert rows(TABLE) == [None, 1, 2, 4]
+
+
+def test_a_window_whose_input_is_partly_deleted_is_kept(line):
+    line.send(1, 11)
+    line.stage(TABLE, SUM, window_s=600)
+    line.step_until(TABLE, [1])
+    line.expire()
+    line.send(2, 12, 13, 21, 31)  # the first retained record is late
+    line.step_until(TABLE, [1, 36, 21])
+    line.stage(TABLE, "select -sum(n) as n from records", window_s=600)
+    with pytest.raises(Refused, match="complete only from"):
+        line.recompute(15, force=True)
+    line.recompute()
+    assert rows(TABLE) == [1, 36, -21]
+
+
+def test_rows_from_before_a_recreated_topic_are_kept(line, target):
+    edited(line, target)
+    line.client.delete_topic(line.source)
+    line.client.create_topic(line.source, 1, {})
+    with pytest.raises(Refused, match="has no records"):
+        line.recompute(force=True)
+    line.send(5, 6)
+    line.stage(target)
+    line.stage(target, TENFOLD)
+    line.recompute(force=True)
+    assert rows(target) == [1, 2, 3, 4, 5, 60]
+
+
+def test_an_emptied_partition_needs_force_and_a_compacted_topic_is_refused(line):
+    line.client.add_partitions(line.source, 2)
+    line.send(1, partition=1)
+    line.send(2, partition=0)
+    line.stage(TABLE)
+    line.expire()
+    with pytest.raises(Refused, match="all records of partition 0"):
+        line.recompute()
+    line.client.change_configs(line.source, {"cleanup.policy": "compact"})
+    with pytest.raises(Refused, match="compacted"):
+        line.recompute(force=True)
+
+
+def test_input_that_expires_during_the_run_deletes_nothing(line):
+    edited(line, TABLE)
+    line.before["compute"] = line.expire
+    with pytest.raises(Refused, match="has no records"):
+        line.recompute(force=True)
+    assert rows(TABLE) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize(("table", "doubt"), [("previous", "state of 1 key"), ("last_output", "no longer retained")])
+def test_state_that_cannot_be_warmed_needs_force(line, table, doubt):
+    line.send(0)
+    line.expire()
+    line.send(1, 2, 3, 4)
+    line.client.producer().append(line.source, [Record(b"other", b'{"n": 5}', (), at(5))])
+    line.stage(line.middle, f"select n + coalesce({table}.n, 0) as n from records")
+    line.stage(TABLE, "", "store", line.middle)
+    with pytest.raises(Refused, match=doubt):
+        line.recompute()
+
+
+def test_a_table_with_another_writer_is_refused(line):
+    edited(line, TABLE)
+    line.stage(TABLE, name="other")
+    with pytest.raises(Refused, match="another stage or node"):
+        line.recompute(force=True)
+
+
+def test_files_of_another_stage_are_kept(line):
+    edited(line, FILES)
+    line.stage(FILES, name="other")
+    line.recompute()
+    assert sorted(rows(FILES)) == [1, 2, 3, 4, 10, 20, 30, 40]
+    Path(f"files/.first{line.id}.w0123456789ab-01234567.claim").write_text("{}")
+    with pytest.raises(Refused, match="another node"):
+        line.recompute(force=True)
+
+
+def test_other_producers_of_an_intermediate_topic_are_refused(line):
+    edited(line, line.middle)
+    line.send(5, topic=line.middle)
+    transaction = line.client.transactions(line.id)
+    transaction.append(line.middle, [Record(b"k", b'{"n": 6}', (), at(6))])
+    transaction.commit_moves([])
+    line.stage(TABLE, "", "store", line.middle)
+    with pytest.raises(Refused, match="another producer"):
+        line.recompute(force=True)
+    with pytest.raises(Refused, match="1 record without a new result"):
+        line.recompute(6)
+    line.recompute(1, 5)
+    assert rows(TABLE) == [10, 20, 30, 40, 5, 6]
+
+
+def test_outdated_results_of_an_upstream_stage_need_force(line):
+    edited(line, TABLE)
+    line.recompute(3, superseded=TimeRange(at(1), at(3)))
+    with pytest.raises(Refused, match="still has its old results"):
+        line.recompute(2, superseded=TimeRange(at(1), at(3)))
+
+
+def test_a_redriven_record_counts_once(line, broker):
+    line.send(1, 2)
+    line.stage(TABLE, "select iif(n = 2, json('{'), n) as n from records")
+    assert "fails on 1 record" in line.recompute().warnings[0]
+    ((_, letter),) = consume(broker.address, f"{line.source}.dlq")
+    line.client.producer().append(line.source, [redriven(letter, line.source, line.live["first"]._source._group)])
+    with pytest.raises(Refused, match="has not finished"):
+        line.recompute(1, 3)
+    line.stage(TABLE, TENFOLD)
+    line.recompute()
+    assert rows(TABLE) == [10, 20]
+
+
+def test_the_range_applies_to_the_time_of_the_results(line):
+    line.send(61, 62, 63)
+    line.stage(TABLE, "select n, time - 3600 as time from records")
+    line.stage(TABLE, "select -n as n, time - 3600 as time from records")
+    line.send(64)
+    with pytest.raises(Refused, match="has not finished"):
+        line.recompute(2, 5)
+    line.recompute(2, 3)
+    assert rows(TABLE) == [61, -62, 63]
+
+
+def test_any_upstream_backlog_may_affect_a_stage_that_changes_the_time(line):
+    edited(line, line.middle)
+    line.stage(TABLE, "select n, time - 3600 as time from records", "store", line.middle)
+    line.send(5)
+    with pytest.raises(Refused, match="first has not finished"):
+        line.recompute(-60, -50)
+
+
+@pytest.mark.parametrize(
+    ("columns", "options", "reason"),
+    [("n", "", "no column `time`"), ("n, time text", "", "no column `time`"), ("n unique, time", "&upsert=n", "key")],
+)
+def test_a_table_that_is_not_organized_by_time_is_left_alone(line, columns, options, reason):
+    execute(TABLE, f"create table results ({columns})")
+    edited(line, TABLE + options)
+    with pytest.raises(Refused, match="no target can be corrected") as raised:
+        line.recompute(force=True)
+    assert reason in raised.value.hint
+
+
+def test_a_column_time_that_is_filled_from_a_field_is_refused(line):
+    execute(TABLE, "create table results (n, time real)")
+    line.client.producer().append(line.source, [Record(b"k", b'{"n": 1, "time": %d}' % (at(9) // 1000), (), at(1))])
+    line.stage(TABLE, "")
+    with pytest.raises(Refused, match="does not receive the records' timestamps"):
+        line.recompute(0, 5, force=True)
+    assert rows(TABLE) == [1]
+
+
+@pytest.mark.parametrize("target", ["sqlite", "postgresql"], indirect=True)
+def test_rejected_results_roll_the_table_back_unless_forced(line, target, monkeypatch):
+    execute(target, "create table results (n integer check (n != 30), time numeric)")
+    edited(line, target)
+    with pytest.raises(Refused, match=r"1 row would get no replacement; .* rejected the data"):
+        line.recompute()
+    assert rows(target) == [1, 2, 3, 4]
+    assert line.recompute(force=True).replacements[0].rejected == 1
+    assert rows(target) == [10, 20, 40]
+    monkeypatch.setattr(table_range, "REJECTED_MAX", 0)
+    with pytest.raises(Refused, match="rejects more than"):
+        line.recompute(force=True)
+
+
+def test_tombstones_are_not_applied_again(line):
+    edited(line, f"{TABLE}&upsert=key,time")
+    line.client.producer().append(line.source, [Record(b'["k", 0]', None, (), at(5))])
+    line.deliver(6)
+    with pytest.raises(Refused, match="tombstone"):
+        line.recompute(force=True)
+
+
+@pytest.mark.parametrize("moves", range(3))
+def test_an_archive_recovers_from_an_interrupted_commit(line, monkeypatch, moves):
+    monkeypatch.setattr(archive_range, "RECORDS_MAX", 1)
+    edited(line, FILES)
+    line.deliver(5)
+    remaining, move = list(range(moves)), Path.replace
+
+    def failing_move(path, target):
+        if not remaining:
+            raise OSError(5, "Input/output error")
+        remaining.pop()
+        move(path, target)
+
+    with monkeypatch.context() as patch, pytest.raises(Unavailable):
+        patch.setattr(Path, "replace", failing_move)
+        line.recompute(2)
+    assert len(rows(FILES)) >= 5
+    line.recompute(2)
+    assert rows(FILES) == [1, 20, 30, 40, 50]
+    assert len(list(Path("files").glob("*.parquet"))) == 3
+
+
+def test_the_archive_and_the_topic_supply_each_record_once(line):
+    line.send(1, 2)
+    line.stage("parquet:archive/", "", "archive")
+    line.stage(TABLE)
+    line.expire()
+    line.deliver(3)
+    line.send(4)
+    line.stage(TABLE)
+    line.stage(TABLE, TENFOLD)
+    line.recompute(archive=True)
+    assert rows(TABLE) == [10, 20, 30, 40]
+    line.expire()
+    with pytest.raises(Refused, match="records that it does not have yet"):
+        line.recompute(archive=True, force=True)
+
+
+def test_rows_up_to_a_missing_archive_file_are_kept(line):
+    line.stage("parquet:archive/", "", "archive")
+    line.stage(TABLE)
+    for n in range(1, 6):
+        line.deliver(n)
+    paths = sorted(Path("archive").glob("*.parquet"))
+    paths[1].unlink()
+    line.stage(TABLE, TENFOLD)
+    line.recompute(archive=True, force=True)
+    assert rows(TABLE) == [1, 2, 3, 40, 50]
+    content = paths[3].read_bytes()
+    for damaged in (b"", content[:-9], b"PAR1" + bytes(100) + content[104:]):
+        paths[3].write_bytes(damaged)
+        with pytest.raises((Corrupt, Unavailable), match=paths[3].name):
+            line.recompute(archive=True, force=True)
+
+
+def test_archived_records_keep_their_values_and_types(line):
+    types = {"price": "decimal(9,2)", "born": "date", "seen": "timestamptz", "data": "bytes", "ids": "int32[]"}
+    value = {"price": 1.25, "born": "2020-02-29", "seen": "2020-01-01T10:00:00Z", "data": {"base64": "AP8="}}
+    value |= {"ids": [1, 2], "nested": {"a": [1]}, "text": "[ 1 ]", "key": "field", "ok": True, "big": 2**62}
+    headers = (("site", b"north"), ("hw-types", json.dumps(types).encode()))
+    line.client.producer().append(line.source, [Record(None, json.dumps(value).encode(), headers, at(1))])
+    line.stage("parquet:archive/", "", "archive")
+    line.stage(FILES, "select *, nested ->> '$.a[0]' as a from records")
+    expected = file_rows()
+    line.expire()
+    assert counts(line.recompute(archive=True)) == [(1, 1)]
+    assert file_rows() == expected
