@@ -12,6 +12,7 @@ that older ones must not ignore (`compatibility.py`), so other homes can still r
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
@@ -69,6 +70,8 @@ def _new_uses(unit: UnitSpec) -> Iterator[UsedSetting]:
         yield UsedSetting("proxy with data or exclusive", "0.3.0")
     if unit.stage is not None and unit.stage.fields and not unit.stage.source.startswith("modbus"):
         yield UsedSetting("fields or format on a source other than Modbus", "0.3.0")
+    if unit.stage is not None and re.search(r"(?i)\bcounter_delta\s*\(", unit.stage.sql):
+        yield UsedSetting("counter_delta", "0.4.0")
 
 
 def stored_specs(state: State) -> Iterator[PlatformSpec | UnitSpec]:

@@ -21,6 +21,7 @@ import msgspec
 from headworks.foundation.addresses import strip_credentials
 from headworks.model.alert_rules import Alarms, RuleSpec
 from headworks.model.compatibility import Since
+from headworks.model.record_counts import RecordCounts
 
 Start = Literal["oldest", "newest"]
 LateRecords = Literal["process", "skip"]
@@ -123,7 +124,7 @@ class TargetState(msgspec.Struct, frozen=True):
     """The progress of a running stage towards one target.
 
     `problem` explains why no records are moving. `since` is the time of the oldest `waiting` record, or 0. The other
-    counters cover the current run.
+    counters cover the current run. Unlike in `counts`, `delivered` includes the records that a query dropped.
     """
 
     target: str
@@ -141,6 +142,7 @@ class TargetState(msgspec.Struct, frozen=True):
     fallback: str = ""  # why the stage runs in its own process although it could share a worker
     alarms: Alarms | None = None  # of an alert rule, once they are known
     evaluated_s: float = 0.0  # when a rule last advanced its timers, roughly, on the monotonic clock
+    counts: RecordCounts | None = None  # None from a stage that has kept running through an update
 
 
 class Address(NamedTuple):

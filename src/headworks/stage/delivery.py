@@ -17,11 +17,14 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 
 from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.foundation.durations import backoff_s
 from headworks.model.alert_rules import Alarms
+from headworks.model.record_counts import RecordCounts
 from headworks.stage import incidents
+from headworks.stage.capture.change_relay import ChangeRelay
 from headworks.stage.interface import (
     Acknowledging,
     Backlog,
@@ -34,7 +37,7 @@ from headworks.stage.interface import (
     RolledBack,
     Suspendable,
 )
-from headworks.stage.transforms.transform import Result, Sql, Transform, Unchanged
+from headworks.stage.transforms.transform import Result, Sql, Transform, Unchanged, lookups_of
 from headworks.streams.log.record_batch import Record
 from headworks.unit.storing_node import StoringNode
 
@@ -48,6 +51,7 @@ SMALL_RECORDS_MAX, SMALL_BYTES_MAX = 500, 128 * 1024  # a source with a backlog 
 SLOW_S = 20.0  # a slower write shrinks the next ones, because Kafka aborts a transaction after a minute
 FULL_RECORDS = 1000  # with such a backlog, a pause would not make the next write larger
 LOGGED_LETTERS_MAX = 10  # per batch
+UNMATCHED_MIN = 100  # records, before a join that has matched none is reported
 EMPTY_BACKLOG = Backlog(0)
 log = logging.getLogger("headworks")
 
@@ -91,6 +95,9 @@ class Delivery:
         self.is_idle = False  # it has nothing to write, and calls `on_active` before it has anything new to report
         self.on_active: Callable[[], object] = lambda: None
         self.progress = Progress()
+        self._counts = RecordCounts()
+        self._arrivals = lookups.arrivals if (lookups := lookups_of(transform)) else None
+        self.relay: ChangeRelay | None = None  # set by `assemble.py`
         self.has_crashed = False
         self.evaluated_s = 0.0  # see `TargetState`
         self.delay_s = self._target.delay_s + ends.every_s + USUAL_S  # records that wait longer are notable
@@ -104,7 +111,15 @@ class Delivery:
             causes = "a table may be locked, a program may be hung, or the network may be slow"
             return f"{self.name}: a step has taken over {STALLED_S:.0f} s; {causes}"
         warnings = (self._source.warning, getattr(self._source, "time_warning", ""), self._transform.warning)
-        return "; ".join(filter(None, (*warnings, getattr(self._target, "warning", ""))))
+        counts = self._counts
+        never_matches = counts.unmatched >= UNMATCHED_MIN and not (counts.delivered or counts.filtered)
+        of_join = "no record so far has a matching row in the lookups" if never_matches else ""
+        return "; ".join(filter(None, (*warnings, of_join, getattr(self._target, "warning", ""))))
+
+    @property
+    def counts(self) -> RecordCounts:
+        """The outcomes of the records of this run. A record is counted when the target accepts its position."""
+        return self._counts
 
     @property
     def alarms(self) -> Alarms | None:
@@ -123,6 +138,8 @@ class Delivery:
             self._close()
 
     def _run(self, stopping: threading.Event) -> None:
+        if self._arrivals is not None:
+            self._arrivals.stopping = stopping
         failures = 0
         while not stopping.is_set():
             before = self.progress.delivered
@@ -213,13 +230,18 @@ class Delivery:
         self.is_idle = self._can_idle()
         idle_s = min(now - self._active_at, IDLE_S_MAX) if self.is_idle else 0.0
         self._busy_since = now + idle_s
-        batches = self._source.read(self._positions, max(READ_S, idle_s))
+        batches = self._read_source(max(READ_S, idle_s))
         if batches:
+            if self._arrivals is not None:
+                self._arrivals.note(self._source, self._positions, batches)
             self._busy_since = min(self._busy_since, time.monotonic())
             self._note_activity()
             if idle_s:
                 self._target.tick()  # a database may have been moved or restored meanwhile
         return batches
+
+    def _read_source(self, wait_s: float) -> list[Batch]:
+        return self._source.read(self._positions, wait_s)
 
     def _can_idle(self) -> bool:
         """Whether the target has every record that was read, and the reported backlog shows that."""
@@ -296,16 +318,21 @@ class Delivery:
             with suppress(Refused):
                 self._write(batches)
                 return
+        if len(batches) > max(1, len(self._positions)):  # merged partitions may alternate with every record
+            self._deliver_all(batches[: len(batches) // 2])
+            self._deliver_all(batches[len(batches) // 2 :])
+            return
         for batch in batches:
             self._deliver(batch)
 
     def _write(self, batches: Sequence[Batch]) -> None:
-        records, count = list[Record](), 0
+        records, counts = list[Record](), RecordCounts()
         for batch in batches:
             result = self._transformed(batch)
             self._dead_letter(batch.partition, [(batch.records[at], reason) for at, reason in result.failed.items()])
             records += result.records
-            count += len(batch.records) - len(result.failed)
+            counts += result.counts(len(batch.records))
+        count = counts.received - counts.dead
         began_at = time.monotonic()
         try:
             self._write_output(records, {batch.partition: batch.following for batch in batches})
@@ -319,6 +346,7 @@ class Delivery:
         if took_s < SLOW_S / 4 and 2 * count >= self._records_max - 1:
             self._records_max *= 2
         self._busy_since = time.monotonic()
+        self._counts += counts
         self._update_progress(delivered=self.progress.delivered + count)
 
     def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
@@ -341,6 +369,7 @@ class Delivery:
             else:
                 self._dead_letter(batch.partition, [(batch.records[0], error.message)])
                 self._target.write([], {batch.partition: batch.following})
+                self._counts += RecordCounts(received=1, dead=1)
 
     def _parts_to_retry(self, batch: Batch, error: Refused) -> list[Batch]:
         """Dead-letter the records that the target identifies, and split the rest of a refused batch."""
@@ -348,6 +377,7 @@ class Delivery:
             outputs = [self._transformed(batch._replace(records=[record])).records for record in batch.records]
             rejected = error.find_rejected(outputs)
             self._dead_letter(batch.partition, [(batch.records[index], reason) for index, reason in rejected.items()])
+            self._counts += RecordCounts(received=len(rejected), dead=len(rejected))
             kept = [index for index in range(len(outputs)) if index not in rejected]
             records, positions = [batch.records[index] for index in kept], [batch.positions[index] for index in kept]
             batch = batch._replace(records=records, positions=positions)
@@ -356,18 +386,21 @@ class Delivery:
     def _transformed(self, batch: Batch) -> Result:
         """Decode a batch, upgrading records to their topic's current schema version, and transform it."""
         if (decode := self._decoding(batch)) is None:
-            return self._transform.apply(self._source.name, batch.partition, batch.records)
+            return self._apply_transform(batch.partition, batch.records)
         converted, failed = dict[int, Record](), dict[int, str]()
         for number, record in enumerate(batch.records):
             try:
                 converted[number] = decode(record)
             except Refused as error:
                 failed[number] = error.message
-        result = self._transform.apply(self._source.name, batch.partition, list(converted.values()))
+        result = self._apply_transform(batch.partition, list(converted.values()))
         if not failed:
             return result
-        numbers = list(converted)
-        return Result(result.records, {**failed, **{numbers[index]: reason for index, reason in result.failed.items()}})
+        return result.traced_back(list(converted), failed, len(batch.records))
+
+    def _apply_transform(self, partition: int, records: Sequence[Record]) -> Result:
+        transform = partial(self._transform.apply, self._source.name, partition)
+        return self.relay.apply(transform, records) if self.relay else transform(records)
 
     def _reopen(self) -> None:
         """Reopen the target after a rejected write. Raises Conflict if another process has advanced it."""

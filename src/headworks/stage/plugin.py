@@ -62,18 +62,22 @@ class PluginTransform:
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         self._check_installed()
         results, failed, name = list[Record](), dict[int, str](), self._plugin.name
+        filtered = list[int]()
         for number, record in enumerate(records):
             try:
                 with _calling:
                     returned = self._function(message_of(topic, partition, record), **self._options)
-                    results += [without_stale_types(result, record) for result in _records_of(returned, record)]
+                    outputs = [without_stale_types(result, record) for result in _records_of(returned, record)]
+                results += outputs
+                if not outputs:
+                    filtered.append(number)
             except (Exception, SystemExit) as error:
                 if _is_environmental(error):
                     raise Unavailable(
                         f"the plugin `{name}` is temporarily unavailable: {_error_text(error)}"
                     ) from error
                 failed[number] = f"the plugin `{name}` failed: {_error_text(error)}"
-        return Result(results, failed)
+        return Result(results, failed, {"filtered": filtered} if filtered else {})
 
     def _check_installed(self) -> None:
         if _identity(self._plugin.folder) == self._identity:

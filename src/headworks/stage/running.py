@@ -160,6 +160,7 @@ def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
         batch_s=delivery.delay_s,
         alarms=delivery.alarms,
         evaluated_s=delivery.evaluated_s,
+        counts=delivery.counts,
     )
 
 

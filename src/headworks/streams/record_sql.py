@@ -22,26 +22,30 @@ from __future__ import annotations
 import re
 import sqlite3
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain, repeat
 from typing import Any
 
 from headworks.errors import Refused
 from headworks.model.device_values import UNSET_BEFORE_MS
 from headworks.model.field_types import FieldTypes
+from headworks.model.record_counts import Outcome
 from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_aggregates import original_name
 from headworks.streams.sql_comparisons import UNCONVERTED, Comparisons, register_conversions
+from headworks.streams.sql_counters import Counters
 from headworks.streams.sql_earlier_rows import EarlierRows
 from headworks.streams.sql_expressions import Origin, result_origins
 from headworks.streams.sql_functions import connect
+from headworks.streams.sql_joins import JoinProbe, Miss
 from headworks.streams.sql_lookups import LookupTables
 from headworks.streams.sql_results import ResultPlan
 from headworks.streams.sql_rows import SHAPES_MAX, Batch, Layout, RowReader, original_of
-from headworks.streams.sql_state import LAST_OUTPUT, PREVIOUS, STATE_TABLES
+from headworks.streams.sql_state import COUNTER_DELTA, LAST_OUTPUT, PREVIOUS, STATE_TABLES, without_counter_references
 from headworks.streams.sql_statements import compiles, missing_columns, state_references, statement_for
 from headworks.streams.truncation import is_marker
 from headworks.streams.typed_records import NO_TYPES, raw_types
@@ -57,10 +61,12 @@ _STEPS = 100_000  # of SQLite's virtual machine, between two checks of the deadl
 class _Prepared:
     """The statement for one layout. `absent` lists the columns that the query uses and the layout lacks."""
 
+    sql: str  # the query within the statement
     statement: str
     absent: list[str]
     originals: Sequence[str] = ()  # the columns whose original strings are its last parameters
     plan: ResultPlan | None = None
+    probe: JoinProbe | None = None
 
 
 class RecordQuery:
@@ -68,9 +74,18 @@ class RecordQuery:
 
     `types` holds the field types of the result's schema: 1 becomes true in a boolean, and 2.0 becomes 2 in an integer.
     The columns of `lookups` must not change. For `warnings`, see `RowReader`.
+
+    `reload` is called with the lookups that lack a row for a record. If it returns true, the query runs again.
     """
 
-    def __init__(self, sql: str, types: FieldTypes = NO_TYPES, lookups: LookupTables | None = None) -> None:
+    def __init__(
+        self,
+        sql: str,
+        types: FieldTypes = NO_TYPES,
+        lookups: LookupTables | None = None,
+        reload: Callable[[Collection[str]], bool] = lambda _: False,
+    ) -> None:
+        self._lookups, self._reload = lookups, reload
         self.state = state_references(sql, lookups.columns if lookups else ())
         self.sql, self._types, self._joined = self.state.sql, types, lookups.types if lookups else {}
         self._database = lookups.database if lookups else connect()
@@ -89,6 +104,10 @@ class RecordQuery:
         register_conversions(self._database.create_function, self._reader.warn)
         self._cursor, self._deadline = self._database.cursor(), 0.0
         self._batches_to_skip = 0
+        self.counters = Counters(self.state.counters)
+        self._database.create_function(COUNTER_DELTA, -1, self.counters.delta)
+        self.miss: Miss | None = None  # of the last `apply`
+        self.batch_outcomes: dict[Outcome, list[int]] = {}  # of the last `apply_batch`, with the indexes of the records
 
     @property
     def unknown(self) -> set[str]:
@@ -98,6 +117,9 @@ class RecordQuery:
     def apply(self, record: Record, previous: Record | None = None, last_output: Record | None = None) -> list[Record]:
         """The query's results for a record. Raises Refused if the record is unreadable or the query fails."""
         state = self.state.names and self._earlier[PREVIOUS].row(previous) + self._earlier[LAST_OUTPUT].row(last_output)
+        if self.state.counters:
+            self.counters.begin(record.timestamp_ms)
+            state = [*state, *self.state.counter_numbers]
         layout, values, fields = self._reader.read(record, state)
         self._deadline = 0.0
         prepared = self._prepared.get(layout) or self._prepare(layout)
@@ -118,7 +140,12 @@ class RecordQuery:
             reason = (
                 f"timed out after {QUERY_S_MAX:.0f} s" if str(error) == "interrupted" else self._database.reason(error)
             )
-            raise Refused(f"cannot run the query: {reason}", code="sql") from error
+            raise Refused(f"cannot run the query: {self.counters.failure or reason}", code="sql") from error
+        if probe := prepared.probe:
+            may_miss = probe.is_exact and (probe.hides_misses or not rows) and record.value is not None
+            self.miss = probe.miss(parameters) if may_miss else None
+            if (self.miss or not probe.is_exact) and self._reload(self.miss.tables if self.miss else probe.tables):
+                return self.apply(record, previous, last_output)
         if record.value is None and layout.keeps_tombstone and self._must_pass(record, rows):
             return [record]
         if not rows or self._reader.is_filter:
@@ -128,6 +155,10 @@ class RecordQuery:
         if results[0].timestamp_ms < UNSET_BEFORE_MS <= record.timestamp_ms:
             self._reader.warn("the query sets a `time` in 1970; a `time` in `fields` would detect unset clocks")
         return results
+
+    def outcome(self, results: Sequence[Record]) -> Outcome:
+        """The outcome of the last `apply`, if it had no results or a `miss`."""
+        return "late" if self.counters.was_late and not results else _outcome(self.miss, bool(results))
 
     def _must_pass(self, tombstone: Record, rows: Sequence[object]) -> bool:
         """A captured delete, which declares types, has no fields to satisfy a filter, but must reach the replica."""
@@ -141,7 +172,7 @@ class RecordQuery:
         return self._batches_to_skip < 0
 
     def apply_batch(self, records: Sequence[Record], previous: Sequence[Record | None] = ()) -> list[Record] | None:
-        """Like `apply` on each record, at about half the cost. The query must not use `last_output`.
+        """Like `apply` on each record, at about half the cost. The query must not use `last_output` or counters.
 
         Returns None unless the records are uniform and none fails; the caller then falls back to `apply`.
         """
@@ -159,10 +190,24 @@ class RecordQuery:
             return None
         prepared = self._prepared.get(batch.layout) or self._prepare(batch.layout)
         originals = [_originals(name, batch) for name in prepared.originals]
-        rows = zip(*batch.bound, *(repeat(None) for _ in prepared.absent), *originals, strict=False)
+        columns = [*batch.bound, *([None] * len(records) for _ in prepared.absent), *originals]
+        rows = zip(*columns, strict=False)
         self._deadline = 0.0
         executions = map(sqlite3.Cursor.fetchall, map(self._cursor.execute, repeat(prepared.statement), rows))
         results = self._aggregates.run(lambda: list(executions), self._reader.warn, batch.layout.types)
+        dropped = [] if all(results) else [index for index, result in enumerate(results) if not result]
+        self.batch_outcomes = {"filtered": dropped} if dropped else {}
+        if probe := prepared.probe:
+            misses = probe.misses(columns) if probe.is_exact and (dropped or probe.hides_misses) else {}
+            tables = (
+                {table for miss in set(misses.values()) for table in miss.tables} if probe.is_exact else probe.tables
+            )
+            if tables and self._reload(tables):
+                return self._apply_batch(records, state)
+            if misses:
+                self.batch_outcomes = {}
+                for index in sorted({*dropped, *misses}):
+                    self.batch_outcomes.setdefault(_outcome(misses.get(index), bool(results[index])), []).append(index)
         if self._reader.is_filter or not any(results):
             return list(chain.from_iterable(map(repeat, records, map(len, results))))
         return (prepared.plan or self._plan(prepared, batch.layout)).records(results, batch)
@@ -175,6 +220,7 @@ class RecordQuery:
         if self.state.names:  # a column without an alias is named after its expression, which has parameters
             names = {f"?{layout.columns.index(name) + 1}": name for name in self.state.names}
             columns = [re.sub(r"\?\d+", lambda match: names.get(match[0], match[0]), column) for column in columns]
+            columns = list(map(without_counter_references, columns))
         prepared.plan = ResultPlan(self.sql, columns, layout, prepared.absent, self._types, joined=self._joined)
         return prepared.plan
 
@@ -183,6 +229,10 @@ class RecordQuery:
         if len(self._prepared) >= SHAPES_MAX:
             self._prepared.clear()
         prepared = self._prepared[layout] = self._statement(layout, absent)
+        if self._lookups is not None:
+            inputs = (*layout.columns, *absent)
+            wrap = partial(statement_for, names=inputs, state=self.state)
+            prepared.probe = JoinProbe(prepared.sql, (*inputs, *prepared.originals), self._lookups, wrap)
         self._seen |= self._reader.names.intersection(map(str.casefold, layout.columns))
         self._unknown = {name for name in {*self._unknown, *absent} if name.casefold() not in self._seen}
         return prepared
@@ -196,14 +246,20 @@ class RecordQuery:
         if comparisons.sql != sql:
             statement = statement_for(comparisons.sql, inputs, self.state)
             if compiles(self._database, statement, len(inputs) + len(comparisons.originals)):
-                return _Prepared(statement, absent, comparisons.originals)
+                return _Prepared(comparisons.sql, statement, absent, comparisons.originals)
             self._reader.warn(UNCONVERTED)
-        return _Prepared(statement_for(sql, inputs, self.state), absent)
+        return _Prepared(sql, statement_for(sql, inputs, self.state), absent)
 
     def _is_late(self) -> bool:
         """The timeout starts at the first call, so a quick query never reads the clock."""
         self._deadline = self._deadline or time.monotonic() + QUERY_S_MAX
         return time.monotonic() > self._deadline and not self._database.in_transaction  # which loads a lookup
+
+
+def _outcome(miss: Miss | None, has_results: bool) -> Outcome:
+    if has_results:
+        return "delivered_unmatched"
+    return "unmatched" if miss and miss.drops else "filtered"
 
 
 def _originals(name: str, batch: Batch) -> list[str | None]:

@@ -40,6 +40,7 @@ class LookupTables:
         self.database.execute(f"pragma cache_size = -{CACHE_KB}")
         self.columns = dict[str, Columns]()  # by table
         self.warnings = dict[str, str]()  # by table
+        self.verdicts = dict[str, dict[Any, Any]]()  # the cache of `sql_joins.py`, valid for the current rows
 
     @property
     def types(self) -> Columns:
@@ -56,6 +57,7 @@ class LookupTables:
 
     def replace(self, table: str, declared: Columns, rows: Iterable[LookupRow]) -> int:
         """Replace a table, and return its number of rows. The rows may have further columns."""
+        self.verdicts.clear()
         values, count = self._by_column(declared, rows)
         absent = {name for name, column in values.items() if count and not column}
         for column in values.values():

@@ -3,6 +3,8 @@
 They are not tables to SQLite. Each reference becomes a parameter of the statement, which is null if there is no such
 record. So a query needs no join, an unqualified name always means the current record, and `*` selects nothing extra.
 
+Likewise, each call of `counter_delta` gets a parameter that identifies its counter.
+
 Read next: `stage/transforms/stateful.py`, which stores the earlier records.
 """
 
@@ -10,10 +12,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 
+from headworks.streams.sql_clauses import terms_of
 from headworks.streams.sql_text import quoted_name, tokens_of
 
 PREVIOUS, LAST_OUTPUT = STATE_TABLES = ("previous", "last_output")
+COUNTER_DELTA = "counter_delta"
+_COUNTER = "headworks_counter"  # the table of the references to counters
+_TABLE_ORDER = (*STATE_TABLES, _COUNTER)
 _NAME = r"`(?:[^`]|``)*`|\[[^\]]*\]|[^\W\d]\w*"
 _TABLES = "|".join(STATE_TABLES)
 _SYNTAX = re.compile(
@@ -23,12 +30,26 @@ _SYNTAX = re.compile(
 )
 
 
+def without_counter_references(column: str) -> str:
+    """The name of a result column without an alias, as the user wrote its expression."""
+    return re.sub(rf"{_COUNTER}\.\d+, ", "", column)
+
+
 class StateReferences:
-    """`sql` is a normalized query in which each reference is one quoted name. `names` lists them, in lower case."""
+    """`sql` is a normalized query in which each reference is one quoted name. `names` lists them, in lower case.
+
+    `counters` has the name under which each counter is stored. `problem` describes an invalid call.
+    """
 
     def __init__(self, sql: str, *, is_stateless: bool = False) -> None:
         self.names: list[str] = []
-        self.sql = sql if is_stateless else "".join(self._with_aliases(_SYNTAX.sub(self._rewritten, sql)))
+        self.problem = ""
+        self._calls: dict[str, str] = {}  # the counter's name, by the arguments
+        self.sql = sql
+        if not is_stateless:
+            self.sql = "".join(self._with_aliases(self._with_counters(_SYNTAX.sub(self._rewritten, sql))))
+        self.counters = list(self._calls.values())
+        self.counter_numbers = [int(number) for number in self.columns_of(_COUNTER)]
 
     def columns_of(self, table: str) -> list[str]:
         """The columns that the query reads from one of the `STATE_TABLES`."""
@@ -42,7 +63,32 @@ class StateReferences:
     @property
     def stateless_sql(self) -> str:
         """The query as it runs for the first record of a key."""
-        return self.replaced(self.sql, ["null"] * len(self.names))
+        sql = self.sql.replace(f"{COUNTER_DELTA}(`{_COUNTER}.", f"coalesce(`{_COUNTER}.")
+        return self.replaced(sql, ["null"] * len(self.names))
+
+    def _with_counters(self, sql: str) -> str:
+        if COUNTER_DELTA not in sql.casefold():
+            return sql
+        tokens = tokens_of(sql)
+        words = [index for index, token in enumerate(tokens) if token.strip()]
+        for name, parenthesis in pairwise(words):
+            if tokens[name].casefold() == COUNTER_DELTA and tokens[parenthesis] == "(":
+                arguments = terms_of("".join(tokens[parenthesis:]))[0][1:-1]
+                tokens[name] = ""
+                tokens[parenthesis] = f"{COUNTER_DELTA}({self._counter(arguments)}, "
+        return "".join(tokens)
+
+    def _counter(self, arguments: str) -> str:
+        """A counter is named after its reading, so it survives edits to its limits and to the rest of the query."""
+        call = "".join(token if token[0] == "'" else token.strip().casefold() for token in tokens_of(arguments))
+        terms = [*terms_of(call), ","]
+        if not call or terms.count(",") > 3:
+            self.problem = f"wrong number of arguments; write {COUNTER_DELTA}(reading [, max_rate [, rollover]])"
+        name = "".join(terms[: terms.index(",")])
+        while name in self._calls.values():
+            name += "#"
+        self._calls.setdefault(call, name)
+        return self._reference(_COUNTER, str(list(self._calls).index(call)))
 
     def _rewritten(self, match: re.Match[str]) -> str:
         if table := match["joined"]:
@@ -55,7 +101,7 @@ class StateReferences:
 
     def _reference(self, table: str, column: str) -> str:
         name = f"{table}.{column}".casefold()
-        self.names = sorted({*self.names, name}, key=lambda other: (not other.startswith(PREVIOUS), other))
+        self.names = sorted({*self.names, name}, key=lambda other: (_TABLE_ORDER.index(other.partition(".")[0]), other))
         return quoted_name(name)
 
     def _with_aliases(self, sql: str) -> Iterator[str]:

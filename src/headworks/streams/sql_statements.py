@@ -52,6 +52,8 @@ def stage_query_problem(
     if quoting_problem(sql) or not normalized(sql):
         return query_problem(sql)
     references = state_references(sql, lookups)
+    if references.problem:
+        return references.problem, None
     with closing(connect()) as database:
         for name in lookups:
             database.execute(f"create table {quoted_name(name)}(headworks_unknown)")

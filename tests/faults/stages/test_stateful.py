@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import json
+import random
+import sqlite3
+import time
 import uuid
+from contextlib import closing
 
 import pytest
 from msgspec.structs import replace
 
 from headworks.errors import Conflict, Unavailable
 from headworks.model.alert_rules import RuleSpec
+from headworks.model.record_counts import RecordCounts
 from headworks.model.stages import StageSpec, StateSpec
 from headworks.stage.transforms import lookups
 from headworks.streams.client.connect import connect
@@ -62,7 +67,7 @@ def test_a_record_that_the_target_rejects_leaves_no_trace_in_the_state(line):
     line.send(1, 2)
     line.send(100, note="x" * 3000)
     line.send(4)
-    line.run()
+    assert line.run().counts == RecordCounts(received=4, delivered=3, dead=1)
     line.send(8)
     line.run()
     assert line.output() == [1, 3, 7, 15]
@@ -131,3 +136,132 @@ def test_a_rule_fires_no_timer_before_it_has_caught_up(line):
     stage._write_due()
     stage._step()
     assert line.output("state") == []
+
+
+STEP = "select n - coalesce(previous.n, -1) as step from records"
+
+
+def send_readings(line, numbers, skew_ms=0):
+    """Eight meters count up, in batches of random size. The clock of each is `skew_ms` behind the one before."""
+    start_ms, rng = (int(time.time()) // 86400 - 2) * 86_400_000, random.Random(0)
+    records = [
+        Record(b"m%d" % meter, b'{"n":%d}' % n, (), start_ms + n - meter * skew_ms)
+        for n in numbers
+        for meter in range(8)
+    ]
+    with connect(line.address) as client:
+        producer = client.producer()
+        while records:
+            count = rng.randint(1, 900)
+            producer.append(line.source, records[:count])
+            del records[:count]
+
+
+def test_keys_that_moved_between_partitions_keep_their_order(line):
+    send_readings(line, range(300))
+    for count in (2, 3):
+        line.client.add_partitions(line.source, count)
+        send_readings(line, range(450 * count - 600, 450 * count - 150))
+    interrupted = line.process(replace(line.spec, sql=STEP))
+    interrupted._open()
+    interrupted._step()
+    assert not line.run(sql=STEP).warning
+    assert line.output("step") == [1] * 9600
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_partitions_added_during_a_backlog_need_no_synchronized_clocks(line, restarts):
+    send_readings(line, range(1), skew_ms=60_000)
+    line.run(sql=STEP)
+    send_readings(line, range(1, 300), skew_ms=60_000)
+    line.client.add_partitions(line.source, 3)
+    send_readings(line, range(300, 400), skew_ms=60_000)
+    if restarts:
+        line.process(replace(line.spec, sql=STEP))._open()
+    line.run(sql=STEP)
+    assert line.output("step") == [1] * 3200
+
+
+def test_a_rejected_record_among_alternating_partitions(line):
+    line.client.create_topic(line.target, 1, {"max.message.bytes": "2000"})
+    line.client.add_partitions(line.source, 2)
+    now_ms = int(time.time() * 1000)
+    notes = ["x" * 3000 * (n == 3) for n in range(8)]
+    records = [Record(b"a", json.dumps({"n": n, "note": notes[n]}).encode(), (), now_ms + n) for n in range(8)]
+    for partition in (0, 1):
+        line.client.producer().append(line.source, records[partition::2], partition)
+    assert line.run().counts == RecordCounts(received=8, delivered=7, dead=1)
+    assert line.output() == [0, 1, 3, 7, 12, 18, 25]
+
+
+class Customers:
+    """A lookup table that is due only once an hour, and the times at which it was read."""
+
+    def __init__(self, path):
+        self.path, self.reads = path, []
+        self.lookups = {"customers": f"sqlite:{path}?table=customers&every=1h"}
+        self.execute("create table customers(id integer, name text); insert into customers values (1, 'old')")
+
+    def execute(self, sql):
+        with closing(sqlite3.connect(self.path)) as database:
+            database.executescript(sql)
+
+
+@pytest.fixture
+def customers(tmp_path, monkeypatch):
+    table, read = Customers(tmp_path / "shop.db"), lookups.Lookups._read
+
+    def timed_read(*arguments):
+        table.reads.append(time.monotonic())
+        read(*arguments)
+
+    monkeypatch.setattr(lookups.Lookups, "_read", timed_read)
+    monkeypatch.setattr(lookups, "RELOAD_S_MIN", 0.1)
+    return table
+
+
+JOIN = "select name from records join customers on id = n"
+
+
+@pytest.mark.parametrize("copies", [1, 40], ids=["singly", "batch"])
+@pytest.mark.parametrize(
+    "sql",
+    [
+        JOIN,
+        "select coalesce(name, 'unknown') as name, previous.n from records left join customers on id = n",
+        "select max(name) as name from records join customers on id = n",
+        "select (select name from customers where id = n) as name from records",
+    ],
+)
+def test_a_record_finds_the_row_that_was_inserted_before_it(line, customers, sql, copies):
+    line.send(1)
+    stage = line.run(sql=sql, lookups=customers.lookups)
+    for number in (2, 3):
+        customers.execute(f"insert into customers values ({number}, 'new')")
+        line.send(*[number] * copies)
+        stage._step()
+    assert line.output("name") == ["old"] + ["new"] * 2 * copies
+    assert customers.reads[2] - customers.reads[1] >= lookups.RELOAD_S_MIN
+
+
+def test_a_backlog_of_unknown_keys_causes_one_reload(line, customers):
+    for start in range(10, 4010, 1000):
+        line.send(*range(start, start + 1000))
+    stage = line.run(sql=JOIN, lookups=customers.lookups)
+    assert "no record so far has a matching row" in stage.warning
+    line.send(1)
+    stage._step()
+    assert (len(customers.reads), stage.warning) == (2, "")
+    assert stage.counts == RecordCounts(received=4001, delivered=1, unmatched=4000)
+
+
+def test_a_miss_waits_while_the_lookup_is_unreadable(line, customers):
+    line.send(1)
+    stage = line.run(sql=JOIN, lookups=customers.lookups)
+    customers.execute("insert into customers values (2, 'new'); alter table customers rename to hidden")
+    line.send(2)
+    with pytest.raises(Unavailable, match="cannot read the lookup"):
+        stage._step()
+    customers.execute("alter table hidden rename to customers")
+    catch_up(stage)
+    assert line.output("name") == ["old", "new"]

@@ -64,7 +64,8 @@ def test_duration_and_hysteresis():
     assert (watch.transitions(), watch.listed()) == ([], ["a"])
     watch.send("a", c=84)
     watch.wait(1)
-    assert (watch.transitions(), watch.listed(), len(watch.rule.store.entries)) == ([("resolved", "a")], [], 1)
+    assert (watch.transitions(), watch.listed()) == ([("resolved", "a")], [])
+    assert b":a" not in watch.rule.store.entries
 
 
 def test_a_violation_within_a_backlog_is_listed():
@@ -132,3 +133,58 @@ def test_a_truncation_resolves_the_alarms_of_all_rows():
     watch.send("pump-1", c=95)
     watch.records += watch.rule.apply("readings", 0, [truncate_marker(["id"], 1, 1)]).records
     assert watch.transitions() == [("firing", "pump-1"), ("resolved", "pump-1")]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_late_violation_between_normal_samples_does_not_fire(restarts):
+    watch, now = Watch(when="c > 90", for_s=300), time.time()
+    watch.send("a", at=now - 10, c=20)
+    watch.wait(1)
+    if restarts:
+        watch.restart()
+    watch.send("a", at=now - 600, c=95)
+    watch.send("a", at=now, c=20)
+    assert watch.transitions() == []
+
+
+def test_a_record_without_the_field_makes_no_other_late():
+    watch = Watch(when="c > 90")
+    watch.send("a", at=20, other=1)
+    watch.send("a", at=10, c=95)
+    assert watch.transitions() == [("firing", "a")]
+
+
+def test_outcomes():
+    samples = [(b"a", b'{"c":1}', 9), (b"b", b'{"c":1}', 9), (b"a", b'{"c":99}', 8), (b"a", b"text", 9)]
+    result = Watch(when="c > 90", key="a").rule.apply("", 0, [Record(key, data, (), at) for key, data, at in samples])
+    assert (result.records, result.outcomes, list(result.failed)) == ([], {"filtered": [1], "late": [2]}, [3])
+
+
+def test_the_timestamps_of_healthy_keys_are_bounded(monkeypatch):
+    monkeypatch.setattr("headworks.stage.rules.alert_rule.TIMED_KEYS_MAX", 5)
+    watch = Watch(when="c > 90")
+    for number in range(100):
+        watch.send(str(number) * 500, c=1)
+    watch.wait(1)
+    assert watch.rule.store.size_bytes < 600
+
+
+@pytest.mark.parametrize(("key", "at_once"), [("plant/pump-1", True), ("valve-1", False)])
+def test_a_key_pattern_is_reported_until_its_first_match(key, at_once):
+    watch = Watch(when="c > 90", key="pump-*")
+    watch.send(key, c=95)
+    assert bool(watch.rule.warning) == at_once
+    watch.wait(60)
+    watch.send(key, c=95)
+    assert watch.rule.warning == f"no key so far matches `pump-*`; the topic has keys such as `{key}`"
+    watch.send("pump-1", c=1)
+    assert not watch.rule.warning
+    watch.restart()
+    watch.send(key, c=95)
+    assert not watch.rule.warning
+
+
+def test_a_misspelt_nested_field_is_reported():
+    watch = Watch(when="probe ->> 'celcius' > 90")
+    watch.send("a", probe={"celsius": 95})
+    assert watch.rule.warning == "no record so far has the field `probe.celcius`"

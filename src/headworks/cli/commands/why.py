@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import cast
 
 import click
@@ -87,6 +88,26 @@ def _conditions(response: Why) -> list[Condition | Fault]:
     ][:CONDITIONS_MAX]
 
 
+def _record_counts(response: Why) -> Iterator[str]:
+    """One sum for each target of a stage that has received records."""
+    by_target = response.get("records") or {}
+    for target, counts in by_target.items():
+        if not counts["received"]:
+            continue
+        incomplete = f" ({counts['delivered_unmatched']:,} without a lookup row)" * bool(counts["delivered_unmatched"])
+        others = {
+            "filtered": counts["filtered"],
+            "unmatched in a lookup": counts["unmatched"],
+            "late": counts["late"],
+            "dead-lettered": counts["dead"],
+            "in open windows": counts["pending"],
+        }
+        terms = [f"{counts['delivered']:,} delivered{incomplete}"]
+        terms += [f"{count:,} {outcome}" for outcome, count in others.items() if count]
+        prefix = f"{strip_controls(target)}: " if len(by_target) > 1 else ""
+        yield f"{prefix}{counts['received']:,} received = {' + '.join(terms)}"
+
+
 def view(response: Why, display: Display) -> list[str]:
     """`hw.why/1` as text."""
     desired = response.get("wanted") or "?"
@@ -107,6 +128,8 @@ def view(response: Why, display: Display) -> list[str]:
         lines += [""]
     for label, _, guarantee in (line.partition(" ") for line in response.get("delivery") or ()):
         lines += wrap_line(f"  {label:<7} {strip_controls(guarantee)}", display.width, hang=10)
+    for counts in _record_counts(response):
+        lines += wrap_line(f"  records {counts}", display.width, hang=10)
     if response.get("topics_trouble"):
         lines += wrap_line(f"  topics  {strip_controls(response['topics_trouble'])}", display.width, hang=10)
     if response.get("shared_store"):

@@ -174,6 +174,10 @@ class TopicSource:
     def behind(self, places: Mapping[int, Position]) -> dict[int, bool]:
         return {number: end > places[number].offset for number, end in self._offsets(places, END).items()}
 
+    def ends(self, places: Mapping[int, Position]) -> dict[int, int]:
+        """The offset after the last committed record of each of these partitions."""
+        return self._offsets(places, END)
+
     def backlog(self, places: Mapping[int, Position]) -> Backlog:
         own = self._current_positions(places)
         starts, ends = self._offsets(own, START), self._offsets(own, END)

@@ -11,8 +11,10 @@ from __future__ import annotations
 
 import heapq
 import time
+from collections import OrderedDict
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
+from hashlib import blake2b
 
 import msgspec
 
@@ -20,12 +22,14 @@ from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.durations import span
 from headworks.model.alert_rules import ALARMS_MAX, FIRING, Alarm, Alarms, RuleSpec
-from headworks.model.device_values import UNSET_BEFORE_MS
 from headworks.model.predicate import parse
+from headworks.model.record_counts import Outcome
 from headworks.stage.notices import Notices
 from headworks.stage.positions.claims import digest
+from headworks.stage.transforms.late_keys import LateKeys
 from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.transform import Result, Sql
+from headworks.streams.event_order import is_late
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
 from headworks.streams.truncation import is_marker
@@ -33,9 +37,12 @@ from headworks.streams.typed_records import decode_fields, field_text
 
 LISTED_S_MIN = 15.0  # even a brief alarm must last long enough to raise an alert
 PRECISION = 0.05  # times are stored after this fraction of the rule's duration, not with each record
-CLOCK_AHEAD_MS_MAX = 60_000
+UNMATCHED_S = 60.0  # a `key` pattern is reported once other keys have been arriving for this long
+TIMED_KEYS_MAX = 10_000  # the most recently active keys, whose newest timestamp is kept
+TIMES_SAVE_S_MIN, TIMES_SAVED_PER_S = 10.0, 20  # the more keys, the less often their timestamps are stored
 SAMPLE_BYTES_MAX = KEY_CHARS_MAX = 200
-_TOPIC, _KEY = b"topic", b":"  # the entry of the whole topic, and the prefix of the others
+_TOPIC, _KEY = b"topic", b":"  # the entry of the whole topic, and the prefix of the subjects
+_TIMES = b"times"
 
 
 class Subject(msgspec.Struct, array_like=True, gc=False):
@@ -49,6 +56,12 @@ class Subject(msgspec.Struct, array_like=True, gc=False):
     sample: str = ""  # the condition at that time, and the record that met it
 
 
+class NewestTimes(Subject, array_like=True, gc=False):
+    """The newest timestamp of each key, healthy ones included. Version 0.3.0 reads this entry as an idle subject."""
+
+    by_key: dict[bytes, int] = {}
+
+
 class Timers(msgspec.Struct, array_like=True):
     """The state of the whole topic."""
 
@@ -56,6 +69,7 @@ class Timers(msgspec.Struct, array_like=True):
     now: float = 0.0
     heard_s: float = 0.0  # the time in which records have been arriving
     resumed_s: float = 0.0  # its value at the end of the last outage
+    has_matched: bool = False  # whether any record has matched `key`
 
 
 _decode, _encode = msgspec.msgpack.Decoder(Subject).decode, msgspec.msgpack.Encoder().encode
@@ -69,42 +83,72 @@ class AlertRule:
         self.store = StateStore(f"rule {digest(topic, spec.key, spec.by, spec.where, str(bool(spec.when)))}")
         self._slack_s = PRECISION * min(filter(None, (spec.silent_s, spec.for_s, spec.forget_s)), default=float("inf"))
         self._listed_at, self._notices = dict[bytes, float](), Notices()
+        self._late_keys = LateKeys(self._notices)
+        self._ignored_at: float | None = None  # when the first record did not match `key`
+        self._key_warning = ""
         self.alarms: Alarms | None = None
         self.restore()
 
     @property
     def warning(self) -> str:
-        return "; ".join(filter(None, (self._sql.warning, str(self._notices))))
+        return "; ".join(filter(None, (self._sql.warning, self._key_warning, str(self._notices))))
 
     def restore(self) -> None:
         """Continue from the contents of the store."""
         stored = self.store.entries.get(_TOPIC)
         self.timers = msgspec.msgpack.decode(stored, type=Timers) if stored else Timers(Subject())
         self._saved_at = self.timers.now
+        stored = self.store.entries.get(_TIMES)
+        self._newest_ms = OrderedDict(msgspec.msgpack.decode(stored, type=NewestTimes).by_key if stored else {})
+        self._times_due_at = 0.0
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
-        transitions, failed, spec = list[Record](), dict[int, str](), self._spec
+        transitions, failed = list[Record](), dict[int, str]()
+        outcomes: dict[Outcome, list[int]] = {}
+        had_matched = self.timers.has_matched
         for number, record in enumerate(records):
             if is_marker(record):
-                transitions += [item for key in [*self.store.entries] if key != _TOPIC for item in self._forget(key)]
-                continue
-            if spec.key and not fnmatchcase(key := (record.key or b"").decode(errors="replace"), spec.key):
-                if fnmatchcase(key.casefold(), spec.key.casefold()):
-                    self._notices.add("key", f"the rule ignores keys that differ from `{spec.key}` only in case")
+                self._newest_ms.clear()
+                subjects = [key for key in self.store.entries if key.startswith(_KEY)]
+                transitions += [item for key in subjects for item in self._forget(key)]
                 continue
             try:
-                transitions += self._apply(topic, partition, record)
+                result = self._apply(topic, partition, record)
             except Refused as error:
                 failed[number] = error.message
-        self._save_timers(is_urgent=bool(transitions))
-        return Result(transitions, failed)
+                continue
+            if isinstance(result, list):
+                transitions += result
+            else:
+                outcomes.setdefault(result, []).append(number)
+        self._save_timers(is_urgent=bool(transitions) or self.timers.has_matched != had_matched)
+        return Result(transitions, failed, outcomes)
 
-    def _apply(self, topic: str, partition: int, record: Record) -> list[Record]:
+    def _matches_key(self, record: Record) -> bool:
+        key, pattern, timers = (record.key or b"").decode(errors="replace"), self._spec.key, self.timers
+        if fnmatchcase(key, pattern):
+            timers.has_matched = True
+            self._key_warning = ""
+            return True
+        if fnmatchcase(key.casefold(), pattern.casefold()):
+            self._notices.add("key", f"the rule ignores keys that differ from `{pattern}` only in case")
+        elif not (timers.has_matched or self._key_warning):
+            if self._ignored_at is None:
+                self._ignored_at = timers.now
+            if timers.now - self._ignored_at >= UNMATCHED_S or fnmatchcase(key, f"*/{pattern}"):
+                sample = _text(record.key or b"", KEY_CHARS_MAX)
+                self._key_warning = f"no key so far matches `{pattern}`; the topic has keys such as `{sample}`"
+        return False
+
+    def _apply(self, topic: str, partition: int, record: Record) -> list[Record] | Outcome:
+        """The transitions that a record causes, or the reason why it does not count."""
         spec, key, verdict = self._spec, _KEY + (record.key or b""), {}
+        if spec.key and not self._matches_key(record):
+            return "filtered"
         if record.value is None:
             return self._forget(key)
         if spec.where and not parse(spec.where)(RecordFields(partition, record)):
-            return []
+            return "filtered"
         if spec.when or spec.by:
             result = self._sql.apply(topic, partition, [record])
             if result.failed:
@@ -115,9 +159,32 @@ class AlertRule:
         subject = _decode(stored) if (stored := self.store.entries.get(key)) else None
         if not spec.when:
             return self._record_arrival(key, subject)
-        if verdict["violates"] != 1 and (subject is None or _precedes_violation(record, subject)):
+        has_verdict = verdict["violates"] is not None or verdict["recovers"] is not None
+        if has_verdict and not self._advance_time(key, subject, record.timestamp_ms):
+            return "late"
+        if verdict["violates"] != 1 and subject is None:
             return []
         return self._apply_verdict(key, subject or Subject(self.timers.now), record, verdict)
+
+    def _advance_time(self, key: bytes, subject: Subject | None, time_ms: int) -> bool:
+        """Make a timestamp the newest of its key. Returns false if it is late."""
+        times, short_key = self._newest_ms, _shortened(key)
+        newest_ms = times.get(short_key, 0)
+        if is_late(time_ms, newest_ms) or (subject is not None and is_late(time_ms, subject.since_ms)):
+            self._late_keys.observe(key[1:], is_late=True)
+            return False
+        self._late_keys.observe(key[1:], is_late=False)
+        times[short_key] = time_ms
+        times.move_to_end(short_key)
+        if len(times) > TIMED_KEYS_MAX:
+            times.popitem(last=False)
+        return True
+
+    def _save_times(self) -> None:
+        """Storing them with every batch would multiply the writes of a rule whose keys are all healthy."""
+        if self.timers.now >= self._times_due_at and (self._newest_ms or _TIMES in self.store.entries):
+            self.store.put(_TIMES, _encode(NewestTimes(by_key=dict(self._newest_ms))))
+            self._times_due_at = self.timers.now + max(TIMES_SAVE_S_MIN, len(self._newest_ms) / TIMES_SAVED_PER_S)
 
     def _apply_verdict(
         self, key: bytes, subject: Subject, record: Record, verdict: dict[str, int | None]
@@ -164,6 +231,8 @@ class AlertRule:
         """
         spec, timers, transitions, listed = self._spec, self.timers, list[Record](), list[tuple[bytes, Subject]]()
         for key, stored in list(self.store.entries.items()):
+            if key == _TIMES:
+                continue
             subject = timers.topic if key == _TOPIC else _decode(stored)
             age_s = (now if spec.when or key == _TOPIC else heard_s) - subject.seen_at - self._slack_s
             if key != _TOPIC and 0 < spec.forget_s <= age_s:
@@ -182,6 +251,7 @@ class AlertRule:
                     subject.fired_at = 0.0
                     del self._listed_at[key]
                 self._put(key, subject)
+        self._save_times()
         self._save_timers()
         oldest = heapq.nsmallest(ALARMS_MAX, listed, key=lambda pair: (pair[1].fired_at, pair[0]))
         newest_at = max((subject.fired_at for _, subject in listed), default=0.0)
@@ -192,6 +262,7 @@ class AlertRule:
         stored = self.store.entries.get(key)
         self.store.put(key, None)
         self._listed_at.pop(key, None)
+        self._newest_ms.pop(_shortened(key), None)
         return [self._toggle(key, subject)] if stored and (subject := _decode(stored)).is_firing else []
 
     def _put(self, key: bytes, subject: Subject) -> None:
@@ -202,7 +273,8 @@ class AlertRule:
             self._save_timers(is_urgent=True)
 
     def _save_timers(self, *, is_urgent: bool = False) -> None:
-        is_running = not self.timers.topic.is_firing if self._spec.silent_s else len(self.store.entries) > 1
+        has_subjects = any(key.startswith(_KEY) for key in self.store.entries)
+        is_running = not self.timers.topic.is_firing if self._spec.silent_s else has_subjects
         is_due = is_running and self.timers.now - self._saved_at > self._slack_s
         if is_urgent or is_due or self.store.has_changes or _TOPIC not in self.store.entries:
             self.store.put(_TOPIC, _encode(self.timers))
@@ -225,9 +297,9 @@ class AlertRule:
         return Alarm(name, f"{name or 'a sender without a key'} has sent nothing for {span(spec.silent_s)}")
 
 
-def _precedes_violation(record: Record, subject: Subject) -> bool:
-    """Whether the record is late, as from a device's buffer. False if either timestamp is clearly wrong."""
-    return UNSET_BEFORE_MS <= record.timestamp_ms < subject.since_ms <= time.time() * 1000 + CLOCK_AHEAD_MS_MAX
+def _shortened(key: bytes) -> bytes:
+    """At most 32 bytes, so that the timestamps of all keys fit into one record."""
+    return key if len(key) <= 32 else blake2b(key, digest_size=16).digest()
 
 
 def _text(data: bytes, bytes_max: int) -> str:

@@ -30,7 +30,7 @@ from headworks.stage.devices.device_time import AGE_S_MAX, ARRIVAL_TYPES, stamp
 from headworks.stage.notices import Notices
 from headworks.stage.transforms.field_values import USES_ARRIVAL, Converter, Report
 from headworks.stage.transforms.payloads import Document, documents
-from headworks.stage.transforms.transform import Result, Transform
+from headworks.stage.transforms.transform import Result, Transform, lookups_of
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.streams.typed_records import (
     CACHED_HEADERS_MAX,
@@ -203,6 +203,7 @@ class Interpreted:
 
     def __init__(self, fields: Mapping[str, str], zone: tzinfo, transform: Transform) -> None:
         self._notices, self._transform = Notices(), transform
+        self.lookups = lookups_of(transform)
         self._interpreter = Interpreter(fields, zone, self._report)
 
     def _report(self, subject: str, problem: str, result: str) -> None:
@@ -211,7 +212,7 @@ class Interpreted:
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         interpreted, origins, failed = self._interpreter.apply(records)
         result = self._transform.apply(topic, partition, interpreted)
-        return Result(result.records, failed | {origins[index]: reason for index, reason in result.failed.items()})
+        return result.traced_back(origins, failed, len(records))
 
     @property
     def warning(self) -> str:

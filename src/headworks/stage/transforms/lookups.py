@@ -3,13 +3,16 @@
 A table is refreshed just before the query needs it, so an idle stage causes no load. If that fails, the stage waits: no
 record is joined against a missing, outdated or accidentally empty table.
 
-Read next: `lookup_sources.py`, `streams/sql_lookups.py`.
+A record that finds no row may refer to one that was just inserted. So a miss counts only against a table loaded
+after the record arrived. Such reloads are spaced out, and each serves all records that have arrived by then.
+
+Read next: `arrivals.py`, `lookup_sources.py`, `streams/sql_lookups.py`.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
 from pkgutil import resolve_name
@@ -19,11 +22,13 @@ from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.extras import install_command
 from headworks.foundation.durations import duration
 from headworks.model.stages import Address, StageSpec
+from headworks.stage.transforms.arrivals import Arrivals
 from headworks.stage.transforms.lookup_sources import Clients, LookupSource
 from headworks.streams.sql_lookups import LookupRow, LookupTables
 from headworks.streams.sql_statements import joined_query_problem
 
 TIME_FRACTION = 0.2  # slow lookups are refreshed less often
+RELOAD_S_MIN = 1.0  # between a load and a reload for a miss
 
 
 @dataclass
@@ -32,6 +37,8 @@ class _Lookup:
     source: LookupSource
     version: object = None
     due_at: float = -inf
+    loaded_at: float = -inf  # when the last load began
+    took_s: float = 0.0
 
 
 class Lookups:
@@ -49,6 +56,7 @@ class Lookups:
             else:
                 self._lookups[name] = _create(name, text, clients)
         self._checked_columns: object = None
+        self.arrivals = Arrivals()
 
     def refresh(self) -> bool:
         """Reload the tables that are due, and return whether their columns have changed. Never raises Refused, which
@@ -56,10 +64,7 @@ class Lookups:
         """
         for name, lookup in self._lookups.items():
             if time.monotonic() >= lookup.due_at:
-                try:
-                    self._load(name, lookup)
-                except Error as error:
-                    raise Unavailable(f"cannot read the lookup {name}: {error.message}", hint=error.hint) from error
+                self._load(name, lookup)
         if self.tables.columns == self._checked_columns:
             return False
         if problem := joined_query_problem(self._sql, self.tables.database):
@@ -69,7 +74,37 @@ class Lookups:
         self._checked_columns = dict(self.tables.columns)
         return True
 
+    def reload_outdated(self, names: Collection[str]) -> bool:
+        """Reload those of these tables that are older than the current records, and return whether any has changed."""
+        outdated = {
+            name: lookup
+            for name, lookup in self._lookups.items()
+            if name in names and lookup.loaded_at < self.arrivals.arrived_by
+        }
+        if not outdated:
+            return False
+        self.arrivals.prepare_reload(max(map(self._earliest_reload, outdated.values())))
+        versions = [lookup.version for lookup in outdated.values()]
+        for name, lookup in outdated.items():
+            self._load(name, lookup)
+        if self.tables.columns != self._checked_columns:  # the retry compiles the query again
+            raise Unavailable(f"the columns of the lookup {', '.join(outdated)} have changed")
+        return versions != [lookup.version for lookup in outdated.values()]
+
+    def _earliest_reload(self, lookup: _Lookup) -> float:
+        if lookup.address.kind == "csv":  # an unchanged file is not read
+            return -inf
+        interval_s = max(lookup.took_s / TIME_FRACTION, RELOAD_S_MIN if self.arrivals.can_accumulate else 0.0)
+        return min(lookup.loaded_at + interval_s, lookup.due_at)
+
     def _load(self, name: str, lookup: _Lookup) -> None:
+        try:
+            self._read(name, lookup)
+        except Error as error:
+            lookup.due_at = -inf
+            raise Unavailable(f"cannot read the lookup {name}: {error.message}", hint=error.hint) from error
+
+    def _read(self, name: str, lookup: _Lookup) -> None:
         began_at, options = time.monotonic(), lookup.address.options
         if (contents := lookup.source.read(lookup.version)) is not None:
             lookup.version, columns = None, contents.columns
@@ -78,8 +113,9 @@ class Lookups:
             if not self.tables.replace(name, columns, contents.rows) and options.get("empty") != "allow":
                 raise Unavailable("it has no rows", hint="if that is intended, add `empty=allow` to its address")
             lookup.version = contents.version
-        took_s = time.monotonic() - began_at
-        lookup.due_at = began_at + max(duration(options.get("every", DEFAULT_EVERY)), took_s / TIME_FRACTION)
+        lookup.loaded_at = began_at
+        lookup.took_s = time.monotonic() - began_at
+        lookup.due_at = began_at + max(duration(options.get("every", DEFAULT_EVERY)), lookup.took_s / TIME_FRACTION)
 
 
 def _create(name: str, text: str, clients: Clients) -> _Lookup:

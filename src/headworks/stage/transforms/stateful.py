@@ -12,18 +12,26 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 
 from headworks.errors import Conflict, Refused
+from headworks.model.counters import CounterState
+from headworks.model.device_values import example
 from headworks.model.field_types import FieldTypes
+from headworks.model.record_counts import Outcome
 from headworks.model.stages import StageSpec, StateSpec
 from headworks.stage.delivery import Delivery
-from headworks.stage.interface import Ends, Position
+from headworks.stage.interface import Batch, Ends, Position
+from headworks.stage.kafka.partition_merge import PartitionMerge
 from headworks.stage.kafka.topic_target import TopicTarget
+from headworks.stage.kafka.topics import TopicSource
 from headworks.stage.notices import Notices
 from headworks.stage.route import Route
+from headworks.stage.transforms.late_keys import LateKeys
 from headworks.stage.transforms.state_store import Checkpoint, StateStore, remember_changelog
 from headworks.stage.transforms.transform import Result, Sql, Transform
 from headworks.streams.client.interface import START
+from headworks.streams.event_order import is_late
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_sql import RecordQuery, without_stale_schema_ids
+from headworks.streams.sql_counters import Counters
 from headworks.streams.sql_state import LAST_OUTPUT, PREVIOUS
 from headworks.streams.truncation import is_marker, marker_indexes
 
@@ -40,6 +48,7 @@ class StatefulDelivery(Delivery):
         super().__init__(name, ends, transform)
         self._route, self._store, self._topic = route, store, f"{route.target_group}.state"
         self._topic_target = cast(TopicTarget, ends.target)
+        self._merge: PartitionMerge | None = None
 
     def _resume(self, known: Mapping[int, Position]) -> None:
         super()._resume(known)
@@ -50,6 +59,24 @@ class StatefulDelivery(Delivery):
         if not self._store.matches(checkpoint, self._positions):
             self._commit_state([], self._positions)
         remember_changelog(self._topic)
+        self._merge = self._create_merge(known)
+
+    def _create_merge(self, known: Mapping[int, Position]) -> PartitionMerge | None:
+        if len(self._positions) < 2:
+            return None
+        spec = self._route.spec
+        by_key = "key" not in dict(spec.fields) and not (spec.rule and spec.rule.by)
+        merge = PartitionMerge(cast(TopicSource, self._source), self._positions, by_key=by_key)
+        begun = [number for number, position in self._positions.items() if position.offset]
+        older = known if len(known) < len(self._positions) else begun  # the addition may precede a restart
+        if by_key and 0 < (count := max(older, default=-1) + 1) < len(self._positions):
+            merge.finish_first(range(count))
+        return merge
+
+    def _read_source(self, wait_s: float) -> list[Batch]:
+        if self._merge is None or not self._is_resumed:  # a former source ends at agreed offsets
+            return super()._read_source(wait_s)
+        return self._merge.read(wait_s)
 
     def _check_rewound(self, checkpoint: Checkpoint) -> bool:
         """Whether the state includes records that will be read again."""
@@ -88,6 +115,7 @@ class KeyState(msgspec.Struct, array_like=True, gc=False):
     time_ms: int
     previous: Record | None
     last_output: Record | None
+    counters: dict[str, CounterState] | None = None
 
 
 _decode, _encode = msgspec.msgpack.Decoder(KeyState).decode, msgspec.msgpack.Encoder().encode
@@ -101,14 +129,19 @@ class StatefulSql(Sql):
         spec = stage.state or StateSpec()
         self._store, self._spec, self._notices = store, spec, Notices()
         self._expire_ms = spec.expire_s * 1000 or float("inf")
+        self._skips_late = spec.late == "skip"
+        self._late_keys = LateKeys(self._notices)
         self._swept_bytes = dict[int, int]()  # by partition: the size after its last sweep
 
     def apply(self, _: str, partition: int, records: Sequence[Record]) -> Result:
-        query = self._current_query()
+        query = self._query_for(records)
         if not all(record.key for record in records):
             self._notices.add("key", "records without a key share one state; set `key` in `fields` or an earlier stage")
-        outputs = None if query.state.columns_of(LAST_OUTPUT) else self._apply_batch(query, partition, records)
-        result = self._apply_each(query, partition, records) if outputs is None else Result(outputs)
+        is_sequential = query.state.columns_of(LAST_OUTPUT) or query.state.counters
+        if is_sequential or (outputs := self._apply_batch(query, partition, records)) is None:
+            result = self._apply_each(query, partition, records)
+        else:
+            result = Result(outputs, outcomes=query.batch_outcomes)
         if self._spec.expire_s and records:
             self._sweep(partition, records)
         return result
@@ -124,18 +157,41 @@ class StatefulSql(Sql):
             else:
                 previous.append(earlier if record.timestamp_ms - earlier.timestamp_ms <= self._expire_ms else None)
             latest[key] = record
+        if self._skips_late and not self._are_in_order(partition, records):
+            return None
         if (outputs := query.apply_batch(records, previous)) is not None:
             for key, record in latest.items():
                 self._store.put(key, _encode(KeyState(partition, record.timestamp_ms, record, None)))
+                if self._skips_late:
+                    self._late_keys.observe(key, is_late=False)
         return outputs
+
+    def _are_in_order(self, partition: int, records: Sequence[Record]) -> bool:
+        newest_ms = dict[bytes, int]()
+        for record in records:
+            key = record.key or b""
+            if key not in newest_ms and (state := self._state(partition, record)):
+                newest_ms[key] = state.time_ms
+            if record.timestamp_ms < newest_ms.get(key, 0):
+                return False
+            newest_ms[key] = record.timestamp_ms
+        return True
 
     def _apply_each(self, query: RecordQuery, partition: int, records: Sequence[Record]) -> Result:
         outputs, failed = list[Record](), dict[int, str]()
+        outcomes = dict[Outcome, list[int]]()
+        has_counters = bool(query.state.counters)
         keeps_input, keeps_output = (bool(query.state.columns_of(table)) for table in (PREVIOUS, LAST_OUTPUT))
         for number, record in enumerate(records):
             if is_marker(record):  # the rows that follow are new to the replica, even if they have not changed
                 self._store.clear()
             state = self._state(partition, record) or KeyState(partition, 0, None, None)
+            if self._skips_late and is_late(record.timestamp_ms, state.time_ms):
+                self._late_keys.observe(record.key or b"", is_late=True)
+                outcomes.setdefault("late", []).append(number)
+                continue
+            if has_counters:
+                query.counters.states = state.counters or {}
             try:
                 results = query.apply(record, state.previous, state.last_output)
             except Refused as error:
@@ -143,15 +199,31 @@ class StatefulSql(Sql):
                 continue
             outputs += [without_stale_schema_ids(result, record) for result in results]
             last_output = (results[-1] if results else state.last_output) if keeps_output else None
-            state = KeyState(partition, record.timestamp_ms, record if keeps_input else None, last_output)
+            if not results or query.miss:
+                outcomes.setdefault(query.outcome(results), []).append(number)
+            if self._skips_late or has_counters:
+                self._late_keys.observe(record.key or b"", is_late=query.counters.was_late)
+            time_ms = state.time_ms if query.counters.was_late else record.timestamp_ms  # or the key might expire
+            counters = self._advanced(query.counters, record) if has_counters else None
+            state = KeyState(partition, time_ms, record if keeps_input else None, last_output, counters)
             self._store.put(record.key or b"", None if record.value is None else _encode(state))
-        return Result(outputs, failed)
+        return Result(outputs, failed, outcomes)
+
+    def _advanced(self, counters: Counters, record: Record) -> dict[str, CounterState]:
+        """The counters of a key after the query has run on its record."""
+        states = {name: state for name, state in counters.states.items() if name in self._query.state.counters}
+        for name, step in counters.steps.items():
+            states[name] = step.state
+            if step.has_gap:
+                key = example((record.key or b"").decode(errors="replace"))
+                self._notices.add("gap", f"an implausible change of the counter `{name}` of {key} was not counted")
+        return states
 
     def _state(self, partition: int, record: Record) -> KeyState | None:
         if (stored := self._store.entries.get(record.key or b"")) is None:
             return None
         state = _decode(stored)
-        if state.partition != partition and record.key:
+        if state.partition != partition and record.key and record.timestamp_ms <= state.time_ms:
             self._notices.add("order", "a key occurs in several partitions, so the order of its records is undefined")
         return state if record.timestamp_ms - state.time_ms <= self._expire_ms else None
 

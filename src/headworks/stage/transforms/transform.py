@@ -16,6 +16,7 @@ import signal
 import subprocess
 import threading
 from codecs import BOM_UTF8
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from types import MappingProxyType
@@ -27,9 +28,11 @@ from headworks.errors import Refused, Unavailable
 from headworks.host.processes import process_tree
 from headworks.model.escaping import encode_json
 from headworks.model.field_types import FieldTypes
+from headworks.model.record_counts import Outcome, RecordCounts
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
 from headworks.streams.record_sql import RecordQuery, without_stale_schema_ids
+from headworks.streams.sql_coverage import Coverage, missing_field_warnings
 from headworks.streams.sql_results import milliseconds
 from headworks.streams.typed_records import (
     NO_TYPES,
@@ -51,14 +54,46 @@ log = logging.getLogger("headworks")
 
 
 class Result(NamedTuple):
-    """The output records, and the reason for each failed input by its index in the batch."""
+    """The output records, and the reason for each failed input by its index in the batch.
+
+    `outcomes` has the indexes of the other inputs that were not simply delivered.
+    """
 
     records: list[Record]
     failed: Mapping[int, str] = MappingProxyType({})
+    outcomes: Mapping[Outcome, Sequence[int]] = MappingProxyType({})
+
+    def counts(self, received: int) -> RecordCounts:
+        """Account for a batch of this size."""
+        counts: dict[str, int] = {outcome: len(indexes) for outcome, indexes in self.outcomes.items()}
+        dropped = sum(counts.values()) - counts.get("delivered_unmatched", 0)
+        return RecordCounts(received, received - dropped - len(self.failed), dead=len(self.failed), **counts)
+
+    def traced_back(self, origins: Sequence[int], failed: Mapping[int, str], received: int) -> Result:
+        """Refer to the inputs of an earlier step, which `failed` on some. `origins` has the input behind each index.
+
+        An input that became several records is delivered if any of them is.
+        """
+        if not failed and origins == range(received):
+            return self
+        failed = {**failed, **{origins[index]: reason for index, reason in self.failed.items()}}
+        remaining = Counter(origins)
+        by_input: dict[int, Outcome] = {index: "filtered" for index in range(received) if index not in remaining}
+        for outcome, indexes in self.outcomes.items():
+            for origin in map(origins.__getitem__, indexes):
+                if outcome != "delivered_unmatched":
+                    remaining[origin] -= 1
+                if outcome == "delivered_unmatched" or not remaining[origin]:
+                    by_input[origin] = outcome
+        outcomes = dict[Outcome, list[int]]()
+        for index, outcome in by_input.items():
+            if index not in failed:
+                outcomes.setdefault(outcome, []).append(index)
+        return Result(self.records, failed, outcomes)
 
 
 class Transform(Protocol):
-    """Maps input records to output records."""
+    """Maps input records to output records. A transform may also have `lookups`."""
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         """Transform a batch. Raises Refused if it fails as a whole, and smaller batches may succeed."""
@@ -81,32 +116,46 @@ class Sql:
     """A SELECT on each record. `types`: the field types in the schema of the target."""
 
     def __init__(self, sql: str, types: FieldTypes = NO_TYPES, lookups: Lookups | None = None) -> None:
-        self._sql, self._types, self._lookups = sql, types, lookups
+        self._sql, self._types, self.lookups = sql, types, lookups
         self._query = RecordQuery(sql, types)
+        self._coverage = Coverage(self._query.sql)
 
-    def _current_query(self) -> RecordQuery:
-        if self._lookups is not None and self._lookups.refresh():
-            self._query = RecordQuery(self._sql, self._types, self._lookups.tables)
+    def _query_for(self, records: Sequence[Record]) -> RecordQuery:
+        if not self._coverage.is_complete:
+            self._coverage.observe(records)
+        if self.lookups is not None and self.lookups.refresh():
+            self._query = RecordQuery(self._sql, self._types, self.lookups.tables, self.lookups.reload_outdated)
         return self._query
 
     def apply(self, _: str, __: int, records: Sequence[Record]) -> Result:
-        if (results := self._current_query().apply_batch(records)) is not None:
-            return Result(results)
-        outputs, failed = list[Record](), dict[int, str]()
+        query = self._query_for(records)
+        if (results := query.apply_batch(records)) is not None:
+            return Result(results, outcomes=query.batch_outcomes)
+        outputs: list[Record] = []
+        failed: dict[int, str] = {}
+        outcomes: dict[Outcome, list[int]] = {}
         for number, record in enumerate(records):
             try:
-                for result in self._query.apply(record):
-                    outputs.append(without_stale_schema_ids(result, record))
+                results = query.apply(record)
             except Refused as error:
                 failed[number] = error.message
-        return Result(outputs, failed)
+                continue
+            for result in results:
+                outputs.append(without_stale_schema_ids(result, record))
+            if not results or query.miss:
+                outcomes.setdefault(query.outcome(results), []).append(number)
+        return Result(outputs, failed, outcomes)
 
     @property
     def warning(self) -> str:
-        names = ", ".join(f"`{name}`" for name in sorted(self._query.unknown))
-        missing = [f"no record so far has the field {names}"] if names else []
-        of_lookups = list(self._lookups.tables.warnings.values()) if self._lookups else []
-        return "; ".join(filter(None, missing + self._query.warnings + of_lookups))
+        missing = missing_field_warnings(self._query.unknown | self._coverage.unknown)
+        of_lookups = list(self.lookups.tables.warnings.values()) if self.lookups else []
+        return "; ".join(filter(None, missing + self._coverage.warnings + self._query.warnings + of_lookups))
+
+
+def lookups_of(transform: Transform) -> Lookups | None:
+    """The lookups that a transform reads, if any."""
+    return getattr(transform, "lookups", None)
 
 
 class WithOffsets:
@@ -114,15 +163,19 @@ class WithOffsets:
 
     def __init__(self, transform: Transform) -> None:
         self._transform = transform
+        self.lookups = lookups_of(transform)
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         outputs, failed = list[Record](), dict[int, str]()
+        outcomes = dict[Outcome, list[int]]()
         for index, record in enumerate(records):
             result = self._transform.apply(topic, partition, [record])
             outputs += [output._replace(offset=record.offset) for output in result.records]
             if result.failed:
                 failed[index] = result.failed[0]
-        return Result(outputs, failed)
+            for outcome in result.outcomes:
+                outcomes.setdefault(outcome, []).append(index)
+        return Result(outputs, failed, outcomes)
 
     @property
     def warning(self) -> str:
@@ -166,7 +219,8 @@ class Program:
                 if raw_types(result) in input_types:  # copied from a record that the program has changed
                     result = result._replace(headers=without_types(result.headers))
             results.append(result)
-        return Result(results)
+        shortfall = range(len(results), len(records))  # a program does not report which inputs it dropped
+        return Result(results, outcomes={"filtered": shortfall} if shortfall else {})
 
     def _run(self, lines: bytes) -> subprocess.CompletedProcess[bytes]:
         """Run the program. On a timeout, it is killed along with its descendants."""

@@ -12,6 +12,7 @@ import msgspec
 
 from headworks import names
 from headworks.errors import NotFound
+from headworks.model.record_counts import FINAL_OUTCOMES, RecordCounts
 from headworks.model.report_limits import DETAIL_MAX
 from headworks.model.stages import TargetState
 from headworks.system.api.context import ApiContext
@@ -21,7 +22,7 @@ from headworks.system.api.request_body import body_of, unit_of
 from headworks.system.health.metrics import Sample
 from headworks.system.unit_data.stage_incidents import StageIncident
 
-METRICS = {
+_TARGET_METRICS = {
     "headworks_stage_up": ("gauge", "1 if the stage can deliver records to the target"),
     "headworks_stage_waiting_records": ("gauge", "Records not yet delivered to the target"),
     "headworks_stage_oldest_waiting_seconds": ("gauge", "Age of the oldest undelivered record"),
@@ -32,6 +33,13 @@ METRICS = {
         "Records that arrived after their window closed, in the current run",
     ),
     "headworks_stage_lost_records_total": ("counter", "Records deleted by retention before they were read"),
+}
+METRICS = {
+    **_TARGET_METRICS,
+    "headworks_stage_received_records_total": ("counter", "Input records with an outcome in the current run"),
+    "headworks_stage_outcome_records_total": ("counter", "Input records in the current run, by `outcome`"),
+    "headworks_stage_pending_records": ("gauge", "Input records in open windows, which have no outcome yet"),
+    "headworks_stage_delivered_unmatched_records_total": ("counter", "Delivered records that lacked a lookup row"),
 }
 
 
@@ -99,5 +107,16 @@ def samples(context: ApiContext) -> Iterator[Sample]:
                 target.late,
                 target.lost,
             )
-            for name, value in zip(METRICS, values, strict=True):
-                yield name, {"instance": instance, "target": target.target}, value
+            labels = {"instance": instance, "target": target.target}
+            for name, value in zip(_TARGET_METRICS, values, strict=True):
+                yield name, labels, value
+            if target.counts is not None:
+                yield from _count_samples(target.counts, labels)
+
+
+def _count_samples(counts: RecordCounts, labels: dict[str, str]) -> Iterator[Sample]:
+    yield "headworks_stage_received_records_total", labels, counts.received - counts.pending  # which can fall
+    for outcome in FINAL_OUTCOMES:
+        yield "headworks_stage_outcome_records_total", {**labels, "outcome": outcome}, getattr(counts, outcome)
+    yield "headworks_stage_pending_records", labels, counts.pending
+    yield "headworks_stage_delivered_unmatched_records_total", labels, counts.delivered_unmatched

@@ -11,6 +11,7 @@ from headworks.host.cgroups.run_group import group_of, usage_of
 from headworks.model.conditions import Condition
 from headworks.model.faults import Fault, faults_among
 from headworks.model.merged_response import NodeResponse
+from headworks.model.record_counts import RecordCounts
 from headworks.model.specs import UnitSpec
 from headworks.names import instance_of
 from headworks.system.api.context import ApiContext
@@ -53,6 +54,7 @@ class Why(NodeResponse, frozen=True):
     conditions: list[Condition] = msgspec.field(default_factory=list)  # all that concern it, including those faults
     shared_store: str = ""  # why the cluster store is unavailable
     delivery: list[str] = msgspec.field(default_factory=list)  # the guarantees of a stage's source and targets
+    records: dict[str, RecordCounts] = msgspec.field(default_factory=dict)  # of a stage's current run, by target
     schema: str = "hw.why/1"
 
 
@@ -111,7 +113,13 @@ async def why(context: ApiContext, http: Http) -> Why:
         conditions=conditions,
         shared_store=context.nodes.store_error() or "",
         delivery=_guarantees(snapshot.state.unit(name)),
+        records=_record_counts(context, name),
     )
+
+
+def _record_counts(context: ApiContext, instance: str) -> dict[str, RecordCounts]:
+    reports = context.unit_data.stage_targets().get(instance, ())
+    return {report.target: report.counts for report in reports if report.counts is not None}
 
 
 def _guarantees(unit: UnitSpec | None) -> list[str]:

@@ -1,0 +1,31 @@
+"""Warns of keys whose records are all late, as after a device's clock was set back. A burst of late ones is normal."""
+
+from __future__ import annotations
+
+import time
+
+from headworks.model.device_values import example
+from headworks.stage.notices import Notices
+
+TOLERATED_S = 300.0
+KEYS_MAX = 1000
+
+
+class LateKeys:
+    """The keys whose last record was late."""
+
+    def __init__(self, notices: Notices) -> None:
+        self._notices = notices
+        self._since = dict[bytes, float]()
+
+    def observe(self, key: bytes, *, is_late: bool) -> None:
+        """Note a record of a key."""
+        if not is_late:
+            self._since.pop(key, None)
+            return
+        now = time.monotonic()
+        if now - self._since.setdefault(key, now) > TOLERATED_S:
+            name = example(key.decode(errors="replace"))
+            self._notices.add("late", f"all recent records of the key {name} were skipped as late; check its clock")
+        if len(self._since) > KEYS_MAX:
+            del self._since[next(iter(self._since))]

@@ -1,0 +1,71 @@
+"""The SQL function `counter_delta`, which keeps a state for each key and call.
+
+SQLite may evaluate a call several times for one record, so the function never changes the state that it reads.
+
+Read next: `model/counters.py` for the arithmetic; `sql_state.py`, which numbers the calls.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from math import inf
+from typing import Any
+
+from headworks.model.counters import CounterLimits, CounterState, Reading, Step, advance
+from headworks.model.device_values import compared_number, example, is_placeholder
+from headworks.streams.event_order import is_late
+from headworks.streams.sql_state import COUNTER_DELTA
+
+
+class Counters:
+    """The counters of one query. The caller sets `states` to those of a record's key, and afterwards reads `steps`."""
+
+    def __init__(self, names: Sequence[str]) -> None:
+        self._names = names
+        self.states: Mapping[str, CounterState] = {}
+        self.begin(0)
+
+    def begin(self, time_ms: int) -> None:
+        """Prepare for a record with this timestamp."""
+        self._time_ms = time_ms
+        self.steps = dict[str, Step]()
+        self.was_late = False
+        self.failure = ""
+
+    def delta(self, number: int, value: Any, max_rate: Any = None, rollover: Any = None) -> float | None:
+        """The implementation of the function. `number` identifies the call."""
+        try:
+            return self._delta(self._names[number], _number(value), CounterLimits(_limit(max_rate), _limit(rollover)))
+        except ValueError as error:
+            self.failure = f"{COUNTER_DELTA}: {error}"
+            raise
+
+    def _delta(self, name: str, value: float | None, limits: CounterLimits) -> float | None:
+        if value is None or not 0 <= value < inf:
+            return None
+        if limits.rollover is not None and value > limits.rollover:
+            raise ValueError(f"the reading {value} exceeds the rollover {limits.rollover}")
+        if (step := self.steps.get(name)) is None:
+            state = self.states.get(name)
+            if state is not None and is_late(self._time_ms, state.newest.time_ms):
+                self.was_late = True
+                return None
+            step = self.steps[name] = advance(state, Reading(self._time_ms, value), limits)
+        elif step.state.newest.value != value:
+            raise ValueError("one record has several readings; give each its own key in an earlier stage")
+        return step.increase
+
+
+def _number(value: Any) -> float | None:
+    if value is None or (isinstance(value, str) and (not value or is_placeholder(value))):
+        return None
+    number = compared_number(value) if isinstance(value, str) else value
+    if not isinstance(number, int | float):
+        raise ValueError(f"{example(value)} is not a number")
+    return number
+
+
+def _limit(value: Any) -> float | None:
+    if (number := _number(value)) is not None and not 0 < number < inf:
+        raise ValueError("the maximum rate and the rollover must be positive")
+    return number

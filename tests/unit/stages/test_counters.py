@@ -1,0 +1,152 @@
+"""`counter_delta`, and late records in queries with state."""
+
+from __future__ import annotations
+
+import json
+import random
+
+import pytest
+
+from headworks.model.stages import StageSpec, StateSpec
+from headworks.stage.assemble import transform_of
+from headworks.stage.transforms import late_keys
+from headworks.stage.transforms.state_store import StateStore
+from headworks.streams.log.record_batch import Record
+from headworks.streams.sql_statements import stage_query_problem
+
+START_S = 1_700_000_000
+DIFFERENCE = "select kwh - previous.kwh as used from records where used is not null"
+
+
+def query(arguments="kwh"):
+    return f"select counter_delta({arguments}) as used from records where used is not null"
+
+
+def stage(sql, store=None, **state):
+    assert stage_query_problem(sql) is None
+    return transform_of(StageSpec("a", ("b",), sql, state=StateSpec(**state)), "", store=store)
+
+
+def feed(transform, *readings):
+    """Readings are a minute apart, unless given as (minute, value)."""
+    pairs = [reading if isinstance(reading, tuple) else (index, reading) for index, reading in enumerate(readings)]
+    records = [Record(b"m", json.dumps({"kwh": kwh}).encode(), (), (START_S + 60 * at) * 1000) for at, kwh in pairs]
+    return transform.apply("a", 0, records)
+
+
+def used(result):
+    return [json.loads(record.value)["used"] for record in result.records]
+
+
+CASES = {
+    "late": ("kwh", [(0, 5000), (2, 5002), (1, 5001), (3, 5003)], [2, 1]),
+    "late without device times": ("kwh", [5000, 5002, 5001, 5003], [2, 1]),
+    "repeated": ("kwh", [(0, 5000), (1, 5001), (1, 5001), (2, 5001)], [1, 0]),
+    "redelivered burst": ("kwh", [5000, 5004, 5001, 5002, 5003, 5005], [4, 1]),
+    "glitch": ("kwh", [5000, 0, 5001], [1]),
+    "long glitch": ("kwh", [5000, *[0] * 20, 5001], [1]),
+    "reset": ("kwh", [100, 107, 3, 5, 6], [7, 5, 1]),
+    "reset to zero": ("kwh", [0, 0, 100, 0, 0, 2], [0, 100, 2]),
+    "failed readings": ("kwh", [100, None, "n/a", -1, "", "102"], [2]),
+    "fractions": ("kwh", [5000.1, 5000.3], [0.2]),
+    "large integers": ("kwh", [2**60, 2**60 + 1], [1]),
+    "rollover": ("kwh, null, 65536", [65530, 4, 6], [10, 2]),
+    "rollover to zero": ("kwh, null, 65536", [65530, 0, 6], [12]),
+    "glitch near the rollover": ("kwh, null, 65536", [65000, 0, 65001], [1]),
+    "redelivery across the rollover": ("kwh, null, 65536", [65530, 4, 65530, 6], [10, 2]),
+    "reset despite a rollover": ("kwh, 1, 65536", [60000, 3, 5], [5]),
+    "spike": ("kwh, 1", [5000, 999999, 999999, 5001], [1]),
+    "outage": ("kwh, 1", [(0, 5000), (100, 11000)], [6000]),
+    "coarse steps": ("kwh, 0.01", [7, 8, 8, 9, 9], [1, 1]),
+    "timestamp in the future": ("kwh", [(0, 1), (10**8, 2), (2, 3)], [1, 1]),
+    "clock reset to 1970": ("kwh", [(0, 1), (1 - START_S // 60, 2)], [1]),
+}
+
+
+@pytest.mark.parametrize(("arguments", "readings", "expected"), CASES.values(), ids=CASES)
+def test_increases(arguments, readings, expected):
+    transform = stage(query(arguments))
+    result = feed(transform, *readings)
+    assert (repr(used(result)), result.failed, transform.warning) == (repr(expected), {}, "")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "readings", "expected"),
+    [
+        ("kwh, 1", [0, 5000, 5002], [2]),
+        ("kwh, 1", [5000, 2000, 2002], [2]),
+        ("kwh", [5000, *range(4000, 4007)], [5, 1]),
+        ("kwh, 0.001", [0, 10, 20], []),
+    ],
+)
+def test_an_unexplained_change_is_reported_and_not_counted(arguments, readings, expected):
+    transform = stage(query(arguments))
+    assert used(feed(transform, *readings)) == expected
+    assert "counter `kwh` of 'm' was not counted" in transform.warning
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_total_survives_disorder_glitches_and_rollovers(seed):
+    rng, total, readings = random.Random(seed), 0, [(0, 0)]
+    for minute in range(1, 300):
+        total += rng.randrange(50)
+        readings.append((minute, 0 if rng.random() < 0.1 else total % 1000))
+        readings += rng.choices(readings, k=rng.randrange(3))
+    assert sum(used(feed(stage(query("kwh, 1, 1000")), *readings, (300, total % 1000)))) == total
+
+
+def test_an_edit_keeps_the_counter_unless_the_reading_changes():
+    store = StateStore("sql")
+    feed(stage(query(), store), 100)
+    assert used(feed(stage("select 2 * COUNTER_DELTA ( KWH, 9 ) as used from records", store), (1, 103))) == [6]
+    assert used(feed(stage(query("kwh * 10"), store), (2, 104), (3, 105))) == [10]
+
+
+def test_counters_combine_with_each_other_and_with_earlier_records():
+    sql = """select counter_delta(kwh), counter_delta(max(kwh, 2)) as b, previous.kwh, 'counter_delta(' as s,
+        coalesce(last_output.n, 0) + 1 as n from records"""
+    expected = {"counter_delta(kwh)": 4, "b": 3, "previous_kwh": 1, "s": "counter_delta(", "n": 2}
+    assert json.loads(feed(stage(sql), 1, 5).records[1].value) == expected
+
+
+@pytest.mark.parametrize(
+    ("sql", "reading", "reason"),
+    [
+        (query(), "broken", "not a number"),
+        (query("kwh, null, 10"), 11, "exceeds the rollover"),
+        (query("kwh, iif(kwh = 2, 0, 9)"), 2, "must be positive"),
+        ("select counter_delta(j.atom) as used from records, json_each(kwh) j where used", [2, 3], "several readings"),
+    ],
+)
+def test_a_dead_letter_leaves_the_counter_unchanged(sql, reading, reason):
+    result = feed(stage(sql), 1, reading, 4)
+    assert reason in result.failed[1] and used(result) == [3]
+
+
+@pytest.mark.parametrize("arguments", ["", "a, 1, 2, 3"])
+def test_the_number_of_arguments_is_validated(arguments):
+    assert "wrong number of arguments" in stage_query_problem(query(arguments))[0]
+
+
+@pytest.mark.parametrize("more", [0, 50], ids=["singly", "batch"])
+def test_late_records_are_skipped_only_on_request(more):
+    readings = [(0, 5000), (2, 5002), (1, 5001), (2, 5003), *[(3, 5003)] * more]
+    assert used(feed(stage(DIFFERENCE), *readings))[:3] == [2, -1, 2]
+    transform = stage(DIFFERENCE, late="skip")
+    result = feed(transform, *readings)
+    assert (used(result)[:2], result.outcomes) == ([2, 1], {"filtered": [0], "late": [2]})
+    assert feed(transform, *[(1, 0)] * (more + 1)).counts(more + 1).late == more + 1
+
+
+def test_a_late_reading_does_not_expire_its_counter():
+    result = feed(stage(query(), expire_s=600), (100, 7), (1, 2), (101, 8))
+    assert (used(result), result.outcomes["late"]) == ([1], [1])
+
+
+def test_a_key_that_stays_late_is_reported(monkeypatch):
+    monkeypatch.setattr(late_keys, "TOLERATED_S", 0.0)
+    transform = stage(DIFFERENCE, late="skip")
+    feed(transform, (9, 1), (1, 1), (10, 1), (2, 1))
+    assert not transform.warning
+    feed(transform, (3, 1))
+    assert "check its clock" in transform.warning
