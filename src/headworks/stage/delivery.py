@@ -95,7 +95,7 @@ class Delivery:
         self.is_idle = False  # it has nothing to write, and calls `on_active` before it has anything new to report
         self.on_active: Callable[[], object] = lambda: None
         self.progress = Progress()
-        self._counts = RecordCounts()
+        self.counts = RecordCounts()  # of this run; replaced as a whole, because other threads read it
         self._arrivals = lookups.arrivals if (lookups := lookups_of(transform)) else None
         self.relay: ChangeRelay | None = None  # set by `assemble.py`
         self.has_crashed = False
@@ -111,15 +111,10 @@ class Delivery:
             causes = "a table may be locked, a program may be hung, or the network may be slow"
             return f"{self.name}: a step has taken over {STALLED_S:.0f} s; {causes}"
         warnings = (self._source.warning, getattr(self._source, "time_warning", ""), self._transform.warning)
-        counts = self._counts
+        counts = self.counts
         never_matches = counts.unmatched >= UNMATCHED_MIN and not (counts.delivered or counts.filtered)
         of_join = "no record so far has a matching row in the lookups" if never_matches else ""
         return "; ".join(filter(None, (*warnings, of_join, getattr(self._target, "warning", ""))))
-
-    @property
-    def counts(self) -> RecordCounts:
-        """The outcomes of the records of this run. A record is counted when the target accepts its position."""
-        return self._counts
 
     @property
     def alarms(self) -> Alarms | None:
@@ -346,7 +341,7 @@ class Delivery:
         if took_s < SLOW_S / 4 and 2 * count >= self._records_max - 1:
             self._records_max *= 2
         self._busy_since = time.monotonic()
-        self._counts += counts
+        self.counts += counts
         self._update_progress(delivered=self.progress.delivered + count)
 
     def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
@@ -369,7 +364,7 @@ class Delivery:
             else:
                 self._dead_letter(batch.partition, [(batch.records[0], error.message)])
                 self._target.write([], {batch.partition: batch.following})
-                self._counts += RecordCounts(received=1, dead=1)
+                self.counts += RecordCounts(received=1, dead=1)
 
     def _parts_to_retry(self, batch: Batch, error: Refused) -> list[Batch]:
         """Dead-letter the records that the target identifies, and split the rest of a refused batch."""
@@ -377,7 +372,7 @@ class Delivery:
             outputs = [self._transformed(batch._replace(records=[record])).records for record in batch.records]
             rejected = error.find_rejected(outputs)
             self._dead_letter(batch.partition, [(batch.records[index], reason) for index, reason in rejected.items()])
-            self._counts += RecordCounts(received=len(rejected), dead=len(rejected))
+            self.counts += RecordCounts(received=len(rejected), dead=len(rejected))
             kept = [index for index in range(len(outputs)) if index not in rejected]
             records, positions = [batch.records[index] for index in kept], [batch.positions[index] for index in kept]
             batch = batch._replace(records=records, positions=positions)

@@ -21,11 +21,13 @@ KEY_RECORDS_MIN = 100  # before a key pattern is reported, because other keys ma
 _STRING = r"'(?:[^']|'')*'"
 _NAME = r"`(?:[^`]|``)*`|\[[^\]]*\]|[^\W\d]\w*"
 _COLUMN = r"(?<![\w.])(?:records\.)?"
+_DEFAULTED = r"\b(?:coalesce|ifnull)\s*\((?:[^()]|\([^()]*\))*\)"
+_NULL_TEST = r"[\s)]*\b(?:is\s+not\s+|is\s*|not\s*)null\b"
 _USE = re.compile(
-    rf"\b(?:coalesce|ifnull)\s*\((?:[^()]|\([^()]*\))*\)"  # the query expects these fields to be missing
+    rf"{_DEFAULTED}"  # the query expects these fields to be missing
     rf"|(?:{_COLUMN}(?P<root>{_NAME})(?P<arrows>(?:\s*->>?\s*(?:{_STRING}|\d+))+)"
     rf"|\bjson_extract\s*\(\s*{_COLUMN}(?P<argument>{_NAME})\s*,\s*(?P<path>{_STRING})\s*\))"
-    rf"(?P<optional>[\s)]*(?:is\s+not\s+|is\s*|not\s*)null\b)?"
+    rf"(?P<optional>{_NULL_TEST})?"
     rf"|(?P<negated>\bnot[\s(]+)?{_COLUMN}key\s+(?P<pattern>(?:like|glob)\s*{_STRING})(?!'|\s*(?:\||escape\b))"
     rf"|{_STRING}|{_NAME}",
     re.IGNORECASE,
@@ -50,6 +52,8 @@ class Coverage:
         self._missed = frozenset[_Path]()  # their column has occurred without them
         self._patterns = sorted({use["pattern"] for use in uses if use["pattern"] and not use["negated"]})
         self._records = 0
+        guarded = [match[0] for match in re.finditer(rf"{_DEFAULTED}|(?:{_NAME}){_NULL_TEST}", sql, re.IGNORECASE)]
+        self.optional = set(map(name_of, re.findall(_NAME, " ".join(guarded))))  # columns that may well be missing
         self._database: sqlite3.Connection | None = None
 
     @property

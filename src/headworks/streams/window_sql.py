@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import lru_cache
 from itertools import islice
 from typing import Any
 
@@ -18,7 +20,9 @@ from headworks.errors import Refused, Unavailable
 from headworks.model.field_types import BOOLEAN, JSON, JSON_NULL, FieldType
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_aggregates import original_name
+from headworks.streams.sql_clauses import clauses_of
 from headworks.streams.sql_comparisons import UNCONVERTED, Comparisons, StringColumns, register_conversions
+from headworks.streams.sql_coverage import Coverage, missing_field_warnings
 from headworks.streams.sql_expressions import usage_of
 from headworks.streams.sql_functions import connect
 from headworks.streams.sql_results import window_records
@@ -48,6 +52,10 @@ class WindowQuery:
         register_conversions(self._database.create_function, self._reader.warn)
         self._columns: dict[str, str] = {}  # by case-folded name
         self._types: dict[str, set[FieldType]] = {}
+        self._coverage = Coverage(self._sql)
+        self._unseen = {name for name in self._required if name.casefold() not in self._coverage.optional}
+        self._unknown = set[str]()  # the same, once a window has had records
+        self.filtered = 0  # the records of the last window that contributed to no result
 
     def _original_columns(self) -> dict[str, str]:
         """The hidden column for each original that a comparison may need. `*` would reveal them."""
@@ -59,8 +67,9 @@ class WindowQuery:
 
     @property
     def warnings(self) -> list[str]:
-        """Values that the query probably misinterprets."""
-        return self._reader.warnings
+        """Fields that no record has had, and values that the query probably misinterprets."""
+        missing = missing_field_warnings(self._unknown | self._coverage.unknown)
+        return missing + self._coverage.warnings + self._reader.warnings
 
     def run(
         self, records: Iterable[tuple[int, Record]], time_ms: int, end_ms: int | None = None
@@ -72,6 +81,7 @@ class WindowQuery:
         self._database.window = None if end_ms is None else (time_ms / 1000, end_ms / 1000)
         self._columns, self._types = {name: name for name in METADATA_COLUMNS}, {}
         failed, remaining = dict[int, str](), iter(records)
+        received = 0
         try:
             self._database.execute("begin")
             self._database.execute(
@@ -80,8 +90,16 @@ class WindowQuery:
             )
             while chunk := list(islice(remaining, INSERT_ROWS_MAX)):
                 failed |= self._insert(chunk)
+                received += len(chunk)
+                if not self._coverage.is_complete:
+                    self._coverage.observe([record for _, record in chunk])
+            if received > len(failed):
+                self._unknown = self._unseen = {name for name in self._unseen if name.casefold() not in self._columns}
             self._add_columns(self._required)
-            return self._results(time_ms, failed), failed
+            results = self._results(time_ms, failed)
+            stored = received - len(failed)
+            self.filtered = stored - self._count_used(stored) if results else stored
+            return results, failed
         except sqlite3.Error as error:
             raise Unavailable(f"cannot store the rows of a window in a temporary file: {error}") from error
         finally:
@@ -161,15 +179,14 @@ class WindowQuery:
     def _select(self, time_ms: int, between: tuple[int, ...] = ()) -> list[Record]:
         if self._database.execute("select 1 from rows limit 1").fetchone() is None:
             return []
-        table = f"select {', '.join(map(_quoted, [*self._columns.values(), *self._originals.values()]))} from main.rows"
-        table += f" where {_NUMBER} between ? and ?" if between else " not indexed"
+        table = self._table(is_partial=bool(between))
         types = {
             self._columns.get(name, name): min(candidates)
             for name, candidates in self._types.items()
             if len(candidates) == 1
         }
         aggregates, cursor = self._reader.aggregates, self._database.cursor()
-        statement = self._statement(table, len(between))
+        statement = _wrapped(table, self._converted(table, len(between)))
         try:
             rows = aggregates.run(lambda: cursor.execute(statement, between).fetchall(), self._reader.warn, types)
             cursor.execute(f"{_wrapped(table, aggregates.sql)} limit 0", between)  # for the names of the columns
@@ -180,7 +197,20 @@ class WindowQuery:
         columns = [original_name(column[0]) for column in cursor.description]
         return window_records(self._sql, columns, rows, Layout(tuple(self._columns.values()), {}, types), time_ms)
 
-    def _statement(self, table: str, parameter_count: int) -> str:
+    def _table(self, *, is_partial: bool) -> str:
+        table = f"select {', '.join(map(_quoted, [*self._columns.values(), *self._originals.values()]))} from main.rows"
+        return table + (f" where {_NUMBER} between ? and ?" if is_partial else " not indexed")
+
+    def _count_used(self, stored: int) -> int:
+        """The number of rows that pass the WHERE clause; all of them if it cannot be evaluated on its own."""
+        if _counting_query(self._sql):
+            table = self._table(is_partial=False)
+            with suppress(sqlite3.Error):  # it refers to an alias
+                statement = _wrapped(table, _counting_query(self._converted(table, 0)))
+                return int(self._database.execute(statement).fetchone()[0])
+        return stored
+
+    def _converted(self, table: str, parameter_count: int) -> str:
         undeclared = [name for name in self._columns if self._types.get(name, set()) <= {BOOLEAN}]
         key = (table, *undeclared)
         if key not in self._statements:
@@ -194,14 +224,23 @@ class WindowQuery:
         for original_sql in (self._stored_original, _respelled):  # a subquery does not pass hidden columns on
             rewritten = Comparisons(sql, strings, original_sql).sql
             if rewritten == sql or compiles(self._database, _wrapped(table, rewritten), parameter_count):
-                return _wrapped(table, rewritten)
+                return rewritten
         self._reader.warn(UNCONVERTED)
-        return _wrapped(table, sql)
+        return sql
 
     def _stored_original(self, operand: Expression, index: int) -> str:
         if (column := self._originals.get(operand.column)) is None:
             return _respelled(operand, index)
         return f"{operand.table}.{column}" if operand.table else column
+
+
+@lru_cache(maxsize=SHAPES_MAX)
+def _counting_query(sql: str) -> str:
+    """A query that counts the rows that pass the WHERE clause of one without joins or subqueries; otherwise empty."""
+    clauses = clauses_of(sql)
+    if "where" not in clauses or {",", "join"}.intersection(map(str.casefold, clauses.get("from", ()))):
+        return ""
+    return f"select count(*) from {''.join(clauses.get('from', ()))} where {''.join(clauses['where'])}"
 
 
 def _respelled(operand: Expression, _: int) -> str:

@@ -124,3 +124,45 @@ def test_dead_late_and_lost_records_have_a_metric_each() -> None:
             producer.append("raw", at(now - 2) * 2)
             wait_for(lambda: sum(counts()) >= 12, "the late records")
         assert counts() == [3, 2, 3, 4]
+        assert "8 received = 4 delivered + 2 late + 1 dead-lettered + 1 in open windows" in why(place, "count")
+
+
+def why(place: Site, stage: str) -> str:
+    return " ".join(place.hw("why", stage).out.split())
+
+
+ACCOUNTED = """
+topics: {meters: {}}
+stages:
+  energy:
+    from: meters
+    lookup: {sites: "csv:sites.csv"}
+    sql: select counter_delta(kwh) as used from records join sites on meter = key where used is not null
+    state: {late: skip}
+    to: usage
+alerts:
+  rules:
+    high: {topic: meters, key: "m*", when: kwh > 1}
+"""
+
+
+def test_every_record_is_accounted_for() -> None:
+    readings = [(1, 0, 5000), (1, 2, 5002), (1, 1, 5001), (1, 3, 5003), (1, 4, '"broken"'), (2, 0, 7)]
+    now_ms = int(time.time() * 1000)
+    with site(in_process=True) as place:
+        (place.folder / "sites.csv").write_text("meter,site\nplant/m1,North\n")
+        place.up(ACCOUNTED)
+        with connect(place.hw("status", "--json").json["bootstrap"]) as client:
+            records = [
+                Record(b"plant/m%d" % m, f'{{"kwh":{kwh}}}'.encode(), (), now_ms + at) for m, at, kwh in readings
+            ]
+            client.producer().append("meters", records)
+        wait_for(lambda: "6 received" in why(place, "energy"), "the counts")
+        assert "= 2 delivered + 1 filtered + 1 unmatched in a lookup + 1 late + 1 dead-lettered" in why(place, "energy")
+        assert place.hw("topic", "tail", "usage", "--raw").out.split() == ['{"used":2}', '{"used":1}']
+        metrics = place.hw("metrics").out
+        outcomes = re.findall(r'outcome_records_total\{instance="main/energy".*\} (\d+)', metrics)
+        assert sum(map(int, outcomes)) == metrics_of(metrics, "energy", "usage")["received_records_total"] == 6
+        wait_for(lambda: "6 received = 0 delivered + 6 filtered" in why(place, "alert-high"), "the rule's counts")
+        conditions = place.hw("status", "--json").good().json["conditions"]
+        assert any("no key so far matches `m*`" in condition["text"] for condition in conditions)

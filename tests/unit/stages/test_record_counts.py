@@ -12,6 +12,7 @@ from headworks.stage.assemble import transform_of
 from headworks.stage.transforms.lookups import Lookups
 from headworks.stage.transforms.transform import Program, Sql, WithOffsets
 from headworks.streams.log.record_batch import Record
+from headworks.streams.window_sql import WindowQuery
 
 TABLES = {"sites": [{"meter": 1, "site": "a"}, {"meter": 2, "site": "b"}], "towns": [{"site": "a", "town": "x"}]}
 
@@ -92,3 +93,23 @@ def test_a_key_pattern_is_reported_until_it_matches(pattern):
         transform.apply("a", 0, batch)
         warnings.append(transform.warning)
     assert warnings == ["", f"no record so far matches `key {pattern}`", ""]
+
+
+@pytest.mark.parametrize(
+    ("clauses", "filtered"),
+    [("", 0), ("where n > 9 group by key", 2), ("where n > 99", 3), ("group by key having total < 0", 3)],
+)
+def test_a_window_counts_the_records_that_it_excludes(clauses, filtered):
+    query = WindowQuery(f"select sum(n) as total from records {clauses}")
+    _, failed = query.run(enumerate(records({"n": 1}, {"n": "08"}, {"n": 10}, b"broken")), 0)
+    assert (query.filtered, list(failed)) == (filtered, [3])
+
+
+def test_a_window_reports_fields_until_a_record_has_them():
+    query = WindowQuery("select avg(n), max(probe ->> 'c'), sum(coalesce(x, 0)) from records where error is null")
+    assert query.warnings == []
+    query.run(enumerate(records({"probe": {}})), 0)
+    assert query.warnings == ["no record so far has the field `n`, `probe.c`"]
+    for value in ({"n": 1, "probe": {"c": 1}}, {"probe": {}}):
+        query.run(enumerate(records(value)), 0)
+        assert query.warnings == []

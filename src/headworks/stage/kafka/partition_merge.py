@@ -11,6 +11,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from itertools import accumulate, groupby, repeat
+from math import inf
 from operator import attrgetter, itemgetter
 
 from headworks.stage.interface import Batch, Position
@@ -31,19 +32,26 @@ class PartitionMerge:
         self._returned = {number: position.offset for number, position in positions.items()}
         self._held = {number: list[Record]() for number in positions}
         self._ends = dict(self._returned)  # of the current round
+        self._deferred = list[int]()  # new partitions with records, which the current round omits
 
     def finish_first(self, partitions: Sequence[int]) -> None:
         """Limit the first round to the older partitions, which does not depend on the senders' clocks."""
         ends = self._source.ends(self._fetched)
         self._ends |= {number: ends[number] for number in partitions}
+        self._deferred = [number for number, end in ends.items() if end > self._ends[number]]
 
     def read(self, wait_s: float) -> list[Batch]:
         """The next batches, to be processed in this order. A partition may occur several times."""
         if not self._unfinished() and not self._begin_round(wait_s):
             return []
         low = [number for number in self._unfetched() if len(self._held[number]) < BATCH_RECORDS_MAX]
+        low += [number for number in self._deferred if self._fetched[number].offset == self._returned[number]]
         if low:
             self._fetch(low, wait_s)
+        if any(self._fetched[number].offset == self._returned[number] for number in self._deferred):
+            return []
+        if self._deferred and self._has_key_moved_back():
+            self._begin_round(wait_s)
         if not all(self._held[number] for number in self._unfetched()):
             return []
         batches = [self._take(number, count) for number, count in self._ready_counts().items()]
@@ -51,7 +59,14 @@ class PartitionMerge:
             return batches
         return _interleaved(batches)
 
+    def _has_key_moved_back(self) -> bool:
+        """Whether a new partition has the earlier record of a key, as when partitions were added twice."""
+        first_ms = {record.key: record.timestamp_ms for n in self._deferred for record in reversed(self._held[n])}
+        older = (record for number in self._unfinished() for record in self._held[number])
+        return any(record.timestamp_ms > first_ms.get(record.key, inf) for record in older)
+
     def _begin_round(self, wait_s: float) -> bool:
+        self._deferred = []
         if not self._has_unreturned():
             self._fetch(list(self._fetched), wait_s)
         if self._has_unreturned():

@@ -16,6 +16,7 @@ from math import inf
 
 from headworks.errors import Conflict, Refused
 from headworks.foundation.timeline import timeline_of
+from headworks.model.record_counts import RecordCounts
 from headworks.model.stages import stage_of_group
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Batch, Ends, Position, RefusedWrite, RolledBack
@@ -57,6 +58,7 @@ class WindowDelivery(Delivery):
 
     def _reset(self, marks: Mapping[int, Mark]) -> None:
         self._buffer.close()
+        self.counts += RecordCounts(received=-self.counts.pending, pending=-self.counts.pending)  # read again
         self._windows, self._buffer = Windows(self._grid, self._late_ms, marks), WindowBuffer()
         self._rounds, self._awaited = self._close_in_rounds(), ""
         self._input_at = self._unblocked_at = self._handover_checked_at = time.monotonic()
@@ -120,6 +122,8 @@ class WindowDelivery(Delivery):
             for end_ms, records in accepted.items():
                 self._buffer.add(end_ms, batch.partition, records)
                 self._input_at = time.monotonic()
+            pending = sum(map(len, accepted.values()))
+            self.counts += RecordCounts(received=pending, pending=pending)
             if late or future:
                 self._reject(batch.partition, late, future)
         self._needs_checkpoint |= not self._buffer.count
@@ -133,6 +137,7 @@ class WindowDelivery(Delivery):
             (record, "the record's timestamp is more than a day ahead of the system clock") for record in future
         ]
         self._dead_letter(partition, failures)
+        self.counts += RecordCounts(received=len(failures), late=len(late), dead=len(future))
         self._update_progress(late=self.progress.late + len(late))
         self._needs_checkpoint = True  # or a restart would reject them again
 
@@ -237,17 +242,20 @@ class WindowDelivery(Delivery):
 
     def _write_results(self, windows: Iterable[tuple[int, int]], results: list[Record]) -> None:
         """Run the query on closed windows, and commit their `results` in one transaction."""
-        count = 0
+        counts = RecordCounts()
         for start_ms, end_ms in windows:
             undecodable = dict[int, str]()
             records, failed = self._query.run(self._decoded(end_ms, undecodable), start_ms, end_ms)
             if failed := failed | undecodable:
                 self._reject_failed(end_ms, failed)
             results += records
-            count += self._buffer.remove(end_ms) - len(failed)
+            closed, filtered = self._buffer.remove(end_ms), self._query.filtered
+            delivered = closed - filtered - len(failed)
+            counts += RecordCounts(delivered=delivered, filtered=filtered, dead=len(failed), pending=-closed)
         self._commit(results)
         self._dead_lettered.clear()
-        self._update_progress(delivered=self.progress.delivered + count)
+        self.counts += counts
+        self._update_progress(delivered=self.progress.delivered + counts.delivered + counts.filtered)
 
     def _decoded(self, end_ms: int, failed: dict[int, str]) -> Iterator[tuple[int, Record]]:
         """The numbered records of a window. Adds those that cannot be decoded to `failed`."""
