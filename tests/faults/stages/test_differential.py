@@ -3,6 +3,7 @@
     raw ─► shape (SQL) ─► shaped ─► details (copy) ─┬─► relayed ─► totals (window) ─► PostgreSQL, SQLite, Parquet
                                                     └─► PostgreSQL, SQLite, Parquet
 
+Further tests cover state and lookups, and changes to the input, the queries, the partitions and the source tables.
 The seed determines the records, queries, topology and faults, but not the scheduling of the processes.
 """
 
@@ -14,12 +15,14 @@ import random
 import shutil
 import signal
 import sqlite3
+import subprocess
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from functools import partial
 from typing import Any
 
 import duckdb
@@ -32,8 +35,10 @@ import pytest
 from headworks.client import Client
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
-from support.cli import Site, site
-from support.postgresql import Server, postgresql
+from support.changing_plant import FINAL_SQL, MIGRATIONS, TOTALS_SQL, WINDOW_S, WRONG_SQL, ChangingPlant
+from support.cli import HW, Site, site
+from support.postgresql import NO_SYNC, Server, postgresql
+from support.processes import alive
 from support.random_chain import LATE_S, RandomChain, Row
 from support.sizes import seeds, size
 from support.stages import consume, running_process, values
@@ -46,7 +51,7 @@ DAY_MS = 86_400_000
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
-    with postgresql() as running:
+    with postgresql((*NO_SYNC, "-c", "wal_level=logical", "-c", "max_slot_wal_keep_size=1GB")) as running:
         yield running
 
 
@@ -244,3 +249,111 @@ def test_state_and_lookups_equal_the_window_functions_and_joins_of_duckdb(server
             wait_for(lambda name=name, rows=rows: len(consume(bootstrap, name)) >= len(rows), name)
             assert sorted(tuple(row.values()) for row in values(bootstrap, name)) == rows
         assert not Client(here.home).platform().get("faults")
+
+
+def changing_configuration(source_url: str, url: str, sql: str, partitions: int) -> str:
+    def targets(name: str) -> list[str]:
+        return [f"{url}?table={name}", f"sqlite:{name}.db?table={name}", f"parquet:{name}/?every=2s"]
+
+    window = {"window": f"{WINDOW_S}s", "late": f"{LATE_S}s"}
+    stages = {
+        "energy": {
+            "from": "raw",
+            "to": "used",
+            "sql": sql,
+            "lookup": {"meters": f"{source_url}?table=meters&every=1h"},
+        },
+        "details": {"from": "used", "to": targets("details")},
+        "totals": {"from": "used", "to": targets("totals"), "sql": TOTALS_SQL, **window},
+        "replicate": {"from": f"{source_url}?tables=meters&capture=changes", "to": f"{url}?table=*"},
+    }
+    topics = {name: {"partitions": partitions} for name in ("raw", "used")}
+    return f"topics: {json.dumps(topics)}\nstages: {json.dumps(stages)}\n"
+
+
+def kill_recompute(here: Site, url: str, table: str, until_ms: int) -> None:
+    """Kill the command while it is blocked in replacing the rows of a table."""
+    until = datetime.fromtimestamp(until_ms / 1000, UTC).isoformat()
+    command = [HW, "stage", "recompute", "energy", "--from", "earliest", "--until", until, "--yes"]
+    with psycopg.connect(url) as database:
+        database.execute(f"select from {table} for update".encode())
+        with subprocess.Popen(command, env=here.environment()) as process:
+            try:
+                blocked = "select 1 from pg_locks where pg_backend_pid() = any(pg_blocking_pids(pid))"
+                wait_for(lambda: process.poll() is not None or database.execute(blocked).fetchall(), "the replacement")
+                assert process.poll() is None
+                children = psutil.Process(process.pid).children()
+            finally:
+                process.kill()
+        wait_for(lambda: not any(alive(child.pid) for child in children), "the processes of the stages to exit")
+    wait_for(lambda: "the recompute of energy is unfinished" in here.hw("status").out, "the condition")
+
+
+@pytest.mark.nightly
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("seed", seeds(size("DIFFERENTIAL_SEEDS", 1)))
+def test_a_changing_pipeline_equals_the_final_queries_in_duckdb(server: Server, seed: int) -> None:
+    """The recompute repairs the first half of the input. The second half must be right without one."""
+    rng, start_ms = random.Random(seed), (int(time.time() * 1000) // DAY_MS - 2) * DAY_MS
+    source_url, url = server.url(f"plant{seed}"), server.url(f"changes{seed}")
+    plant, migrations = ChangingPlant(rng, source_url, start_ms), rng.sample(MIGRATIONS, len(MIGRATIONS))
+
+    def send(records: list[Record] | None = None) -> None:
+        plant.add_meter()
+        plant.clock_ms += 2000 * WINDOW_S  # on a slow machine, the latest windows have closed for lack of input
+        with connect(Client(here.home).platform()["bootstrap"], TIMEOUT_S) as client:
+            slices = [record for _ in range(rng.randint(20, 40)) for record in plant.next_slice()]
+            client.producer().append("raw", (records or []) + slices)
+
+    def disturb(sql: str, partitions: int) -> None:
+        with fault(here, rng, "stop", "energy"):
+            send()
+            here.write(changing_configuration(source_url, url, sql, partitions))
+            here.hw("apply").good()
+            with connect(Client(here.home).platform()["bootstrap"], TIMEOUT_S) as client:
+                wait_for(lambda: len(client.topics()["raw"].partitions) == partitions, "the added partitions")
+            send()
+        for stage in rng.sample(("energy", "details", "totals", "replicate"), 2):
+            with fault(here, rng, "kill", stage):
+                plant.execute(migrations.pop())
+                send()
+
+    with site() as here:
+        here.up(changing_configuration(source_url, url, WRONG_SQL, 1))
+        disturb(WRONG_SQL, 2)
+        wait_for(lambda: stored_rows(here, url, "postgresql", "totals"), "the first windows")
+        offline = plant.add_meter()  # it reports after its windows have closed
+        send([record for minute in range(30, 60) for record in plant.reading(offline, start_ms + minute * 60_000)])
+        here.up(changing_configuration(source_url, url, FINAL_SQL, 2))
+        edited_ms = plant.clock_ms + 60_000
+        send()
+        kill_recompute(here, url, rng.choice(("details", "totals")), edited_ms)
+        send()
+        here.hw("stage", "recompute", "--resume").good()
+        disturb(FINAL_SQL, 5)
+        closed_ms = plant.clock_ms = start_ms + DAY_MS
+        send()
+        meters = stored_rows(here, source_url, "postgresql", "meters")
+        try:
+            wait_for_rows(partial(stored_rows, here, url, "postgresql", "meters"), meters, "postgresql")
+            for name, rows in plant.expected(meters, closed_ms).items():
+                for target in TARGETS:
+                    wait_for_rows(partial(rows_before, closed_ms, here, url, target, name), rows, target)
+        finally:
+            print(here.hw("status").out, here.hw("logs").out)
+    server.ask("select pg_drop_replication_slot(slot_name) from pg_replication_slots where not active")
+
+
+def rows_before(time_ms: int, here: Site, url: str, target: str, name: str) -> list[Row]:
+    def seconds(row: Row) -> float:
+        return row["time"] if target == "sqlite" else row["time"].timestamp()
+
+    return [row for row in stored_rows(here, url, target, name) if seconds(row) < time_ms / 1000]
+
+
+def wait_for_rows(read: Callable[[], list[Row]], expected: list[Row], target: str) -> None:
+    try:
+        wait_for(lambda: len(read()) >= len(expected), f"the rows in {target}")
+    finally:
+        assert_equal(read(), expected, target)

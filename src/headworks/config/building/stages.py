@@ -291,13 +291,15 @@ def check_stages(units: Iterable[tuple[Declared, UnitSpec]], topics: Mapping[str
 
 
 def _check_filtered_replicas(stages: Sequence[tuple[Declared, StageSpec]]) -> None:
-    """A query sees only the new version of a captured row, so it cannot delete one that has ceased to match."""
-    reached = [(pair, False) for pair in stages if "capture=changes" in pair[1].source]
+    """A filter adds no tombstones to a topic for a capture with `table=`, whose consumers do not expect them."""
+    reached = [
+        (pair, False) for pair in stages if "capture=changes" in pair[1].source and "tables=" not in pair[1].source
+    ]
     for (declared, stage), was_filtered in reached:  # the list grows
         is_filtered = was_filtered or bool(re.search(r"(?i)\bwhere\b", _with_files(stage.sql) or ""))
-        if is_filtered and any("upsert=" in target for target in stage.targets):
+        if was_filtered and any("upsert=" in target for target in stage.targets):
             message = "a row that an update moves out of the `where` clause stays in the replica, with its old values"
-            declared.warn(("to",), message, "filter only on columns that never change, or use a view on the replica")
+            declared.warn(("to",), message, "move the filter to this stage, or capture with `tables=`")
         readers = [(pair, is_filtered) for pair in stages if pair[1].source in stage.target_topics]
         reached.extend(reader for reader in readers if reader not in reached)
 

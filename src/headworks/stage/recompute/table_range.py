@@ -18,6 +18,7 @@ from headworks.stage.positions.table_slots import TableSlots
 from headworks.stage.recompute.messages import Replacement, Request
 from headworks.stage.recompute.ranges import BUCKETS_MAX, NEVER_MS, TimeCounts, TimeRange
 from headworks.stage.route import Route
+from headworks.streams.captured_changes import table_of
 from headworks.streams.log.record_batch import Record
 
 REJECTED_MAX = 1000  # each costs several statements while the table is locked
@@ -45,6 +46,8 @@ class TableRange:
         self._rejections = list[str]()
 
     def open(self) -> str:
+        if self._route.target.name.endswith("*") or "from_table" in self._route.target.options:
+            return "it is a replica, which `hw stage replay` rebuilds"
         with closing(TableSlots(self._database, self._route)) as slots:
             if not slots.open_existing():
                 return f"the stage has never written to it, since there is no table {POSITIONS}"
@@ -115,8 +118,10 @@ class TableRange:
 
     def _insert(self, records: Sequence[Record]) -> list[int]:
         """Bisect around the records that the live stage would dead-letter. Returns the times of the others."""
-        if self._mapper.key_columns() and any(record.value is None for record in records):
-            raise self._refusal("a tombstone could delete a row outside the range", "use `hw stage replay`")
+        if self._mapper.key_columns() and any(record.value is None or table_of(record) for record in records):
+            raise self._refusal(
+                "a tombstone or captured change could affect a row outside the range", "use `hw stage replay`"
+            )
         self._database.execute("savepoint chunk")
         try:
             self._write(records)
