@@ -53,7 +53,7 @@ def ack(cli: CliContext, name: str) -> None:
 @click.option("--save", metavar="NAME", help="Save the records and results as the pipeline test NAME.hwtest.yaml.")
 @output_options
 @click.pass_obj
-def try_stage(cli: CliContext, name: str, **options: Any) -> None:
+def try_stage(cli: CliContext, /, name: str, **options: Any) -> None:
     """Preview the output of a stage.
 
     Transforms the newest source records without writing to the targets. Runs the applied stage by default, and warns
