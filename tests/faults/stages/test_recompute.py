@@ -332,6 +332,17 @@ def test_other_producers_of_an_intermediate_topic_are_refused(line):
     assert rows(TABLE) == [10, 20, 30, 40, 5, 6]
 
 
+def test_records_of_a_stage_that_this_node_does_not_know_are_refused(line):
+    edited(line, line.middle)
+    line.stage(line.middle, f"{SAME} where n = 4", "remote")
+    del line.specs["remote"]
+    line.stage(TABLE, "", "store", line.middle)
+    with pytest.raises(Refused, match="another stage has also written"):
+        line.recompute(force=True)
+    line.recompute(1, 4)
+    assert rows(TABLE) == [10, 20, 30, 4, 4]
+
+
 def test_outdated_results_of_an_upstream_stage_need_force(line):
     edited(line, TABLE)
     line.recompute(3, superseded=TimeRange(at(1), at(3)))

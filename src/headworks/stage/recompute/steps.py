@@ -13,6 +13,7 @@ from operator import attrgetter
 from headworks.connectors.table import parse_address
 from headworks.errors import Conflict, Refused
 from headworks.foundation.sizes import pluralize
+from headworks.model.stages import target_of_group
 from headworks.stage.assemble import client_of, routes_of
 from headworks.stage.kafka.topic_target import signed_record
 from headworks.stage.offline.runner import OfflineStage, Output, Runner
@@ -205,6 +206,7 @@ class StageSteps:
             before = count(period)
             after = TimeCounts(record.timestamp_ms for chunk in self._results(route, period) for record in chunk)
             if missing := before.rows_missing_from(after):
+                _check_other_stages(route)
                 rows = pluralize(missing, "record" if route.target.in_kafka else "row")
                 report.doubts.append(f"{route.target.shown} has {rows} without a new result at the same time")
             if not route.target.in_kafka:
@@ -239,3 +241,14 @@ class StageSteps:
 def _count_in_topic(route: Route, period: TimeRange) -> TimeCounts:
     with route.client(route.target) as client:
         return TimeCounts(TopicSnapshot(client, route.target.name).times_of_results(period))
+
+
+def _check_other_stages(route: Route) -> None:
+    """Unexplained records of a topic may come from a stage on another node, or from one that was removed."""
+    if not route.target.in_kafka:
+        return
+    with route.client(route.target) as client:
+        writers = {group for group in client.list_groups() if target_of_group(group) == route.target.label}
+    if others := writers - {route.target_group}:
+        message = f"cannot recompute: another stage has also written to {route.target.name} (group {min(others)})"
+        raise Refused(message, hint=f"choose another range, or start at a stage that reads {route.target.name}")

@@ -79,6 +79,7 @@ class TableRange:
         self._rejections.clear()
         with closing(self._database) as database:
             self._begin()
+            database.lock(f"recompute {self._name}", [0])  # another node may run the same command
             before = self._count(request.range)
             if before.total:
                 where, bounds = self._where(request.range)

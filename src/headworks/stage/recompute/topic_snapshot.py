@@ -74,7 +74,7 @@ class TopicSnapshot:
 
     def merged(self, offsets: Mapping[int, int]) -> Iterator[list[Record]]:
         """Merging by time keeps the records of a key in order even if added partitions have moved the key."""
-        partitions = [chain.from_iterable(self.read(number, offset)) for number, offset in offsets.items()]
+        partitions = [chain.from_iterable(self.read(number, offsets[number])) for number in sorted(offsets)]
         records = heapq.merge(*partitions, key=attrgetter("timestamp_ms"))
         while chunk := list(islice(records, CHUNK_RECORDS)):
             yield chunk
