@@ -442,9 +442,10 @@ def test_an_archive_recovers_from_an_interrupted_commit(line, monkeypatch, moves
         patch.setattr(Path, "replace", failing_move)
         line.recompute(2)
     assert len(rows(FILES)) >= 5
-    line.recompute(2)
+    assert counts(line.recompute(2)) == [(4, 4)]
     assert rows(FILES) == [1, 20, 30, 40, 50]
-    assert len(list(Path("files").glob("*.parquet"))) == 3
+    suffixes = sorted(path.stem.partition(line.id)[2] for path in Path("files").glob("*.parquet"))
+    assert suffixes == ["+recomputed-000000004", "-000000001", "-000000002"]
 
 
 def test_the_archive_and_the_topic_supply_each_record_once(line):
