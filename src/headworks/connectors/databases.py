@@ -12,11 +12,15 @@ from headworks.connectors.declaration import (
 )
 from headworks.model.stages import Address
 
+TABLES = "tables"  # an option of change capture, and the name of such a source, which outlasts changes of the list
+
 
 def _parse_postgresql(text: str, declared: Collection[str]) -> Address:
     """Undeclared options are passed to libpq."""
     url, options = split_options(text, {"table", *declared})
-    if not (table := options.pop("table", "")):
+    if TABLES in options and "table" in options:
+        raise ValueError(f"the address has both `table` and `{TABLES}`")
+    if not (table := TABLES if TABLES in options else options.pop("table", "")):
         raise ValueError("the address has no table; use the form postgresql://writer@db/plant?table=readings")
     return Address("postgresql", f"postgresql:{url}", table, options)
 

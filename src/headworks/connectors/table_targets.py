@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from headworks.connectors.databases import POSTGRESQL, SQLITE
-from headworks.connectors.declaration import Connector, Problem, choice
+from headworks.connectors.databases import POSTGRESQL, SQLITE, TABLES
+from headworks.connectors.declaration import Connector, Problem, any_text, choice
 from headworks.model.stages import Address
 
 FROM_SOURCE = "*"  # in `table` and `upsert`: as in the captured source
@@ -33,7 +33,7 @@ def epoch_units(option: str) -> dict[str, str]:
 
 def _check_upsert(option: str) -> Problem | None:
     key = upsert_key(option.casefold())
-    if all(key) and len(set(key)) == len(key):
+    if all(key) and len(set(key)) == len(key) and (FROM_SOURCE not in key or len(key) == 1):
         return None
     return Problem("`upsert` must list each key column once", "write `upsert=id` or `upsert=shop,id`")
 
@@ -46,10 +46,27 @@ def _check_epoch(option: str) -> Problem | None:
     return None
 
 
-_OPTIONS = {"upsert": _check_upsert, "truncate": choice("truncate", "true", "false")}
+def _validate(address: Address) -> Problem | None:
+    options = address.options
+    if TABLES in options:
+        return Problem(f"`{TABLES}` is an option of change capture", "write `table=*` in the target")
+    if is_table_pattern(address.name):
+        if options.get("upsert", FROM_SOURCE) != FROM_SOURCE or "from_table" in options:
+            return Problem("`table=*` replicates every table with its own key", "remove `upsert` and `from_table`")
+    elif "from_table" in options and "upsert" not in options:
+        return Problem("`from_table` requires `upsert`", "add `&upsert=*`")
+    elif "." in options.get("from_table", ""):
+        return Problem("`from_table` takes the name of a table without its schema")
+    return None
+
+
+_OPTIONS = {"upsert": _check_upsert, "truncate": choice("truncate", "true", "false"), "from_table": any_text}
 TARGETS = (
     Connector(
-        POSTGRESQL, "headworks.stage.databases.postgresql_writer:create_target", {**_OPTIONS, "epoch": _check_epoch}
+        POSTGRESQL,
+        "headworks.stage.databases.postgresql_writer:create_target",
+        {**_OPTIONS, "epoch": _check_epoch},
+        _validate,
     ),
-    Connector(SQLITE, "headworks.stage.databases.sqlite_writer:create_target", _OPTIONS),
+    Connector(SQLITE, "headworks.stage.databases.sqlite_writer:create_target", _OPTIONS, _validate),
 )

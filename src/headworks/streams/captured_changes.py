@@ -16,7 +16,7 @@ from typing import Literal
 
 import msgspec
 
-from headworks.streams.log.record_batch import Headers, Record, header_text
+from headworks.streams.log.record_batch import Headers, Record
 from headworks.streams.typed_records import CACHED_HEADERS_MAX
 
 CHANGE_HEADER, TABLE_HEADER = "hw-change", "hw-table"
@@ -63,7 +63,10 @@ def with_change(record: Record, change: CapturedChange | None) -> Record:
 
 def table_of(record: Record) -> str:
     """The table of a record from a capture with `tables=`; otherwise empty."""
-    return header_text(record, TABLE_HEADER)
+    for name, value in record.headers:
+        if name == TABLE_HEADER and value:
+            return value.decode(errors="replace")
+    return ""
 
 
 def key_prefix(table: str) -> bytes:

@@ -24,6 +24,7 @@ from headworks.stage.capture import capture_source, pgoutput
 from headworks.stage.interface import Position
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.positions.claims import Claim
+from headworks.streams.captured_changes import with_change
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from headworks.streams.truncation import truncate_marker
@@ -164,7 +165,8 @@ def test_snapshot_and_changes_have_the_values_and_types_of_polling(replica: Repl
     replica.sync(insert)
     with closing(source_at(f"{replica.url}?table=t&by=id")) as polling:
         polling.open()
-        assert [record[:3] for record in replica.records] == [record[:3] for record in polling.newest(6)]
+        captured = [with_change(record, None)[:3] for record in replica.records]
+        assert captured == [record[:3] for record in polling.newest(6)]
 
 
 @pytest.mark.parametrize(

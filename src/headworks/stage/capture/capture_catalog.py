@@ -1,24 +1,32 @@
-"""The server objects of change capture: the table, its publication, and replication slots.
+"""The server objects of change capture: the tables, a publication for each, and replication slots.
 
 A published table without a usable replica identity rejects the application's own updates. The identity is therefore set
 to FULL in the transaction that publishes the table. FULL needs no index, and also logs unchanged TOAST values.
+
+Partitions are published under their own names, because publishing through the root omits the TRUNCATE of a partition.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import suppress
+import threading
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
+from headworks.connectors.databases import TABLES
+from headworks.connectors.table_sources import RESERVED_PREFIXES, TABLES_MAX, table_names
 from headworks.errors import Conflict, Denied, Error, Unavailable
-from headworks.model.field_types import TEXT, FieldType
-from headworks.stage.databases.database import quoted
+from headworks.model.field_types import TEXT
+from headworks.model.stages import Address
+from headworks.stage.capture.captured_tables import CapturedTable, CapturedTables, Column, Partition, publication_name
 from headworks.stage.databases.postgresql import qualified
 from headworks.stage.databases.postgresql_reader import PostgresqlReader
-from headworks.stage.positions.claims import digest
 
 SLOT_PREFIX = "headworks_capture_"
 SPARE_SLOTS = 2  # remain free for backups and standbys
+RESERVATION_POLL_S = 0.2
+_RESERVATION = 0x68775F73  # the advisory lock of the stage that is creating a slot
 VERSION_MIN, GENERATED_VERSION = 14, 18  # the latter can publish generated columns
 FAILOVER_VERSION = 17  # standbys can synchronize logical slots
 _UPGRADE = "for a provisioned service from an earlier version, run `hw service upgrade`"
@@ -28,8 +36,8 @@ select current_setting('server_version_num')::int / 10000, current_setting('wal_
 """
 _TABLE = """
 select oid, format('%%s.%%I', relnamespace::regnamespace, relname), relfilenode, relreplident = 'f', case
-    when relkind <> 'r' or exists (select from pg_inherits where inhparent = source.oid)
-        then 'it is a view, a foreign table, or has partitions or child tables'
+    when relkind <> 'p' and (relkind <> 'r' or exists (select from pg_inherits where inhparent = source.oid))
+        then 'it is a view or a foreign table, or has child tables'
     when relpersistence <> 'p' then 'it is unlogged'
     when not exists (select from pg_constraint where conrelid = source.oid and contype = 'p' and not condeferrable)
         then 'it has no primary key, or a deferrable one'
@@ -44,12 +52,38 @@ select oid, format('%%s.%%I', relnamespace::regnamespace, relname), relfilenode,
         then 'another publication omits columns, which rules out REPLICA IDENTITY FULL' end
 from pg_class source where oid = to_regclass(%s)
 """
+_IN_SCHEMA = """
+select relname from pg_class join pg_namespace on pg_namespace.oid = relnamespace
+where nspname = %s and relkind in ('r', 'p') and not relispartition
+"""
+# Unlike `pg_partition_tree`, this takes no locks.
+_TREE = """
+with recursive tree (root, member, attachment) as (
+    select name, to_regclass(name)::oid, '' from unnest(%s::text[]) name
+    union all
+    select root, inhrelid, attachment || ' ' || pg_inherits.xmin from tree join pg_inherits on inhparent = member
+)"""
+_PARTITIONS = f"""{_TREE}
+select oid, format('%%s.%%I', relnamespace::regnamespace, relname), relfilenode, relreplident = 'f',
+    pg_relation_size(oid) = 0, attachment
+from tree join pg_class on oid = member where relkind <> 'p' order by oid
+"""
+# Changes with every catalog row on which the description of a table depends.
+_STAMPS = f"""{_TREE}
+select root, string_agg(concat_ws(' ', member, attachment, (select xmin from pg_class where oid = member),
+    array(select xmin from pg_attribute where attrelid = member and attnum > 0 order by attnum),
+    array(select xmin from pg_constraint where conrelid = member and contype = 'p'),
+    array(select concat(entry.oid, ' ', (select xmin from pg_publication where oid = prpubid))
+        from pg_publication_rel entry where prrelid = member order by entry.oid)), ' ' order by member)
+from tree group by root
+"""
 _COLUMNS = """
 select attname, attgenerated <> '', attnum, atttypid, format_type(atttypid, atttypmod), atthasmissing, xmin::text
 from pg_attribute where attrelid = %s and attnum > 0 and not attisdropped order by attnum
 """
 _PUBLICATION = """
 select concat_ws(' ', publication.xmin, member.oid), prrelid = %s and pubinsert and pubupdate and pubdelete
+    and not (pubviaroot and (select relkind = 'p' from pg_class where oid = prrelid))
     and pubtruncate and to_jsonb(member) ->> 'prattrs' is null and to_jsonb(member) ->> 'prqual' is null
 from pg_publication publication join pg_publication_rel member on prpubid = publication.oid where pubname = %s
 """
@@ -66,64 +100,9 @@ select slot_name from pg_replication_slots
 where not active and starts_with(slot_name, %s) and (slot_name = any(%s) or wal_status = 'lost')
 """
 _FREE_SLOTS = "select current_setting('max_replication_slots')::int - count(*) from pg_replication_slots"
-
-
-class Column(NamedTuple):
-    """A captured column."""
-
-    name: str
-    type: FieldType
-    number: int
-    type_oid: int
-    sql_type: str
-    is_backfilled: bool  # it was added with a default, which existing rows got without a change in the WAL
-    version: str
-
-
-class Fingerprint(NamedTuple):
-    """Stored in the position, to detect DDL that alters rows without logging them."""
-
-    last_column: int = 0
-    definition: str = ""
-    column_versions: str = ""
-    file: int = 0
-
-
-class CapturedTable(NamedTuple):
-    """The current definition of the table."""
-
-    oid: int
-    sql_name: str
-    file: int
-    columns: tuple[Column, ...]
-    key: tuple[str, ...]
-    omitted: tuple[str, ...]  # generated columns that the server cannot publish
-    publication_version: str  # empty unless all changes are published with complete rows
-
-    @property
-    def publication(self) -> str:
-        """The name of its publication, which all stages share."""
-        return _publication_name(self.sql_name)
-
-    @property
-    def query(self) -> str:
-        """Selects all rows."""
-        return f"select {', '.join(quoted(column.name) for column in self.columns)} from {self.sql_name}"
-
-    def fingerprint(self) -> Fingerprint:
-        """See `continues`."""
-        last, versions = self.columns[-1].number, digest(*(column.version for column in self.columns))
-        return Fingerprint(last, self._definition(last), versions, self.file)
-
-    def continues(self, before: Fingerprint) -> bool:
-        """Whether the WAL has all changes since then. TRUNCATE and VACUUM replace the file but alter no column."""
-        is_rewritten = self.file != before.file and self.fingerprint().column_versions != before.column_versions
-        is_backfilled = any(column.is_backfilled for column in self.columns if column.number > before.last_column)
-        return self._definition(before.last_column) == before.definition and not (is_rewritten or is_backfilled)
-
-    def _definition(self, last: int) -> str:
-        columns = [f"{item.number} {item.type_oid} {item.name}" for item in self.columns if item.number <= last]
-        return digest(self.publication_version, *self.key, *columns, *self.omitted)
+_RESERVATIONS = f"""
+select count(*) from pg_locks where locktype = 'advisory' and classid = 0 and objid = {_RESERVATION} and objsubid = 1
+"""
 
 
 class SlotState(NamedTuple):
@@ -139,8 +118,10 @@ class SlotState(NamedTuple):
 class CaptureCatalog:
     """Each method commits, because the creation of a slot waits for open transactions."""
 
-    def __init__(self, database: PostgresqlReader, name: str) -> None:
-        self._database, self._name, self._version = database, name, 0
+    def __init__(self, database: PostgresqlReader, address: Address) -> None:
+        self._database, self._address, self._version = database, address, 0
+        self._described: dict[str, tuple[str, CapturedTable]] = {}  # by name, with the stamp
+        self.subject = address.options.get(TABLES, address.name)  # for messages
         self._has_synchronous_standby = False
 
     @property
@@ -162,8 +143,13 @@ class CaptureCatalog:
         self._database.select("select pg_logical_emit_message(true, 'headworks', '')")
         self._database.commit()
 
-    def _error(self, cause: str, hint: str = "") -> Conflict:
-        return Conflict(f"cannot capture {self._name}: {cause}", hint=hint)
+    def _error(self, cause: str, hint: str = "", table: str = "") -> Conflict:
+        return Conflict(f"cannot capture {table or self.subject}: {cause}", hint=hint)
+
+    def close(self) -> None:
+        """Disconnect."""
+        self._described.clear()
+        self._database.close()
 
     def check_server(self) -> None:
         """Raise Conflict unless the server can decode its WAL, and limits how much of it a slot retains."""
@@ -177,52 +163,121 @@ class CaptureCatalog:
             hint = "run `alter system set max_slot_wal_keep_size = '10GB'` and `select pg_reload_conf()`"
             raise self._error("max_slot_wal_keep_size is unlimited, so a stopped stage could fill the disk", hint)
 
-    def describe(self) -> CapturedTable:
+    def describe(self) -> CapturedTables:
         """Raises Conflict for an unsuitable table, and unpublishes it so that it keeps accepting updates."""
-        table = self._describe()
+        is_list = TABLES in self._address.options
+        names = self._listed_names() if is_list else [self._address.name]
+        stamps = dict(self._database.select(_STAMPS, ([*map(qualified, names)],)))
+        described = {}
+        for name in names:
+            stamp, known = stamps[qualified(name)], self._described.get(name)
+            described[name] = known if known and known[0] == stamp else (stamp, self._describe(name))
         self._database.commit()
-        return table
+        self._described = described
+        tables = tuple(table for _, table in described.values())
+        relations = [relation for table in tables for relation in table.relations]
+        if len(set(relations)) < len(relations):
+            raise self._error("the list has both a partitioned table and its partition", "remove the partition")
+        return CapturedTables(tables, is_list)
 
-    def _describe(self) -> CapturedTable:
+    def _listed_names(self) -> list[str]:
+        options = self._address.options
+        excluded = self._expand(options.get("exclude", ""))
+        names = [name for name in self._expand(options[TABLES]) if name not in excluded]
+        if not names:
+            raise self._error("no table matches", "schema names are case-sensitive")
+        if len(names) > TABLES_MAX:
+            raise self._error(f"{len(names)} tables exceed the limit of {TABLES_MAX}", "divide them among stages")
+        counts = Counter(name.partition(".")[2].casefold() for name in names)
+        if unusable := [name for name, count in counts.items() if count > 1 or "." in name]:
+            raise self._error(f"the table name {unusable[0]} is ambiguous or has a dot", "list the other tables")
+        return names
+
+    def _expand(self, option: str) -> list[str]:
+        names = list[str]()
+        for entry in table_names(option):
+            schema, _, name = entry.partition(".")
+            matches = sorted(row[0] for row in self._database.select(_IN_SCHEMA, (schema,))) if name == "*" else [name]
+            names += [f"{schema}.{match}" for match in matches if not match.startswith(RESERVED_PREFIXES)]
+        return list(dict.fromkeys(names))
+
+    def _partitions(self, sql_name: str) -> tuple[tuple[Partition, ...], str]:
+        """The leaves, and the first reason why one cannot be captured."""
+        self._database.execute("set local lock_timeout = '5s'")  # DDL may be waiting for this stage's snapshot
+        partitions = tuple(Partition(*row) for row in self._database.select(_PARTITIONS, ([sql_name],)))
+        for partition in partitions:
+            for *_, problem in self._database.select(_TABLE, (partition.sql_name,)):
+                if problem:
+                    return partitions, f"its partition {partition.sql_name} is unsuitable ({problem})"
+        return partitions, ""
+
+    def _describe(self, table: str) -> CapturedTable:
         database = self._database
-        if not (matches := database.select(_TABLE, (qualified(self._name),))):
-            raise self._error("there is no such table", "table names are case-sensitive")
+        if not (matches := database.select(_TABLE, (qualified(table),))):
+            raise self._error("there is no such table", "table names are case-sensitive", table)
         oid, sql_name, file, is_full, problem = matches[0]
+        partitions: tuple[Partition, ...] = ()
+        if not (file or problem):
+            partitions, problem = self._partitions(sql_name)
         if problem:
             with suppress(Error):
-                database.execute(f"drop publication if exists {_publication_name(sql_name)}")
+                database.execute(f"drop publication if exists {publication_name(sql_name)}")
                 database.commit()
-            raise self._error(problem, "change the table, or poll it with `by`")
-        attributes, definition = database.select(_COLUMNS, (oid,)), database.describe(self._name)
+            remedy = f"add `&exclude={table}`" if TABLES in self._address.options else "poll it with `by`"
+            raise self._error(problem, f"change the table, or {remedy}", table)
+        attributes, definition = database.select(_COLUMNS, (oid,)), database.describe(table)
         if database.select(_COLUMNS, (oid,)) != attributes or database.select(_TABLE, (sql_name,)) != matches:
-            return self._describe()  # DDL committed between the queries
+            return self._describe(table)  # DDL committed between the queries
         types, key = dict(definition.columns), tuple(column.name for column in definition.primary_key)
         omitted = tuple(name for name, generated, *_ in attributes if generated and self._version < GENERATED_VERSION)
         if set(key) & set(omitted):
-            raise self._error(f"a generated primary key requires PostgreSQL {GENERATED_VERSION}")
+            raise self._error(f"a generated primary key requires PostgreSQL {GENERATED_VERSION}", table=table)
         columns = tuple(
             Column(name, types[name] or TEXT, *rest) for name, _, *rest in attributes if name not in omitted
         )
-        members = database.select(_PUBLICATION, (oid, _publication_name(sql_name)))
+        members = database.select(_PUBLICATION, (oid, publication_name(sql_name)))
         version = members[0][0] if is_full and len(members) == 1 and members[0][1] else ""
-        return CapturedTable(oid, sql_name, file, columns, key, omitted, version)
+        return CapturedTable(table, oid, sql_name, file, columns, key, omitted, version, partitions)
 
-    def publish(self) -> CapturedTable:
-        """Publish the table unless it is published. The short timeout keeps queries from queuing behind the lock."""
-        self._database.lock(SLOT_PREFIX, [0])
-        if not (table := self._describe()).publication_version:
-            options = " with (publish_generated_columns = stored)" * (self._version >= GENERATED_VERSION)
-            statements = (
-                f"alter table {table.sql_name} replica identity full; drop publication if exists {table.publication}; "
-                f"create publication {table.publication} for table {table.sql_name}{options}"
-            )
+    def publish(self) -> CapturedTables:
+        """Publish the tables, each in its own transaction so that no lock is held while waiting for the next."""
+        pending = [table for table in self.describe().tables if self._publishing(table)]
+        for index, table in enumerate(pending):
+            self._database.lock(SLOT_PREFIX, [0])
             try:
-                self._database.execute(f"set local lock_timeout = '1s'; {statements}".replace("%", "%%"))
+                self._alter(self._publishing(self._describe(table.name)))
             except Denied as error:
+                statements = "; ".join(line for other in pending[index:] for line in self._publishing(other))
                 raise Denied(error.message, hint=f"run as the table's owner: {statements}") from error
             except Unavailable as error:
-                raise Unavailable(error.message, hint=f"publishing {self._name} needs a brief lock on it") from error
+                raise Unavailable(error.message, hint=f"publishing {table.name} needs a brief lock on it") from error
         return self.describe()
+
+    def _publishing(self, table: CapturedTable) -> list[str]:
+        statements = _full_identities(table)
+        if not table.publication_version:
+            options = " with (publish_generated_columns = stored)" * (self._version >= GENERATED_VERSION)
+            statements += [
+                f"alter table {table.sql_name} replica identity full",
+                f"drop publication if exists {table.publication}",
+                f"create publication {table.publication} for table {table.sql_name}{options}",
+            ]
+        return statements
+
+    def _alter(self, statements: Sequence[str]) -> None:
+        """The short timeout keeps queries from queuing behind the lock."""
+        self._database.execute("; ".join(["set local lock_timeout = '1s'", *statements]).replace("%", "%%"))
+        self._database.commit()
+
+    def prepare_partitions(self, captured: CapturedTables) -> str:
+        """Set the replica identity of new partitions. Returns a warning if that fails."""
+        if statements := [statement for table in captured.tables for statement in _full_identities(table)]:
+            try:
+                self._alter(statements)
+            except (Denied, Unavailable):
+                self._database.commit()  # ends the failed transaction
+                return f"an update in a new partition would cause a new snapshot; run {'; '.join(statements)}"
+        return ""
 
     def slot(self, name: str) -> SlotState | None:
         """None if the slot is missing or has lost its WAL."""
@@ -236,15 +291,32 @@ class CaptureCatalog:
         self._database.select(_RELEASE, (slot,))
         self._database.commit()
 
-    def make_room(self, obsolete: Sequence[str]) -> None:
-        """Drop these slots, and those of any stage that the server has invalidated."""
+    @contextmanager
+    def reserving_slot(self, obsolete: Sequence[str], stopping: threading.Event) -> Iterator[None]:
+        """Reserve room for the slot that the block creates. After an error, `close` ends the reservation."""
+        while not self._database.select(f"select pg_try_advisory_lock({_RESERVATION})")[0][0]:
+            self._database.commit()
+            if stopping.wait(RESERVATION_POLL_S):
+                raise Unavailable(f"cannot capture {self.subject}: the stage is stopping")
+        self._make_room(obsolete)
+        yield
+        self._database.select(f"select pg_advisory_unlock({_RESERVATION})")
+        self._database.commit()
+
+    def _make_room(self, obsolete: Sequence[str]) -> None:
+        """Drop these slots, and those of any stage that the server has invalidated.
+
+        An advisory lock covers one database, so the reservations in all databases count as slots. They are counted
+        first, because a reservation ends only once its slot exists.
+        """
         self._database.lock(SLOT_PREFIX, [0])
         self._database.execute("set local role none")
         for row in self._database.select(_OBSOLETE, (SLOT_PREFIX, list(obsolete))):
             self._database.select("select pg_drop_replication_slot(%s)", row)
+        ((reserved,),) = self._database.select(_RESERVATIONS)
         ((free,),) = self._database.select(_FREE_SLOTS)
         self._database.commit()
-        if free <= SPARE_SLOTS:
+        if free - reserved < SPARE_SLOTS:
             hint = (
                 f"drop the inactive {SLOT_PREFIX}… slots of removed stages with pg_drop_replication_slot, "
                 "or raise max_replication_slots and max_wal_senders"
@@ -264,5 +336,5 @@ class CaptureCatalog:
         return rows
 
 
-def _publication_name(table: str) -> str:
-    return f"headworks_{digest(table)}"
+def _full_identities(table: CapturedTable) -> list[str]:
+    return [f"alter table {leaf.sql_name} replica identity full" for leaf in table.partitions if not leaf.is_full]

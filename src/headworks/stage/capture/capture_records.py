@@ -6,21 +6,32 @@ Rows are converted column by column, which keeps most of the work out of Python 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
-from operator import itemgetter
-from typing import Any
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from operator import attrgetter, itemgetter
+from typing import Any, get_args
 
 import msgspec
 
 from headworks.model.field_types import FRACTIONAL, INTEGER_BITS, JSON, JSON_NULL, FieldType
-from headworks.stage.capture.capture_catalog import Column
+from headworks.stage.capture.captured_tables import Column
 from headworks.stage.capture.pgoutput import Values
+from headworks.streams.captured_changes import (
+    END_KEY,
+    TABLE_HEADER,
+    CapturedChange,
+    Operation,
+    change_header,
+    change_of,
+    key_prefix,
+    with_change,
+)
 from headworks.streams.log.record_batch import Record
-from headworks.streams.truncation import truncate_marker
+from headworks.streams.truncation import TRUNCATE, truncate_marker
 from headworks.streams.typed_records import types_header
 
-# A row (None for TRUNCATE), whether it was deleted, the time, and the LSN and count of the position after it.
-Event = tuple[Values | None, bool, int, int, int]
+# The table, the operation, a row (None for a marker), the time, and the LSN and count of the position after it.
+Event = tuple["RecordEncoder", Operation, Values | None, int, int, int]
 ServerConversion = Callable[[Column, Sequence[bytes | None]], list[tuple[str, bool]]]
 _JSON_OIDS = (114, 3802)
 _NUMBERS = {None: b"null", b"NaN": b'"NaN"', b"Infinity": b'"Infinity"', b"-Infinity": b'"-Infinity"'}
@@ -31,34 +42,42 @@ _encoder = msgspec.json.Encoder()
 
 
 class RecordEncoder:
-    """Encodes rows that have these columns."""
+    """Encodes rows that have these columns. `table` is empty unless the records must name their table."""
 
-    def __init__(self, columns: Sequence[Column], key: Sequence[str], to_json: ServerConversion) -> None:
+    def __init__(self, columns: Sequence[Column], key: Sequence[str], to_json: ServerConversion, table: str) -> None:
         self._columns, self._key, self._to_json = columns, key, to_json
         self._types = {column.name: column.type for column in columns}
         self._key_indexes = [list(self._types).index(name) for name in key]
-        self._headers = types_header(self._types)
+        self._prefix = key_prefix(table)
+        origin = ((TABLE_HEADER, table.encode()),) if table else ()
+        self._headers = {
+            op: (*types_header(self._types), *change_header(CapturedChange(op, tuple(key))), *origin)
+            for op in get_args(Operation)
+        }
         self._template, self._key_template = _template(list(self._types)), _template(key)
         self.key_of = itemgetter(*self._key_indexes)
 
-    def records(self, events: Sequence[Event], offset: int) -> list[Record]:
-        """The records for consecutive events, of which only the last may be a TRUNCATE."""
-        if not events:
-            return []
-        if events[-1][0] is None:
-            marker = truncate_marker(self._key, events[-1][2], offset + len(events) - 1)
-            return [*self.records(events[:-1], offset), marker]
-        rows, deletions, times_ms, _, _ = zip(*events, strict=True)
+    def marker(self, op: Operation, time_ms: int, offset: int) -> Record:
+        """The record for TRUNCATE, or for the beginning or end of a snapshot."""
+        if op == "end":
+            return as_last(Record(self._prefix + END_KEY, None, self._headers[op], time_ms, offset))
+        marker = truncate_marker(self._key, time_ms, offset)
+        return marker._replace(key=self._prefix + TRUNCATE.encode(), headers=marker.headers + self._headers[op])
+
+    def records(self, events: Sequence[Event], offsets: Iterable[int]) -> list[Record]:
+        """The records for events with rows."""
+        _, operations, rows, times_ms, _, _ = zip(*events, strict=True)
         texts, overrides = list(zip(*rows, strict=True)), dict[int, dict[str, FieldType]]()
         fields = [self._json(column, text, overrides) for column, text in zip(self._columns, texts, strict=True)]
-        pairs = zip(deletions, zip(*fields, strict=True), strict=True)
-        values = [None if is_deleted else self._template % row for is_deleted, row in pairs]
-        headers = [self._headers] * len(rows)
+        pairs = zip(operations, zip(*fields, strict=True), strict=True)
+        values = [None if op == "delete" else self._template % row for op, row in pairs]
+        headers = [self._headers[op] for op in operations]
         for index, types in overrides.items():
-            headers[index] = types_header(self._types | types)
-        return list(
-            map(Record, self._keys(texts, fields), values, headers, times_ms, range(offset, offset + len(rows)))
-        )
+            headers[index] = types_header(self._types | types) + headers[index][1:]
+        keys = self._keys(texts, fields)
+        if self._prefix:
+            keys = [self._prefix + key for key in keys]
+        return list(map(Record, keys, values, headers, times_ms, offsets))
 
     def _keys(self, texts: Sequence[Sequence[Any]], fields: Sequence[Sequence[bytes]]) -> Sequence[bytes]:
         """A plain value where a table target reads it back unambiguously, and otherwise an object."""
@@ -83,6 +102,26 @@ class RecordEncoder:
             if is_nested or (texts[index] is not None and document.strip() == b"null"):
                 overrides.setdefault(index, {})[column.name] = JSON if is_nested else JSON_NULL
         return [document for document, _ in documents]
+
+
+def records_of(events: Sequence[Event], start: int) -> list[Record]:
+    """The records for consecutive events, from the offset `start`. The rows of each table are encoded together."""
+    records = list[Record]()
+    row_offsets = defaultdict[RecordEncoder, list[int]](list)
+    for offset, (encoder, op, row, time_ms, _, _) in enumerate(events, start):
+        if row is None:
+            records.append(encoder.marker(op, time_ms, offset))
+        else:
+            row_offsets[encoder].append(offset)
+    for encoder, offsets in row_offsets.items():
+        records += encoder.records([events[offset - start] for offset in offsets], offsets)
+    return sorted(records, key=attrgetter("offset"))
+
+
+def as_last(record: Record) -> Record:
+    """Flag a record as the last one of its snapshot."""
+    change = change_of(record)
+    return with_change(record, change and msgspec.structs.replace(change, last=True))
 
 
 def _scalars(kind: str, texts: Sequence[Any]) -> list[bytes]:

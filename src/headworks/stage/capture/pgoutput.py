@@ -48,17 +48,24 @@ class Relation(NamedTuple):
 
 
 class Change(NamedTuple):
-    """A row before and after a change. TRUNCATE has neither."""
+    """A row before and after a change."""
 
+    relation: int
     old: Values | None
     new: Values | None
+
+
+class Truncate(NamedTuple):
+    """The OIDs of the relations that one statement has emptied."""
+
+    relations: frozenset[int]
 
 
 class PartialChange(NamedTuple):
     """An update or delete without the complete old row, because the replica identity was not FULL."""
 
 
-Message = Keepalive | Begin | Commit | Relation | Change | PartialChange
+Message = Keepalive | Begin | Commit | Relation | Change | Truncate | PartialChange
 
 
 def parse(data: bytes) -> Message | None:
@@ -87,7 +94,8 @@ def _control(data: bytes, kind: int) -> Message | None:
     if kind == _RELATION:
         return _relation(data)
     if kind == _TRUNCATE:
-        return Change(None, None)
+        count = _uint32(data, _BODY)[0]
+        return Truncate(frozenset(struct.unpack_from(f">{count}I", data, _BODY + 5)))  # after the options
     if kind not in _IGNORED:
         raise ValueError(f"unknown type {kind}")
     return None
@@ -114,7 +122,7 @@ def _change(data: bytes, kind: int) -> Change | PartialChange:
         new, offset = _values(data, offset, _NEW, old)
     if offset != len(data):
         raise ValueError("wrong length")
-    return Change(old, new)
+    return Change(_uint32(data, _BODY)[0], old, new)
 
 
 def _values(data: bytes, offset: int, tag: int, old: Values | None) -> tuple[Values, int]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from psycopg import errors
 from psycopg.pq import ExecStatus
@@ -77,9 +77,9 @@ class ReplicationConnection(PostgresqlDatabase):
         """Let standbys synchronize an existing slot."""
         self.run(f"ALTER_REPLICATION_SLOT {slot} (FAILOVER true)")
 
-    def start(self, slot: str, publication: str, lsn: int) -> None:
+    def start(self, slot: str, publications: Sequence[str], lsn: int) -> None:
         """Stream the transactions whose commit records start at this LSN or later."""
-        options = f"proto_version '1', publication_names '{publication}'"
+        options = f"proto_version '1', publication_names '{','.join(publications)}'"
         self.run(f"START_REPLICATION SLOT {slot} LOGICAL {lsn >> 32:X}/{lsn & 0xFFFFFFFF:X} ({options})")
 
     def messages(self) -> Iterator[bytes]:

@@ -156,7 +156,7 @@ class PostgresqlDatabase:
             return Denied(f"{self._name} denied access: {message}")
         if isinstance(error, RECORD_ERRORS):
             return Refused(f"{self._name} rejected the data: {message}")
-        if isinstance(error, psycopg.ProgrammingError | psycopg.NotSupportedError):
+        if isinstance(error, psycopg.ProgrammingError | psycopg.NotSupportedError | errors.DependentObjectsStillExist):
             code = NO_UNIQUE_INDEX if isinstance(error, errors.InvalidColumnReference) else None
             return Conflict(f"cannot use {self._name}: {message}", code=code)
         return Unavailable(f"cannot reach {self._name}: {message}")

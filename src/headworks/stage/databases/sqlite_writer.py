@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
+from headworks.errors import Conflict
 from headworks.stage.databases.column_values import TableColumn
 from headworks.stage.databases.columns import Naming
-from headworks.stage.databases.database import quoted
+from headworks.stage.databases.database import COMPUTED, quoted
 from headworks.stage.databases.sqlite import SqliteDatabase
 from headworks.stage.databases.sqlite_values import SqliteValues
 from headworks.stage.databases.table_writer import ColumnTypes, Run, Table, insert_statement
 from headworks.stage.databases.tables import TableTarget
 from headworks.stage.route import Route
+
+_DEPENDENTS = "select sql from sqlite_master where tbl_name = ? collate nocase and type <> 'table' and sql is not null"
 
 
 class SqliteWriter(SqliteDatabase):
@@ -29,6 +32,29 @@ class SqliteWriter(SqliteDatabase):
         return Table(
             table, {name: TableColumn(name, "" if is_strict and type == "any" else type) for name, type in types}
         )
+
+    def redefine(self, table: Table, types: Mapping[str, str | None], key: Sequence[str]) -> None:
+        """See `TableWriter`. SQLite cannot alter a column, so the table, its indexes and its triggers are recreated."""
+        name = table.name.rpartition(".")[2]
+        columns = self.select("select name, type, dflt_value, pk from pragma_table_info(?)", (name,))
+        old_key = [column for column, *_, rank in sorted(columns, key=lambda row: row[3]) if rank]
+        has_same_types = all(table.columns[column].type == type for column, type in types.items())
+        if has_same_types and set(key or old_key) == set(old_key):
+            return
+        if any(column.type == COMPUTED for column in table.columns.values()):
+            raise Conflict(f"cannot change the columns of {name}: it has a generated column")
+        definitions = [
+            f"{quoted(column)} {types.get(column, type)}" + (f" default ({default})" if default else "")
+            for column, type, default, _ in columns
+            if types.get(column, type) is not None
+        ]
+        if key or old_key:
+            definitions.append(f"primary key ({', '.join(map(quoted, key or old_key))})")
+        dependents = self.select(_DEPENDENTS, (name,))
+        self.execute(f"drop table {quoted(name)}")
+        self.execute(f"create table {quoted(name)} ({', '.join(definitions)})")
+        for (statement,) in dependents:
+            self.execute(statement)
 
     def append(self, table: Table, runs: Sequence[Run]) -> None:
         statements = {names: insert_statement(self, table.name, names) for names in {run.columns for run in runs}}

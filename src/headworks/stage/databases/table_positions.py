@@ -18,6 +18,7 @@ from headworks.stage.route import Route
 
 POSITIONS = "headworks_positions"
 OWN_TABLE = -1  # a pseudo-partition: a stage created the table named in the note
+REPLICATED = -3  # likewise: a stage with `table=*` writes to that table
 COLUMNS = (  # name and type, valid in both databases
     ("stage", "varchar(400) not null"),
     ("partition", "integer not null"),
@@ -75,8 +76,21 @@ class TablePositions:
 
     def mark_created(self) -> None:
         """Record in the open transaction that the stage created the target table."""
+        self._mark(OWN_TABLE)
+
+    def mark_replicated(self) -> None:
+        """Record that the stage writes to the table, which a claim for `table=*` does not show."""
+        self._mark(REPLICATED)
+
+    def is_shared(self) -> bool:
+        """Whether another stage has called `mark_replicated` for the table."""
+        mark = self._database.mark
+        query = f"select 1 from {POSITIONS} where partition = {REPLICATED} and stage <> {mark} and note = {mark}"
+        return bool(self._database.select(query, (self._group, self._table)))
+
+    def _mark(self, partition: int) -> None:
         database, mark = self._database, self._database.mark
-        insert = f"insert into {POSITIONS} values ({mark}, {OWN_TABLE}, 0, {mark}, 0) on conflict do nothing"
+        insert = f"insert into {POSITIONS} values ({mark}, {partition}, 0, {mark}, 0) on conflict do nothing"
         database.execute(insert, (self._group, self._table))
 
 

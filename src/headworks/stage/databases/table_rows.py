@@ -19,7 +19,7 @@ from typing import Any
 
 import msgspec
 
-from headworks.connectors.table_targets import epoch_units, upsert_key
+from headworks.connectors.table_targets import FROM_SOURCE, epoch_units, upsert_key
 from headworks.errors import Conflict, Refused
 from headworks.model.device_values import example, is_placeholder, number_or_text, parse_number, stage_zone
 from headworks.model.field_types import JSON, JSON_NULL, FieldTypes
@@ -38,6 +38,7 @@ from headworks.stage.databases.database import COMPUTED
 from headworks.stage.databases.table_schema import TableSchema
 from headworks.stage.databases.table_writer import Run, TableWriter
 from headworks.stage.notices import Notices
+from headworks.streams.captured_changes import change_of
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_rows import SHAPES_MAX, SIGNATURES_MAX, headers_column, text_or_bytes
 from headworks.streams.sql_statements import ALONE, METADATA_COLUMNS
@@ -71,6 +72,8 @@ class RowMapper:
     def __init__(self, database: TableWriter, schema: TableSchema, options: Mapping[str, str]) -> None:
         self._types, self._naming, self._schema = database.types, database.naming, schema
         self._key_fields = upsert_key(options["upsert"]) if "upsert" in options else ()
+        self._is_mirror = self._key_fields == (FROM_SOURCE,)  # it has exactly the source's key and columns
+        self.source_key: tuple[str, ...] = ()  # of the current records, if they are captured
         self._units = epoch_units(options["epoch"]) if "epoch" in options else {}
         self._table = schema.table  # for which the shapes are valid
         self._shapes: dict[tuple[Any, ...], _Shape] = {}
@@ -84,18 +87,56 @@ class RowMapper:
         """The columns of the upsert key; empty for a target that appends."""
         return tuple(self._column_names(self._key_fields))
 
+    def follow_key(self, source_key: tuple[str, ...]) -> None:
+        """The next records come from a table with this primary key; it is empty unless they are captured."""
+        self.source_key = source_key
+        if self._is_mirror and not source_key:
+            raise Refused("cannot use the source's key: the record was not captured, or a transform replaced its key")
+        if self._is_mirror and source_key != self._key_fields:
+            self._key_fields = source_key
+            self._shapes.clear()
+
+    def follow_types(self, declared: FieldTypes, samples: Sequence[Record] = ()) -> None:
+        """Give an empty managed table the types and key of a new snapshot. `samples` show its undeclared fields."""
+        schema, fields = self._schema, dict.fromkeys(declared)
+        if not schema.table.columns:
+            if declared and self._is_mirror:
+                self._create(fields, declared)
+        elif declared and schema.is_managed:
+            types: dict[str, str | None] = {**self._column_types(fields, declared, with_nulls=True)}
+            key = self.key_columns()
+            follows_key = set(key) == set(self._column_names(self.source_key)) and types.keys() >= set(key)
+            used = [name for sample in samples for name in self._column_names(decode_fields(sample.value) or {})]
+            for name, column in schema.table.columns.items():
+                if column.type == COMPUTED:
+                    types.pop(name, None)
+                elif self._is_mirror and name not in (*key, *used):
+                    types.setdefault(name, None)
+            schema.redefine(types, key if follows_key else ())
+
     def runs(self, records: Sequence[Record]) -> list[Run]:
         """The changes that the records make, in order. Raises Refused if one of them cannot be stored."""
         runs, rows, current = list[Run](), list[list[Any]](), None
+        identity: tuple[str, ...] = ()
+        has_other_key = bool(self.source_key) and self.source_key != self._key_fields
         for record in records:
             if record.value is None and self._key_fields:
-                if not (runs and runs[-1].is_delete):
-                    runs.append(Run(self.key_columns(), [], is_delete=True))
-                runs[-1].rows.extend(self._deleted_keys(record))
+                if self._schema.table.columns:
+                    identity = identity or self._identity(record)
+                    if not (runs and runs[-1].is_delete):
+                        runs.append(Run(identity, [], is_delete=True))
+                    runs[-1].rows.extend(self._deleted_keys(record, identity))
                 current = None
                 continue
             shape, row = self._row(record)
             self._latest = record
+            if not rows and len(self.source_key) == 1 and self._key_fields != ("key",):
+                self._check_computed_key(record)
+            if has_other_key:
+                identity = identity or self._identity(record)
+                if removal := self._former_row(record, identity, [row[index] for index in shape.key_indexes]):
+                    runs.append(removal)
+                    current = None
             if not row or (record.value is None and "key" not in shape.metadata):
                 skipped = "records without values" if record.value else "tombstones, which require the option `upsert`"
                 self.warnings.add(f"the table {self._table.name} skipped {skipped}")
@@ -203,7 +244,7 @@ class RowMapper:
 
     def _column_names(self, fields: Collection[str]) -> list[str]:
         columns = self._schema.table.columns
-        names = self._naming.columns(fields, columns or ("key", "time"))
+        names = self._naming.columns(fields, columns or (() if self._is_mirror else ("key", "time")))
         if self._schema.is_managed and TIME_FIELD_COLUMN in columns and TIME_FIELD_COLUMN not in names:
             return [TIME_FIELD_COLUMN if name == "time" else name for name in names]
         return names
@@ -261,7 +302,7 @@ class RowMapper:
             **fields,
             **{name: None for name in declared if name.casefold() in METADATA_COLUMNS and name not in fields},
         }
-        metadata = {"key": "text", "time": self._types.time_type}
+        metadata = {} if self._is_mirror else {"key": "text", "time": self._types.time_type}
         types = metadata | self._column_types(fields, declared, with_nulls=True)
         key = self._naming.columns(self._key_fields, types)
         _require_key(key, types)
@@ -324,12 +365,52 @@ class RowMapper:
                 hint = f"its columns are {', '.join(table.columns)}"
                 raise Conflict(f"cannot upsert into {table.name}: it has no writable column {name}", hint=hint)
 
-    def _deleted_keys(self, record: Record) -> list[list[Any]]:
-        """The key values of the row that a tombstone deletes."""
-        if not self._schema.table.columns:
-            return []
+    def _identity(self, record: Record) -> tuple[str, ...]:
+        """The columns that a record key refers to. They differ from the upsert key if that is not the source's."""
+        table, key = self._schema.table, self.key_columns()
+        stores_record_key = "key" in table.columns and "key" not in parse_types(raw_types(record))
+        if self.source_key in ((), self._key_fields) or (key == ("key",) and stores_record_key):
+            return key
+        source = tuple(self._column_names(self.source_key))
+        if set(source) == set(key):
+            return key
+        if set(key) < set(source):
+            merged = f"{table.name} merges the rows that share {', '.join(key)}"
+            self.notices.add("upsert", f"{merged}, because the source's key is {', '.join(source)}")
+        if table.columns.keys() >= set(source):
+            return source
+        return ("key",) if self._schema.is_managed and stores_record_key else key
+
+    def _former_row(self, record: Record, identity: tuple[str, ...], values: list[Any]) -> Run | None:
+        """The removal of an updated row's earlier version, whose upsert key may have had other `values`."""
+        key, change = self.key_columns(), change_of(record)
+        if identity != key:
+            if change and change.op == "update":
+                return Run(identity, [row + values for row in self._deleted_keys(record, identity)], True, key)
+        elif key != ("key",) and set(key) != set(self._column_names(self.source_key)):
+            self._check_renamed_key(record, values)
+        return None
+
+    def _check_computed_key(self, record: Record) -> None:
+        """A tombstone has the original key, which may be the computed key of another row."""
+        (name,) = self.source_key
+        value = (decode_fields(record.value) or {}).get(name)
+        if type(value) is int and record.key and record.key.isdigit() and Decimal(record.key.decode()) != value:
+            message = f"cannot upsert into {self._table.name}: a transform changes {name}, by which rows are deleted"
+            raise Conflict(message, hint="give the computed column another name")
+
+    def _check_renamed_key(self, record: Record, values: list[Any]) -> None:
+        """The table lacks the source's key, so the upsert key must be that key under another name."""
+        with suppress(Refused):
+            if any([*map(str, row)] == [*map(str, values)] for row in self._deleted_keys(record, self.key_columns())):
+                return
+        source = ", ".join(self.source_key)
+        message = f"cannot upsert into {self._table.name}: without the source's key, a delete cannot find its row"
+        raise Conflict(message, hint=f"add {source} to the table and to the query")
+
+    def _deleted_keys(self, record: Record, key: tuple[str, ...]) -> list[list[Any]]:
+        """The values that a record's key has for these columns."""
         self._check_key()
-        key = self.key_columns()
         bindings = [self._binding(column) for column in key]
         fields = None if key == ("key",) else decode_fields(record.key, decimals=True)
         if fields is None and len(key) == 1:
@@ -339,7 +420,7 @@ class RowMapper:
             self._check_array_key(elements)
             candidates = [elements]
         else:
-            candidates = [self._key_values(fields or {})]
+            candidates = [self._key_values(fields or {}, key)]
         for row in candidates:
             for index, (binding, value) in enumerate(zip(bindings, row, strict=True)):
                 if value is None:
@@ -351,16 +432,17 @@ class RowMapper:
                         raise Refused(f"cannot delete a row by the column {key[index]}: {error.message}") from error
         return candidates
 
-    def _key_values(self, fields: Mapping[str, Any]) -> list[Any]:
+    def _key_values(self, fields: Mapping[str, Any], key: Sequence[str]) -> list[Any]:
         values = dict(zip(self._column_names(fields), fields.values(), strict=True))
-        return [*map(values.get, self.key_columns())]
+        return [*map(values.get, key)]
 
     def _check_array_key(self, elements: Sequence[Any]) -> None:
         """An array has no column names, so use the latest record to detect keys that would delete the wrong row.
 
         A string that matches no field proves nothing: table sources format timestamps differently in keys.
         """
-        values = [*map(field_text, self._key_values(decode_fields(self._latest.value, decimals=True) or {}))]
+        fields = decode_fields(self._latest.value, decimals=True) or {}
+        values = [*map(field_text, self._key_values(fields, self.key_columns()))]
         is_mismatched = any(
             field_text(element) != value and (type(element) is int or field_text(element) in values)
             for element, value in zip(_array_key(self._latest.key) or (), values, strict=False)

@@ -11,6 +11,7 @@ from headworks.errors import Conflict, Denied, Refused
 from headworks.stage.databases.database import table_name
 from headworks.stage.databases.table_positions import TablePositions
 from headworks.stage.databases.table_writer import Table, TableWriter
+from headworks.stage.positions.claims import digest
 
 COLUMNS_MAX = 1500  # of a managed table; PostgreSQL allows 1,600
 
@@ -22,10 +23,12 @@ class TableSchema:
         self._database, self._name, self._positions = database, name, positions
         self._quoted = table_name(database, name)
         self.table, self.is_managed = Table(name, {}), False
+        self._indexed: Sequence[str] = ()
 
     def refresh(self) -> None:
         """Read the definition from the database."""
         self.table, self.is_managed = self._database.describe(self._name), self._positions.created_table()
+        self._indexed = ()
 
     def create(self, types: Mapping[str, str], key: Sequence[str]) -> None:
         """Create a managed table with these columns, and a primary key unless `key` is empty."""
@@ -59,6 +62,21 @@ class TableSchema:
         except (Conflict, Denied) as error:  # for example, a view depends on it
             raise Refused(f"cannot widen the column {column} to {type} ({error.message})") from error
         self.refresh()
+
+    def redefine(self, types: Mapping[str, str | None], key: Sequence[str]) -> None:
+        """See `TableWriter`. Also adds the missing columns."""
+        columns = self.table.columns
+        if missing := {column: type for column, type in types.items() if type is not None and column not in columns}:
+            self.add(missing)
+        self._database.redefine(self.table, types, key)
+        self.refresh()
+
+    def index(self, columns: Sequence[str]) -> None:
+        """Ensure that a managed table has an index on these columns."""
+        if self.is_managed and columns != self._indexed:
+            index, names = f"headworks_{digest(self._name, *columns)}", ", ".join(map(self._database.name, columns))
+            self._database.execute(f"create index if not exists {index} on {self._quoted} ({names})")
+            self._indexed = columns
 
     def missing_index(self, key: Sequence[str]) -> Conflict:
         """The error for an upsert key that is not unique."""

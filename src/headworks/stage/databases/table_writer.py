@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from headworks.model.field_types import FieldType
@@ -25,6 +25,7 @@ class Run(NamedTuple):
     columns: tuple[str, ...]
     rows: list[list[Any]]
     is_delete: bool = False
+    unless: tuple[str, ...] = ()  # see `delete_statement`; their values end each row
 
 
 class ColumnTypes(Protocol):
@@ -55,6 +56,9 @@ class TableWriter(Database, Protocol):
     def describe(self, table: str) -> Table:
         """Read the definition of a table."""
 
+    def redefine(self, table: Table, types: Mapping[str, str | None], key: Sequence[str]) -> None:
+        """Give columns of an empty table these types, dropping those with None, and set the primary key, if given."""
+
     def append(self, table: Table, runs: Sequence[Run]) -> None:
         """Insert rows in order, by the fastest method."""
 
@@ -76,7 +80,11 @@ def insert_statement(database: TableWriter, table: str, columns: Sequence[str], 
     return f"{statement} on conflict ({', '.join(map(database.name, key))}) do {action}"
 
 
-def delete_statement(database: Database, table: str, key: Sequence[str]) -> str:
-    """A DELETE by key."""
-    condition = " and ".join(f"{database.name(column)} = {database.mark}" for column in key)
-    return f"delete from {table_name(database, table)} where {condition}"
+def delete_statement(database: Database, table: str, key: Sequence[str], unless: Sequence[str] = ()) -> str:
+    """A DELETE by key, which spares a row that also has given values in the columns `unless`."""
+
+    def equal(columns: Sequence[str]) -> str:
+        return " and ".join(f"{database.name(column)} = {database.mark}" for column in columns)
+
+    exception = f" and not ({equal(unless)})" if unless else ""
+    return f"delete from {table_name(database, table)} where {equal(key)}{exception}"

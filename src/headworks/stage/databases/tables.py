@@ -1,9 +1,9 @@
-"""A database table as the target of a stage.
+"""A database table as the target of a stage, or with `table=*` one table for each captured table.
 
 One transaction alters the table if necessary, writes the rows, and moves the position.
 
-Read next: `table_rows.py` maps records to rows, `table_positions.py` stores positions, and `table_writer.py` is the
-interface of the dialects.
+Read next: `table_replica.py` applies records to one table, `table_positions.py` stores positions, and
+`table_writer.py` is the interface of the dialects.
 """
 
 from __future__ import annotations
@@ -11,18 +11,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import groupby
 
+from headworks.connectors.table_sources import RESERVED_PREFIXES, TABLES_MAX
+from headworks.connectors.table_targets import FROM_SOURCE, is_table_pattern, source_table
 from headworks.errors import Conflict, Error, Refused
-from headworks.stage.databases.database import NO_UNIQUE_INDEX, table_name
 from headworks.stage.databases.table_positions import TablePositions
-from headworks.stage.databases.table_rows import RowMapper
-from headworks.stage.databases.table_schema import TableSchema
-from headworks.stage.databases.table_writer import TableWriter, delete_statement, insert_statement
+from headworks.stage.databases.table_replica import TableReplica
+from headworks.stage.databases.table_writer import TableWriter
 from headworks.stage.interface import Position, RolledBack
-from headworks.stage.positions.table_slots import TableSlots
 from headworks.stage.route import Route
-from headworks.streams.log.record_batch import Record, header_text
-from headworks.streams.truncation import TRUNCATE, marker_indexes
+from headworks.streams.captured_changes import key_prefix, table_of
+from headworks.streams.log.record_batch import Record
 
 
 class TableTarget:
@@ -31,10 +31,9 @@ class TableTarget:
     def __init__(self, database: TableWriter, route: Route) -> None:
         self._database, self._report = database, route.report
         self._positions = TablePositions(database, route)
-        self._schema = TableSchema(database, route.target.name, self._positions)
-        self._mapper = RowMapper(database, self._schema, route.target.options)
         self._route, self._is_ordered = route, True
-        self._starts_over = False  # the source has withdrawn all rows, or is being read from its start
+        self._is_pattern = is_table_pattern(name := route.target.name)
+        self._replicas = {} if self._is_pattern else {name: TableReplica(database, route, name)}
         self._reported: set[str] = set()
         self.written: dict[int, Position] = {}
         self.delay_s, self.takes_several, self.throttled_until = 0.0, True, 0.0
@@ -42,14 +41,15 @@ class TableTarget:
     @property
     def warning(self) -> str:
         """See `Target`."""
-        return str(self._mapper.notices)
+        return "; ".join(filter(None, [replica.warning for replica in list(self._replicas.values())]))
 
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
         self._database.connect()
         self._is_ordered = len(partitions) == self._route.spec.instances == 1
         positions = self._positions.claim(partitions)
-        self._schema.refresh()
-        self._database.commit()
+        if self._is_pattern:
+            self._replicas.clear()
+        self._refresh()
         self.written = positions
         return positions
 
@@ -63,10 +63,11 @@ class TableTarget:
                 self._rollback()
                 raise RolledBack(error.message, partial(self._find_rejected, places)) from error
         self.written |= places
-        self._starts_over &= not self._schema.table.columns
-        for warning in sorted(self._mapper.warnings - self._reported):
-            self._report(warning)
-            self._reported.add(warning)
+        for replica in self._replicas.values():
+            replica.starts_over &= not replica.schema.table.columns
+            for warning in sorted(replica.mapper.warnings - self._reported):
+                self._report(warning)
+                self._reported.add(warning)
 
     def tick(self) -> None:
         """See `Target`. Nothing is buffered, but the database may have been moved or restored."""
@@ -91,59 +92,60 @@ class TableTarget:
 
     def _begin(self, positions: Mapping[int, Position]) -> None:
         """Move the position first, so that a fenced process never dead-letters its successor's rows as duplicates."""
-        self._mapper.warnings.clear()
+        for replica in self._replicas.values():
+            replica.mapper.warnings.clear()
         self._positions.begin(positions)
         self._positions.advance(self.written, positions)
 
     def _rollback(self) -> None:
         self._database.rollback()
-        self._schema.refresh()
+        self._refresh()
+
+    def _refresh(self) -> None:
+        for replica in self._replicas.values():
+            replica.refresh()
         self._database.commit()
 
     def _apply(self, records: Sequence[Record]) -> None:
-        start = 0
-        self._starts_over |= not any(position.offset for position in self.written.values())
-        for index in marker_indexes(records) if "upsert" in self._route.target.options else ():
-            self._apply_rows(records[start:index])
-            self._truncate(records[index])
-            start, self._starts_over = index + 1, True
-        self._apply_rows(records[start:])
+        is_first = not any(position.offset for position in self.written.values())
+        for replica, share in self._by_table(records):
+            replica.is_ordered = self._is_ordered
+            replica.starts_over |= is_first
+            replica.apply(share)
 
-    def _truncate(self, marker: Record) -> None:
-        """Delete all rows. If some may have another origin, the user decides."""
-        table, option = self._schema.table, self._route.target.options.get("truncate")
-        name, problem = table_name(self._database, table.name), f"cannot empty {table.name} as its source requires"
-        if option == "false":
-            self._mapper.warnings.add(f"{table.name} may keep rows that its source no longer has (`truncate=false`)")
-        elif not self._is_ordered:
-            raise Refused(f"{problem}: the records of several partitions have no order")
-        elif table.columns and self._database.select(f"select 1 from {name} limit 1"):
-            has_same_key = header_text(marker, TRUNCATE) == str(len(self._mapper.key_columns()))
-            is_replica = self._schema.is_managed and has_same_key
-            if not option and (not is_replica or TableSlots(self._database, self._route).has_other_writers()):
-                hint = "add `&truncate=true` to the target to delete all of its rows, or `&truncate=false` to keep them"
-                raise Conflict(f"{problem}: it may have rows from elsewhere", hint=hint)
-            self._database.execute(f"delete from {name}")
-
-    def _apply_rows(self, records: Sequence[Record]) -> None:
-        was_dropped = self._schema.is_managed and not self._schema.table.columns and not self._starts_over
-        database, runs = self._database, self._mapper.runs(records)
-        table, key = self._schema.table, self._mapper.key_columns()
-        if was_dropped and key and table.columns:
-            self._mapper.warnings.add(f"{table.name} was dropped, and lacks its earlier rows until `hw stage replay`")
-        if not key:
-            database.append(table, runs)
+    def _by_table(self, records: Sequence[Record]) -> Iterator[tuple[TableReplica, Sequence[Record]]]:
+        """Keeps the order across tables if the user created one, because it may have foreign keys."""
+        target = self._route.target
+        if not self._is_pattern and not (records and "upsert" in target.options):
+            yield self._replicas[target.name], records
             return
-        try:
-            for run in runs:
-                if run.is_delete:
-                    database.execute_many(delete_statement(database, table.name, key), run.rows)
-                else:
-                    database.execute_many(insert_statement(database, table.name, run.columns, key), run.rows)
-        except Conflict as error:
-            if error.code == NO_UNIQUE_INDEX:
-                raise self._schema.missing_index(key) from error
-            raise
+        if self._is_pattern and all(self._replica_of(table).schema.is_managed for table in {*map(table_of, records)}):
+            records = sorted(records, key=table_of)
+        for table, group in groupby(records, table_of):
+            share = list(group)
+            if prefix := key_prefix(table):
+                share = [record._replace(key=record.key and record.key.removeprefix(prefix)) for record in share]
+            if self._is_pattern:
+                yield self._replica_of(table), share
+            elif table in ("", source_table(target)):
+                yield self._replicas[target.name], share
+            elif "from_table" not in target.options:
+                hint = "write `table=*` to replicate all tables, or select one with `&from_table=NAME`"
+                raise Conflict(f"cannot write to {target.name}: it receives the changes of {table}", hint=hint)
+
+    def _replica_of(self, table: str) -> TableReplica:
+        name = self._route.target.name.removesuffix(FROM_SOURCE) + table
+        if name not in self._replicas:
+            if not table:
+                raise Refused("cannot choose a table: `table=*` takes only records of a capture with `tables=`")
+            is_too_long = len(table.encode()) > self._database.naming.bytes_max
+            if is_too_long or "." in table or table.lower().startswith(RESERVED_PREFIXES):
+                raise Refused(f"cannot use {table[:80]!r} as the name of a replica")
+            if len(self._replicas) > 2 * TABLES_MAX:  # tables that the source no longer has
+                del self._replicas[next(iter(self._replicas))]
+            self._replicas[name] = TableReplica(self._database, self._route, name)
+            self._replicas[name].refresh()
+        return self._replicas[name]
 
     def _find_rejected(self, positions: Mapping[int, Position], groups: Sequence[Sequence[Record]]) -> dict[int, str]:
         """See `RolledBack`. Each attempt has a savepoint; its size halves after a failure and doubles after success."""
@@ -151,7 +153,7 @@ class TableTarget:
         with self._closing_on_error():
             self._begin(positions)
             while attempt := groups[start : start + size]:
-                table = self._schema.table
+                versions = {name: replica.version for name, replica in self._replicas.items()}
                 database.execute("savepoint attempt")
                 try:
                     self._apply([record for group in attempt for record in group])
@@ -165,8 +167,9 @@ class TableTarget:
                         database.execute("rollback to attempt")
                     except Conflict:  # an SQLite constraint or trigger has rolled back the whole transaction
                         break
-                    if self._schema.table is not table:
-                        self._schema.refresh()
+                    for name, replica in self._replicas.items():
+                        if replica.version != versions.get(name):
+                            replica.refresh()
                 database.execute("release attempt")
             self._rollback()
         return rejected

@@ -21,6 +21,7 @@ class TableSlots:
 
     def __init__(self, database: Database, route: Route) -> None:
         self._database, self._default_key, self._table = database, route.target_group, plain_table(route.target)
+        self._target = route.target
         self._file = route.target.place if route.target.kind == "sqlite" else ""
 
     def open(self, partitions: int) -> None:
@@ -54,11 +55,16 @@ class TableSlots:
             return True
         return not self._database.columns(f"{schema}.{self._table}")
 
-    def has_other_writers(self) -> bool:
+    def has_other_writers(self, table: str) -> bool:
         """Whether another writer has claimed a slot for this table; a restored one is the same. Does not commit."""
         rows = self._database.select(f"select stage, note from {POSITIONS} where partition = {CLAIM}")
         claims = {key: Slot(key, note, {}).claim for key, note in rows}
-        writers = {key: claim.first_key or key for key, claim in claims.items() if claim.target == self._table}
+        name, stage = plain_table(self._target._replace(name=table)), stage_of_group(self._default_key)
+        writers = {  # a claim for `table=*` counts if it is from the same stage on another node
+            key: claim.first_key or key
+            for key, claim in claims.items()
+            if claim.target == name or (claim.target == self._table and stage_of_group(key) == stage)
+        }
         return any(writer != writers.get(self._default_key) for writer in writers.values())
 
     def key_with(self, tag: str) -> str:

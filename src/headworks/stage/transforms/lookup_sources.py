@@ -20,6 +20,7 @@ from headworks.stage.databases.sqlite_reader import SqliteReader
 from headworks.stage.databases.table_reader import Condition, OrderedTable, TableReader
 from headworks.stage.kafka.chain_state import id_of
 from headworks.stage.kafka.fetch_buffer import read_until
+from headworks.streams.captured_changes import table_of
 from headworks.streams.client.interface import END, START, KafkaClient
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_lookups import ROWS_MAX, Columns, LookupRow
@@ -178,6 +179,8 @@ class TopicLookup:
         return Contents(version, columns, self._rows())
 
     def _apply(self, record: Record) -> None:
+        if table_of(record):
+            raise Conflict("its topic is fed by a capture with `tables=`", hint="use a replica as the lookup")
         if is_marker(record):
             self._records, self._size_bytes = {}, 0
         key = record.key or b""

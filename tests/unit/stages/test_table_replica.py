@@ -1,0 +1,197 @@
+"""A table target applies captured records without losing rows that it cannot replace."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from headworks.connectors.table import SOURCES, TARGETS, parse_address
+from headworks.errors import Conflict, Refused, Unavailable
+from headworks.model.field_types import INT64, TEXT
+from headworks.model.stages import StageSpec
+from headworks.stage.capture.capture_records import as_last
+from headworks.stage.capture.captured_tables import CapturedTable, CapturedTables, Column
+from headworks.stage.capture.change_relay import ChangeRelay
+from headworks.stage.interface import Position
+from headworks.stage.positions.claims import digest
+from headworks.stage.transforms.transform import Sql
+from headworks.streams.captured_changes import TABLE_HEADER, CapturedChange, Operation, change_of, with_change
+from headworks.streams.log.record_batch import Record
+from headworks.streams.truncation import truncate_marker
+from headworks.streams.typed_records import types_header
+from support.routes import target_at
+
+
+def captured(op: Operation, number: int = 0, table: str = "", **fields: Any) -> Record:
+    fields = {name: value for name, value in ({"id": number} | fields).items() if value is not None}
+    headers = types_header({name: INT64 if type(value) is int else TEXT for name, value in fields.items()})
+    record = Record(b"%d" % number, None if op in ("delete", "end") else json.dumps(fields).encode())
+    if op in ("begin", "truncate"):
+        record = truncate_marker(["id"], 0, 0)
+    headers += ((TABLE_HEADER, table.encode()),) if table else ()
+    return with_change(record._replace(headers=record.headers + headers), CapturedChange(op, ("id",), op == "end"))
+
+
+class File:
+    """An SQLite target."""
+
+    def __init__(self, path: Path, stack: ExitStack) -> None:
+        self.path, self.stack, self.incidents = path, stack, list[str]()
+
+    def open(self, options: str = "table=r&upsert=id", stage: str = "one") -> None:
+        self.stack.close()
+        self.target = target_at(f"sqlite:{self.path}?{options}", f"main.{stage}.to.r", report=self.incidents.append)
+        self.stack.callback(self.target.close)
+        self.target.open("t", [0])
+
+    def write(self, *records: Record) -> None:
+        self.target.write(records, {0: Position(self.target.written.get(0, Position(0)).offset + 1)})
+
+    def column(self, statement: str = "select id from r order by 1") -> list[Any]:
+        with closing(sqlite3.connect(self.path, isolation_level=None)) as connection:
+            return [row[0] for row in connection.execute(statement)]
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Iterator[File]:
+    with ExitStack() as stack:
+        file = File(tmp_path / "replica.db", stack)
+        file.open()
+        yield file
+
+
+def test_a_snapshot_survives_a_restart_and_appears_at_once(file: File, monkeypatch: pytest.MonkeyPatch) -> None:
+    file.write(captured("insert", 1, zip=1))
+    file.column("create index by_zip on r (zip)")
+    file.write(captured("begin"), captured("snapshot", 9), captured("begin"), captured("snapshot", 2, zip="02"))
+    file.open()
+    assert (file.column(), file.target.warning) == ([1], "")
+    monkeypatch.setattr("headworks.stage.databases.snapshot_spool.STALLED_S", -1.0)
+    assert "has its old rows" in file.target.warning
+    file.write(as_last(captured("snapshot", 3, zip="03")), captured("insert", 4, zip="04"))
+    assert file.column("select zip from r") == ["02", "03", "04"]
+    assert file.column("select name from pragma_index_list('r')") == ["by_zip"]
+    assert not file.incidents and not file.target.warning
+    file.write(as_last(captured("begin")))
+    assert not file.column()
+
+
+def test_a_snapshot_without_its_end_deletes_nothing(file: File) -> None:
+    file.write(captured("insert", 1), captured("begin"), captured("snapshot", 2), captured("insert", 3))
+    assert file.column() == [1, 2, 3]
+    assert "missed the end" in file.incidents[0]
+
+
+def test_a_stop_interrupts_the_replacement(file: File) -> None:
+    file.write(captured("insert", 1), captured("begin"), captured("snapshot", 2))
+    file.target._route.stopping.set()
+    with pytest.raises(Unavailable, match="stopping"):
+        file.write(captured("end"))
+    assert file.column() == [1]
+
+
+def test_a_table_of_the_user_keeps_its_types_and_rows(file: File) -> None:
+    file.column("create table r (id integer primary key, zip integer)")
+    file.open()
+    file.write(captured("begin"), captured("snapshot", 2, zip="02"))
+    file.column("insert into r values (1, 1)")
+    for option, reason in (("", "rows from elsewhere"), ("&truncate=true", "would convert")):
+        file.open(f"table=r&upsert=id{option}")
+        with pytest.raises(Conflict, match=reason):
+            file.write(captured("end"))
+        assert file.column() == [1]
+
+
+def test_truncate_false_keeps_the_rows_of_a_pending_snapshot(file: File) -> None:
+    file.write(captured("insert", 1), captured("begin"), captured("snapshot", 2))
+    file.open("table=r&upsert=id&truncate=false")
+    file.write(captured("end"), captured("truncate"))
+    assert file.column() == [1, 2]
+
+
+def test_a_key_that_deletes_cannot_follow_is_refused(file: File) -> None:
+    with pytest.raises(Conflict, match="a transform changes id"):
+        file.write(captured("insert", 1, id=10))
+    file.column("create table r (number integer primary key)")
+    file.open("table=r&upsert=number")
+    renamed = [captured("insert", number)._replace(value=b'{"number": %d}' % number) for number in (1, 2)]
+    file.write(*renamed, captured("delete", 1))
+    assert file.column("select number from r") == [2]
+    with pytest.raises(Conflict, match="cannot find its row"):
+        file.write(renamed[0]._replace(key=b"2"))
+
+
+def test_a_column_named_key_is_not_the_record_key(file: File) -> None:
+    file.open("table=r&upsert=key")
+    file.write(captured("insert", 1, key="2"), captured("insert", 2, key="x"), captured("delete", 2, key="x"))
+    assert file.column() == [1]
+
+
+def test_tables_of_different_captures_stay_apart(file: File) -> None:
+    with pytest.raises(Conflict, match="receives the changes of other"):
+        file.write(captured("delete", 1, "other"))
+    file.open("table=*")
+    file.write(captured("begin", table="r"), captured("snapshot", 1, "r"), captured("end", table="r"))
+    assert file.column("select name from pragma_table_info('r')") == ["id"]
+    for table in ("", "main.r", "Headworks_positions"):
+        with pytest.raises(Refused):
+            file.write(captured("truncate", table=table))
+    file.open("table=*", "two")
+    file.write(captured("insert", 1, 's"; %'), captured("truncate", table='s"; %'))
+    with pytest.raises(Conflict, match="rows from elsewhere"):
+        file.write(captured("begin", table="r"))
+    assert file.column() == [1]
+
+
+@pytest.mark.parametrize(
+    ("columns", "options", "expected"),
+    [
+        ("id", "&upsert=id", ["update", "delete", "update", "delete"]),
+        ("id", "&upsert=id&truncate=false", ["update", "update", "delete"]),
+        ("id, value as key", "&upsert=id", ["update", "update"]),
+        ("id", "", ["update", "update"]),
+    ],
+)
+def test_only_a_replica_gets_deletes_for_filtered_updates(columns: str, options: str, expected: list[str]) -> None:
+    query = f"select {columns} from records where value > 0"
+    relay = ChangeRelay(StageSpec("in", (), query), parse_address(f"sqlite:x?table=r{options}"))
+    updates = [captured("update", 1, value=value) for value in (1, 0, 2)]
+    records = [captured("insert", 1, value=0), *updates, captured("delete", 1, value=2)]
+    outputs = relay.apply(partial(Sql(query).apply, "in", 0), records).records
+    key = () if "key" in columns else ("id",)
+    assert [(change.op, change.key) for change in filter(None, map(change_of, outputs))] == [
+        (op, key) for op in expected
+    ]
+
+
+def test_fingerprints_keep_their_stored_form_and_fit_an_offset() -> None:
+    columns = (Column("id", INT64, 1, 20, "bigint", False, "700"),)
+    table = CapturedTable("t", 5, "public.t", 6, columns, ("id",), (), "701 9", ())
+    stored = f"1:{digest('701 9', 'id', '1 20 id')}:{digest('700')}:6"  # by 0.3.0
+    assert CapturedTables((table,), is_list=False).fingerprint() == stored
+    assert CapturedTables((table,), is_list=False).continues(stored)
+    assert len(CapturedTables((table,) * 200, is_list=True).fingerprint()) < 3000
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "tables=a",
+        "table=a&by=id&exclude=b",
+        *(f"capture=changes&tables={names}" for names in ("", "a,", "a*", "*.a", "a.b.c")),
+    ],
+)
+def test_invalid_lists_are_refused(options: str) -> None:
+    assert SOURCES["postgresql"].problem(parse_address(f"postgresql://db/shop?{options}"))
+
+
+@pytest.mark.parametrize("options", ["table=*&upsert=id", "table=a&upsert=*,id", "table=a&from_table=b", "tables=a"])
+def test_invalid_replicas_are_refused(options: str) -> None:
+    assert TARGETS["postgresql"].problem(parse_address(f"postgresql://db/shop?{options}"))
