@@ -16,6 +16,7 @@ topics: {changes: {}}
 stages:
   capture: {from: "service:db?table=t&capture=changes", to: changes}
   apply: {from: changes, sql: "select id, 2 * n as n from records", to: "sqlite:replica.db?table=t&upsert=id"}
+  mirror: {from: "service:db?tables=public.*&capture=changes", to: "sqlite:mirror.db?table=*"}
 """
 
 
@@ -25,6 +26,8 @@ def test_a_table_is_replicated_and_replayed_through_a_topic() -> None:
         def expect(*rows: tuple[int, int]) -> None:
             with closing(sqlite3.connect(wait_for(lambda: next(here.root.rglob("replica.db"), None)))) as replica:
                 wait_for(lambda: replica.execute("select id, n from t order by 1").fetchall() == list(rows), "the rows")
+            with closing(sqlite3.connect(wait_for(lambda: next(here.root.rglob("mirror.db"), None)))) as mirror:
+                wait_for(lambda: mirror.execute("select id, 2 * n from t").fetchall() == list(rows), "the mirror")
 
         here.up(base := database(free_port()) + f"  api: {{{LOGIN}}}\n")
         with psycopg.connect(environment_of(here, "api")["DATABASE_URL"], autocommit=True) as app:
@@ -34,16 +37,17 @@ def test_a_table_is_replicated_and_replayed_through_a_topic() -> None:
             app.execute("delete from t where id = 1")
             expect((2, 4), (3, 6))
             privileged = app.execute("select rolname from pg_roles where rolreplication and not rolsuper")
-            assert privileged.fetchall() == [("app_main.capture",)]
+            assert sorted(privileged) == [("app_main.capture",), ("app_main.mirror",)]
             assert "in commit order" in here.hw("why", "capture").out
             here.hw("stage", "try", "capture").good()
+            assert "t:3" in here.hw("stage", "try", "mirror").good().out
 
             here.hw("stop", "capture").good()
             app.execute("delete from t where id = 2")
             here.hw("stage", "replay", "capture", "--from", "earliest", "--yes").good()
             here.hw("start", "capture").good()
             expect((3, 6))
-            assert len(app.execute("table pg_replication_slots").fetchall()) == 1
+            assert len(app.execute("table pg_replication_slots").fetchall()) == 2
 
             app.execute("alter table t add note text default 'x'")
             wait_for(lambda: "is copied again" in here.hw("status").out, "the incident")

@@ -402,8 +402,9 @@ class RowMapper:
     def _check_renamed_key(self, record: Record, values: list[Any]) -> None:
         """The table lacks the source's key, so the upsert key must be that key under another name."""
         with suppress(Refused):
-            if any([*map(str, row)] == [*map(str, values)] for row in self._deleted_keys(record, self.key_columns())):
-                return
+            for row in self._deleted_keys(record, self.key_columns()):
+                if row == values or [*map(str, row)] == [*map(str, values)]:
+                    return
         source = ", ".join(self.source_key)
         message = f"cannot upsert into {self._table.name}: without the source's key, a delete cannot find its row"
         raise Conflict(message, hint=f"add {source} to the table and to the query")

@@ -180,7 +180,7 @@ class TopicLookup:
 
     def _apply(self, record: Record) -> None:
         if table_of(record):
-            raise Conflict("its topic is fed by a capture with `tables=`", hint="use a replica as the lookup")
+            raise Refused("its topic is fed by a capture with `tables=`", hint="use a replica as the lookup")
         if is_marker(record):
             self._records, self._size_bytes = {}, 0
         key = record.key or b""
