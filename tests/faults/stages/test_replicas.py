@@ -59,7 +59,7 @@ def sql(address: str, statement: str) -> list[Any]:
     if address.startswith("sqlite:"):
         with closing(sqlite3.connect(address.removeprefix("sqlite:"), isolation_level=None)) as file:
             return file.execute(statement).fetchall()
-    with psycopg.connect(address, autocommit=True) as connection:
+    with psycopg.connect(address, autocommit=True, options=f"-c lock_timeout={TIMEOUT_S:.0f}s") as connection:
         cursor = connection.execute(statement)
         return cursor.fetchall() if cursor.description else []
 
@@ -203,8 +203,8 @@ def test_a_change_that_cannot_be_followed_keeps_the_rows(shop: Shop, migration: 
     with pytest.raises(Conflict, match=reason):
         shop.sync(f"{migration}; delete from staff where id = 1")
     assert contents(shop.url, "r") == before
-    sql(shop.url, repair)
     shop.restart()
+    sql(shop.url, repair)
     shop.sync()
     assert sql(shop.url, "select id, zip from r order by 1") == sql(shop.url, "select id, zip from staff order by 1")
 
