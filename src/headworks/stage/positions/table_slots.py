@@ -55,11 +55,11 @@ class TableSlots:
             return True
         return not self._database.columns(f"{schema}.{self._table}")
 
-    def has_other_writers(self, table: str) -> bool:
+    def has_other_writers(self, table: str = "") -> bool:
         """Whether another writer has claimed a slot for this table; a restored one is the same. Does not commit."""
         rows = self._database.select(f"select stage, note from {POSITIONS} where partition = {CLAIM}")
         claims = {key: Slot(key, note, {}).claim for key, note in rows}
-        name, stage = plain_table(self._target._replace(name=table)), stage_of_group(self._default_key)
+        name, stage = plain_table(self._target._replace(name=table or self._table)), stage_of_group(self._default_key)
         writers = {  # a claim for `table=*` counts if it is from the same stage on another node
             key: claim.first_key or key
             for key, claim in claims.items()
