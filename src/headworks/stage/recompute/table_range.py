@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from typing import Any
 
+from headworks.connectors.table_targets import FROM_SOURCE, is_table_pattern
 from headworks.errors import Refused
 from headworks.foundation.sizes import pluralize
 from headworks.stage.databases.database import table_name
@@ -46,14 +47,15 @@ class TableRange:
         self._rejections = list[str]()
 
     def open(self) -> str:
-        if self._route.target.name.endswith("*") or "from_table" in self._route.target.options:
+        name, options = self._route.target.name, self._route.target.options
+        if is_table_pattern(name) or options.get("upsert") == FROM_SOURCE or "from_table" in options:
             return "it is a replica, which `hw stage replay` rebuilds"
         with closing(TableSlots(self._database, self._route)) as slots:
             if not slots.open_existing():
                 return f"the stage has never written to it, since there is no table {POSITIONS}"
             self._begin()
             columns, key = self._schema.table.columns, self._mapper.key_columns()
-            if "upsert" in self._route.target.options and "time" not in key:
+            if key and "time" not in key:
                 return "its `upsert` key does not include `time`"
             if columns and not self._time_ms():
                 return "it has no column `time` that holds the records' timestamps"
