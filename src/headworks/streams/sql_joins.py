@@ -64,11 +64,12 @@ class JoinProbe:
 
     def miss(self, parameters: Sequence[Any]) -> Miss | None:
         """The verdict on one record."""
-        verdicts = self._verdicts()
         key = self._key_of(parameters)
-        if key not in verdicts:
-            verdicts[key] = self._probe(parameters)
-        return verdicts[key]
+        try:
+            verdict: Miss | None = self._tables.verdicts[self._statement][key]
+        except KeyError:
+            verdict = self._verdicts()[key] = self._probe(parameters)
+        return verdict
 
     def misses(self, columns: Sequence[list[Any]]) -> dict[int, Miss]:
         """`miss` for many records, given by column. The result has their indexes."""

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import signal
+import time
 
 from headworks.model.stages import StageSpec
 from headworks.streams.client.connect import connect
 from headworks.streams.client.topics import create
 from headworks.streams.kafka.connection import ClusterConnection
+from headworks.streams.log.record_batch import Record
 from support.stages import produce, running_stage, values
 from support.waiting import TIMEOUT_S, wait_for
 
@@ -28,3 +30,16 @@ def test_state_survives_kills(address, tmp_path):
             stage.start()
     assert values(cluster, "state-out") == [{"sum": 10}, {"sum": 30}, {"sum": 60}]
     assert "may be wrong" not in stage.log()
+
+
+def test_keys_keep_their_order_across_partitions(address, tmp_path):
+    cluster = ClusterConnection((address,))
+    start_ms = int(time.time() * 1000) - 9000
+    records = [Record(b"a", b'{"n":%d}' % n, (), start_ms + n) for n in range(9000)]
+    with connect(cluster, TIMEOUT_S) as client:
+        create(client, "moved-in", 3, {})
+        for partition, start in enumerate((3000, 6000, 0)):
+            client.producer().append("moved-in", records[start : start + 3000], partition)
+    sql = "select n from records where n != coalesce(previous.n, -1) + 1 or n = 8999"
+    with running_stage(tmp_path, address, StageSpec("moved-in", ("moved-out",), sql), **cluster.environment()):
+        assert wait_for(lambda: values(cluster, "moved-out"), "the result") == [{"n": 8999}]

@@ -265,3 +265,14 @@ def test_a_miss_waits_while_the_lookup_is_unreadable(line, customers):
     customers.execute("alter table hidden rename to customers")
     catch_up(stage)
     assert line.output("name") == ["old", "new"]
+
+
+def test_a_stop_ends_the_wait_for_a_reload_without_losing_the_record(line, customers, monkeypatch):
+    monkeypatch.setattr(lookups, "RELOAD_S_MIN", 3600.0)
+    line.send(1)
+    stage = line.run(sql=JOIN, lookups=customers.lookups)
+    customers.execute("insert into customers values (2, 'new')")
+    line.send(2)
+    stage._arrivals.stopping.set()
+    stage._step()
+    assert line.output("name") == ["old", "new"]

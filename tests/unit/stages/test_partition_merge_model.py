@@ -17,6 +17,7 @@ class Topic:
 
     def __init__(self, rng):
         self.rng, self.logs, self.written = rng, [[]], []
+        self.prefetches = rng.random() < 0.5
 
     def write(self, count, skew_ms=0):
         for _ in range(count):
@@ -81,3 +82,17 @@ def test_older_partitions_come_first_despite_wrong_clocks():
         merge.finish_first([0])
         drain(topic, merge, positions, output)
         assert by_key(output) == by_key(topic.written)
+
+
+def test_a_partition_that_is_ahead_is_not_read_into_memory(monkeypatch):
+    monkeypatch.setattr(partition_merge, "BATCH_RECORDS_MAX", 4)
+    monkeypatch.setattr(partition_merge, "READ_AHEAD_BYTES", 20 * partition_merge.RECORD_BYTES)
+    topic = Topic(random.Random(0))
+    topic.prefetches = True
+    topic.write(500)
+    topic.logs.append([])
+    topic.write(500)
+    merge = PartitionMerge(topic, dict.fromkeys(range(2), Position(0, "id")), by_key=True)
+    for _ in range(50):
+        merge.read(0.0)
+    assert 10 < len(merge._held[1]) < 20

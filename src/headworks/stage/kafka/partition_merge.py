@@ -19,6 +19,8 @@ from headworks.stage.kafka.fetch_buffer import BATCH_RECORDS_MAX
 from headworks.stage.kafka.topics import OffsetPositions, TopicSource
 from headworks.streams.log.record_batch import Record
 
+READ_AHEAD_BYTES = 32 << 20  # over all partitions, for a client that makes pausing one expensive
+RECORD_BYTES = 250  # Python's overhead
 _key, _offset, _time = attrgetter("key"), attrgetter("offset"), attrgetter("timestamp_ms")
 
 
@@ -32,6 +34,8 @@ class PartitionMerge:
         self._returned = {number: position.offset for number, position in positions.items()}
         self._held = {number: list[Record]() for number in positions}
         self._ends = dict(self._returned)  # of the current round
+        self._paused = set[int]()  # partitions that are far ahead of the others
+        self._read_ahead_bytes = READ_AHEAD_BYTES // len(positions) if source.prefetches else 0
         self._deferred = list[int]()  # new partitions with records, which the current round omits
 
     def finish_first(self, partitions: Sequence[int]) -> None:
@@ -44,11 +48,9 @@ class PartitionMerge:
         """The next batches, to be processed in this order. A partition may occur several times."""
         if not self._unfinished() and not self._begin_round(wait_s):
             return []
-        low = [number for number in self._unfetched() if len(self._held[number]) < BATCH_RECORDS_MAX]
-        low += [number for number in self._deferred if self._fetched[number].offset == self._returned[number]]
-        if low:
-            self._fetch(low, wait_s)
-        if any(self._fetched[number].offset == self._returned[number] for number in self._deferred):
+        if self._awaits_deferred() or any(map(self._is_low, self._unfetched())):
+            self._fetch(wait_s)
+        if self._awaits_deferred():
             return []
         if self._deferred and self._has_key_moved_back():
             self._begin_round(wait_s)
@@ -59,6 +61,12 @@ class PartitionMerge:
             return batches
         return _interleaved(batches)
 
+    def _is_low(self, partition: int) -> bool:
+        return len(self._held[partition]) < BATCH_RECORDS_MAX
+
+    def _awaits_deferred(self) -> bool:
+        return any(self._fetched[number].offset == self._returned[number] for number in self._deferred)
+
     def _has_key_moved_back(self) -> bool:
         """Whether a new partition has the earlier record of a key, as when partitions were added twice."""
         first_ms = {record.key: record.timestamp_ms for n in self._deferred for record in reversed(self._held[n])}
@@ -68,7 +76,7 @@ class PartitionMerge:
     def _begin_round(self, wait_s: float) -> bool:
         self._deferred = []
         if not self._has_unreturned():
-            self._fetch(list(self._fetched), wait_s)
+            self._fetch(wait_s)
         if self._has_unreturned():
             self._ends = self._source.ends(self._fetched)
         return bool(self._unfinished())
@@ -82,18 +90,26 @@ class PartitionMerge:
     def _unfetched(self) -> list[int]:
         return [number for number, end in self._ends.items() if self._fetched[number].offset < end]
 
-    def _fetch(self, partitions: Sequence[int], wait_s: float) -> None:
-        for batch in self._source.read({number: self._fetched[number] for number in partitions}, wait_s):
-            self._held[batch.partition] += batch.records
+    def _fetch(self, wait_s: float) -> None:
+        self._paused = {number for number in self._paused if not self._is_low(number)}
+        active = {number: position for number, position in self._fetched.items() if number not in self._paused}
+        for batch in self._source.read(active, wait_s):
+            held = self._held[batch.partition]
+            held += batch.records
             self._fetched[batch.partition] = batch.following
+            if batch.records and len(held) * _mean_bytes(batch.records) > self._read_ahead_bytes:
+                self._paused.add(batch.partition)
 
     def _ready_counts(self) -> dict[int, int]:
-        """For each partition that can advance, the number of held records that no unfetched one can precede."""
-        newest = {number: max(map(_time, held)) for number, held in self._held.items() if held}
-        horizon = min(((newest[number], number) for number in self._unfetched()), default=None)
+        """For each partition that can advance, the number of held records that no later one can precede."""
+        windows = {number: self._held[number][: 2 * BATCH_RECORDS_MAX] for number in self._unfinished()}
+        newest = {number: max(map(_time, held)) for number, held in windows.items() if held}
+        continuing = [
+            number for number, held in windows.items() if self._offset_at(number, len(held)) < self._ends[number]
+        ]
+        horizon = min(((newest[number], number) for number in continuing), default=None)
         counts = {}
-        for number in self._unfinished():
-            held = self._held[number]
+        for number, held in windows.items():
             count = bisect_left(held, self._ends[number], key=_offset)
             if count and horizon is not None and (newest[number], number) > horizon:
                 limit_ms = horizon[0] if number < horizon[1] else horizon[0] - 1
@@ -103,13 +119,21 @@ class PartitionMerge:
             counts[number] = count
         return counts
 
+    def _offset_at(self, partition: int, index: int) -> int:
+        held = self._held[partition]
+        return held[index].offset if index < len(held) else self._fetched[partition].offset
+
     def _take(self, partition: int, count: int) -> Batch:
         held, fetched = self._held[partition], self._fetched[partition]
         records = held[:count]
         del held[:count]
-        self._returned[partition] = held[0].offset if held else fetched.offset
+        self._returned[partition] = self._offset_at(partition, 0)
         following = Position(self._returned[partition], fetched.note)
         return Batch(partition, records, OffsetPositions(records, fetched.note), following)
+
+
+def _mean_bytes(records: Sequence[Record]) -> float:
+    return RECORD_BYTES + sum([len(record.value or b"") for record in records]) / len(records)
 
 
 def _have_distinct_keys(batches: Sequence[Batch]) -> bool:

@@ -71,6 +71,11 @@ class TopicSource:
         """Whether a stop of the stage ends the wait in `read`."""
         return isinstance(self._client, EmbeddedClient) and self._client.cancel is not None
 
+    @property
+    def prefetches(self) -> bool:
+        """Whether the client fetches ahead, and discards that data if a `read` omits its partition."""
+        return not isinstance(self._client, EmbeddedClient)
+
     def open(self) -> list[int]:
         topic_id, count = id_of(self._client, self._topic)
         if topic_id != self._id:

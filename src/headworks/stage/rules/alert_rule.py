@@ -98,6 +98,7 @@ class AlertRule:
         stored = self.store.entries.get(_TOPIC)
         self.timers = msgspec.msgpack.decode(stored, type=Timers) if stored else Timers(Subject())
         self._saved_at = self.timers.now
+        self.timers.has_matched |= self._has_subjects()  # version 0.3.0 did not store it
         stored = self.store.entries.get(_TIMES)
         self._newest_ms = OrderedDict(msgspec.msgpack.decode(stored, type=NewestTimes).by_key if stored else {})
         self._times_due_at = 0.0
@@ -272,9 +273,11 @@ class AlertRule:
         elif subject != msgspec.msgpack.decode(self.store.entries[key], type=Timers).topic:
             self._save_timers(is_urgent=True)
 
+    def _has_subjects(self) -> bool:
+        return any(key.startswith(_KEY) for key in self.store.entries)
+
     def _save_timers(self, *, is_urgent: bool = False) -> None:
-        has_subjects = any(key.startswith(_KEY) for key in self.store.entries)
-        is_running = not self.timers.topic.is_firing if self._spec.silent_s else has_subjects
+        is_running = not self.timers.topic.is_firing if self._spec.silent_s else self._has_subjects()
         is_due = is_running and self.timers.now - self._saved_at > self._slack_s
         if is_urgent or is_due or self.store.has_changes or _TOPIC not in self.store.entries:
             self.store.put(_TOPIC, _encode(self.timers))

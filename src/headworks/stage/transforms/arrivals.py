@@ -13,7 +13,6 @@ import time
 from collections.abc import Mapping, Sequence
 from math import inf
 
-from headworks.errors import Unavailable
 from headworks.stage.interface import Batch, Position, Source
 from headworks.stage.kafka.topics import TopicSource
 
@@ -44,9 +43,9 @@ class Arrivals:
         self.arrived_by = self._measured_at if is_measured else time.monotonic()
 
     def prepare_reload(self, at: float) -> None:
-        """Wait until this time, and then measure which records have arrived."""
-        if (wait_s := at - time.monotonic()) > 0 and self.stopping.wait(wait_s):
-            raise Unavailable("cannot reload a lookup: the stage is stopping")
+        """Wait until this time or a stop, and then measure which records have arrived."""
+        if (wait_s := at - time.monotonic()) > 0:
+            self.stopping.wait(wait_s)
         if self._topic is not None:
             ends = self._topic.ends(self._positions)
             self._ends = {(number, self._positions[number].note): end for number, end in ends.items()}
