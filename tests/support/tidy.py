@@ -27,6 +27,8 @@ DRIVERS: dict[str, str | tuple[str, ...]] = {
         "src/headworks/store/sqlite/",
         "src/headworks/host/queries/database.py",
         "src/headworks/streams/record_sql.py",
+        "src/headworks/streams/sql_coverage.py",
+        "src/headworks/streams/sql_joins.py",
         "src/headworks/streams/sql_lookups.py",
         "src/headworks/streams/sql_statements.py",
         "src/headworks/streams/window_sql.py",

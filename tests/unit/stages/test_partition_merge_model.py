@@ -96,3 +96,11 @@ def test_a_partition_that_is_ahead_is_not_read_into_memory(monkeypatch):
     for _ in range(50):
         merge.read(0.0)
     assert 10 < len(merge._held[1]) < 20
+
+
+def test_the_lower_partition_wins_a_tie():
+    topic, output = Topic(random.Random(0)), []
+    topic.logs = [[Record(b"k", b"%d" % number, (), offset // 20, offset) for offset in range(60)] for number in (0, 1)]
+    positions = dict.fromkeys(range(2), Position(0, "id"))
+    drain(topic, PartitionMerge(topic, positions, by_key=True), positions, output)
+    assert output == sorted(topic.logs[0] + topic.logs[1], key=lambda record: record.timestamp_ms)
