@@ -1,7 +1,7 @@
 """The headers by which a captured record describes its source. Pure.
 
-    hw-change: {"op":"update","key":["shop","id"]}
-    hw-table: orders
+    hw-change   a `CapturedChange` as JSON
+    hw-table    the name of the table
 
 A snapshot that replaces earlier rows starts with a truncate marker (`truncation.py`) whose operation is `begin`, and
 ends with the record that has `last`. A capture with `tables=` sends an end marker for that, adds `hw-table`, and

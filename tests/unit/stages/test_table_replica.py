@@ -20,7 +20,7 @@ from headworks.stage.capture.capture_records import as_last
 from headworks.stage.capture.captured_tables import CapturedTable, CapturedTables, Column
 from headworks.stage.capture.change_relay import ChangeRelay
 from headworks.stage.interface import Position
-from headworks.stage.positions.claims import digest
+from headworks.stage.positions.claims import Claim, digest
 from headworks.stage.transforms.transform import Sql
 from headworks.streams.captured_changes import TABLE_HEADER, CapturedChange, Operation, change_of, with_change
 from headworks.streams.log.record_batch import Record
@@ -87,6 +87,39 @@ def test_a_snapshot_without_its_end_deletes_nothing(file: File) -> None:
     file.write(captured("insert", 1), captured("begin"), captured("snapshot", 2), captured("insert", 3))
     assert file.column() == [1, 2, 3]
     assert "missed the end" in file.incidents[0]
+
+
+@pytest.mark.parametrize("marker", [captured("truncate"), truncate_marker(["id"], 0, 0)], ids=["current", "0.3.0"])
+def test_truncate_deletes_at_once(file: File, marker: Record) -> None:
+    file.write(captured("insert", 1), marker)
+    assert not file.column() and not file.incidents
+
+
+def test_a_row_without_headers_does_not_end_a_snapshot(file: File) -> None:
+    file.write(captured("insert", 1), captured("begin"), captured("snapshot", 2)._replace(headers=()))
+    assert file.column() == [1]
+    file.write(captured("snapshot", 0), captured("end"))
+    assert file.column() == [0, 2]
+
+
+def test_a_longer_source_key_waits_for_a_new_upsert_key(file: File) -> None:
+    key = ("tenant", "id")
+    rows = [with_change(captured("snapshot", 1, tenant=tenant), CapturedChange("snapshot", key)) for tenant in (1, 2)]
+    snapshot = (with_change(truncate_marker(key, 0, 0), CapturedChange("begin", key)), rows[0], as_last(rows[1]))
+    file.write(captured("insert", 1))
+    with pytest.raises(Conflict, match=r"rows may be merged.*`upsert=tenant,id`"):
+        file.write(*snapshot)
+    file.open("table=r&upsert=tenant,id")
+    file.write(*snapshot)
+    assert file.column() == [1, 1]
+
+
+def test_a_table_that_another_stage_has_claimed_is_not_emptied(file: File) -> None:
+    file.write(captured("insert", 1))
+    file.column(f"insert into headworks_positions values ('main.one.to.r', -2, 0, '{Claim(target='r').text}', 0)")
+    file.open("table=*", "two")
+    with pytest.raises(Conflict, match=r"rows from elsewhere.*truncate=true"):
+        file.write(captured("truncate", table="r"))
 
 
 def test_a_stop_interrupts_the_replacement(file: File) -> None:
