@@ -17,7 +17,7 @@ WINDOW_S, SLICE_MS = 600, 60_000
 FINAL_SQL = (
     "select id, counter_delta(wh) * factor as used from records join meters using (meter) where used is not null"
 )
-WRONG_SQL = FINAL_SQL.replace("* factor", "* 1000") + " and id % 5 > 0"
+WRONG_SQL = FINAL_SQL.replace("* factor", "* 1000") + " and meter % 5 > 0"
 TOTALS_SQL = "select key, count(*) as n, sum(used) as used from records group by key"
 MIGRATIONS = (
     "alter table meters alter zip type text using lpad(zip::text, 5, '0')",

@@ -39,7 +39,7 @@ UNSYNCED = {
         "operations/offsite/sandbox.py:*", "*/extraction.py:import_database", "operations/offsite/shipping.py:_fill",
         "operations/self_update/cluster.py:*", "nodes/openssh.py:start_*", "operations/releases/fetching.py:_download",
         "operations/hosted_store/dump.py:_read_local_copy", "operations/services/replicated.py:_load",
-        "operations/query/tables.py:_archive", "operations/query/conversion.py:_add",
+        "operations/query/tables.py:_archive", "operations/query/conversion.py:_add", "stage/recompute/spool.py:flush",
     ),
     "locks, sockets and requests to a running process": (
         "cli/topics/manage.py:repair_topic", "host/boot_process.py:__init__", "host/launcher.py:locked",

@@ -94,7 +94,7 @@ class Pipeline:
 
     def recompute(self, *period, **options):
         with self.chain(*period, **options) as chain:
-            return chain.replace(lambda _: None)
+            return chain.perform(lambda _: None)
 
 
 def execute(target, statement):

@@ -10,7 +10,7 @@ import msgspec
 
 from headworks.errors import Conflict, Refused
 from headworks.operations.times import clock
-from headworks.stage.recompute.messages import OVERTAKEN, Job, Replacement, Report, Request, Uncorrected
+from headworks.stage.recompute.messages import OVERTAKEN, Job, Replacement, Report, StepRequest, Uncorrected
 from headworks.stage.recompute.ranges import TimeRange, keeps_time, round_down, round_up
 from headworks.stage.windowing.window_grid import WindowGrid
 
@@ -32,7 +32,7 @@ class Member(NamedTuple):
     """A stage, and the function that runs one of its steps."""
 
     job: Job
-    run: Callable[[Request], Report]
+    run: Callable[[StepRequest], Report]
 
 
 class Outcome(NamedTuple):
@@ -53,17 +53,17 @@ class Chain:
 
     def preview(self) -> Outcome:
         """Compute the results and compare them with the targets."""
-        marks = [member.run(Request("mark")) for member in reversed(self._members)][::-1]
+        marks = [member.run(StepRequest("mark")) for member in reversed(self._members)][::-1]
         grids = [mark.grid for mark in marks if mark.grid]
         complete_ms, end_ms = marks[0].complete_from_ms, self._end_ms(marks, grids)
         period = self._range(complete_ms, end_ms, grids)
-        self._run(Request("settle", period))
-        computed = self._run(Request("compute", period))
+        self._run(StepRequest("settle", period))
+        computed = self._run(StepRequest("compute", period))
         oldest_ms = min(marks[0].oldest_record_ms, computed[0].oldest_record_ms)
         if not complete_ms and self._has_older_rows(oldest_ms, marks, computed):
             complete_ms = marks[0].oldest_record_ms + 1
             period = self._range(complete_ms, end_ms, grids)
-        reports = [*marks, *computed, *self._run(Request("compare", period, is_truncated=bool(complete_ms)))]
+        reports = [*marks, *computed, *self._run(StepRequest("compare", period, is_truncated=bool(complete_ms)))]
         return Outcome(
             period,
             _replacements(reports),
@@ -72,7 +72,7 @@ class Chain:
             [warning for report in reports for warning in report.warnings],
         )
 
-    def replace(self, before_writing: Callable[[TimeRange], object]) -> Outcome:
+    def perform(self, before_writing: Callable[[TimeRange], object]) -> Outcome:
         """Replace the range in all targets. Starts over if a record arrives for it meanwhile."""
         for _ in range(ATTEMPTS_MAX - 1):
             try:
@@ -92,10 +92,10 @@ class Chain:
             raise Refused(f"cannot recompute {order.stage}: {'; '.join(outcome.doubts)}", hint=hint)
         self._order = msgspec.structs.replace(order, end_ms=outcome.range.end_ms)
         before_writing(outcome.range)
-        reports = self._run(Request("replace", outcome.range, force=order.force))
+        reports = self._run(StepRequest("replace", outcome.range, force=order.force))
         return outcome._replace(replacements=_replacements(reports))
 
-    def _run(self, request: Request) -> list[Report]:
+    def _run(self, request: StepRequest) -> list[Report]:
         return [member.run(request) for member in self._members]
 
     def _end_ms(self, marks: Sequence[Report], grids: Sequence[WindowGrid]) -> int:

@@ -92,7 +92,7 @@ class _Run:
             self._enter(COMPUTING, self._order)
         try:
             with self._chain() as chain:
-                outcome = chain.replace(self._before_writing)
+                outcome = chain.perform(self._before_writing)
         except Error:
             if is_new and procedure.record and procedure.record.phase == COMPUTING:
                 procedure.finish()

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from headworks.errors import Error, from_dict
 from headworks.operations.procedures import Progress
-from headworks.stage.recompute.messages import Job, Report, Request, Response
+from headworks.stage.recompute.messages import Job, Report, Response, StepRequest
 
 
 @contextmanager
@@ -44,7 +44,7 @@ class StageProcess:
         )
         self._send(job)
 
-    def run(self, request: Request) -> Report:
+    def run(self, request: StepRequest) -> Report:
         """Run a step, and raise its error if it fails."""
         name, spec = self._job.name, self._job.spec
         if request.step == "compute":
@@ -61,7 +61,7 @@ class StageProcess:
             self._progress(f"{name}: {response.progress}")
         raise Error(f"cannot recompute {name}: its process exited with status {self._process.wait()}")
 
-    def _send(self, message: Job | Request) -> None:
+    def _send(self, message: Job | StepRequest) -> None:
         assert self._process.stdin is not None
         with suppress(BrokenPipeError):  # `run` reports the exit
             self._process.stdin.write(msgspec.json.encode(message) + b"\n")

@@ -12,7 +12,7 @@ from queue import SimpleQueue
 import msgspec
 
 from headworks.errors import Error
-from headworks.stage.recompute.messages import Job, Request, Response
+from headworks.stage.recompute.messages import Job, Response, StepRequest
 from headworks.stage.recompute.steps import StageSteps
 from headworks.stage.running import VARIABLE, tune_garbage_collector
 
@@ -56,7 +56,7 @@ def main() -> None:
     threading.Thread(target=_read_lines, args=(lines,), daemon=True).start()
     steps = cache(partial(StageSteps, msgspec.json.decode(lines.get(), type=Job), responses.progress))
     while True:
-        request = msgspec.json.decode(lines.get(), type=Request)
+        request = msgspec.json.decode(lines.get(), type=StepRequest)
         responses.quiet_since = time.monotonic()
         try:
             responses.send(Response(report=steps().run(request)))

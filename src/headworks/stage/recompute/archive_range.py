@@ -26,7 +26,7 @@ from headworks.stage.archives.parquet import BYTES_MAX, RECOMPUTED, RECORDS_MAX,
 from headworks.stage.archives.parquet_columns import TIME, Columns
 from headworks.stage.positions.claims import TAG
 from headworks.stage.positions.parquet_slots import ParquetSlots
-from headworks.stage.recompute.messages import Replacement, Request
+from headworks.stage.recompute.messages import Replacement, StepRequest
 from headworks.stage.recompute.ranges import NEVER_MS, TimeCounts, TimeRange
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
@@ -61,7 +61,7 @@ class ArchiveRange:
         tables = (table for path in paths for table in row_groups(path, ["time"]))
         return TimeCounts(time_ms for table in tables for time_ms in times_of(table) if start_ms <= time_ms < end_ms)
 
-    def replace(self, request: Request, chunks: Iterable[list[Record]], check: Callable[[], None]) -> Replacement:
+    def replace(self, request: StepRequest, chunks: Iterable[list[Record]], check: Callable[[], None]) -> Replacement:
         paths = stage_files(self._directory, self._prefix)
         with translated_errors(self._directory):
             self._staged.mkdir()

@@ -37,7 +37,7 @@ class Job(msgspec.Struct, frozen=True):
     archive: Archive | None = None  # of the first stage's source
 
 
-class Request(msgspec.Struct, frozen=True):
+class StepRequest(msgspec.Struct, frozen=True):
     """A step to run."""
 
     step: Step

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from pkgutil import resolve_name
 from typing import Protocol, cast
 
-from headworks.stage.recompute.messages import Replacement, Request
+from headworks.stage.recompute.messages import Replacement, StepRequest
 from headworks.stage.recompute.ranges import TimeCounts, TimeRange
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
@@ -30,7 +30,7 @@ class RangeTarget(Protocol):
     def count(self, period: TimeRange) -> TimeCounts:
         """The stored rows in a range."""
 
-    def replace(self, request: Request, chunks: Iterable[list[Record]], check: Callable[[], None]) -> Replacement:
+    def replace(self, request: StepRequest, chunks: Iterable[list[Record]], check: Callable[[], None]) -> Replacement:
         """Replace the range. `check` runs once the rows to delete are fixed; if it raises, nothing changes."""
 
 

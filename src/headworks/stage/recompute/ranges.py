@@ -75,7 +75,7 @@ def round_down(time_ms: int, grids: Sequence[WindowGrid]) -> int:
         if rounded_ms == time_ms or rounded_ms <= 0:
             return max(rounded_ms, 0)
         time_ms = rounded_ms
-    raise _no_common_boundary()
+    raise _misaligned_windows()
 
 
 def round_up(time_ms: int, grids: Sequence[WindowGrid]) -> int:
@@ -85,10 +85,10 @@ def round_up(time_ms: int, grids: Sequence[WindowGrid]) -> int:
         if rounded_ms == time_ms:
             return time_ms
         time_ms = rounded_ms
-    raise _no_common_boundary()
+    raise _misaligned_windows()
 
 
-def _no_common_boundary() -> Refused:
+def _misaligned_windows() -> Refused:
     return Refused("cannot recompute: the windows have no common boundary", hint="select one branch with --target")
 
 

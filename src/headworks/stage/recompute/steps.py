@@ -18,7 +18,7 @@ from headworks.stage.assemble import client_of, routes_of
 from headworks.stage.kafka.topic_target import signed_record
 from headworks.stage.offline.runner import OfflineStage, Output, Runner
 from headworks.stage.recompute.live_delivery import LiveDelivery
-from headworks.stage.recompute.messages import OVERTAKEN, Job, Replacement, Report, Request, Uncorrected
+from headworks.stage.recompute.messages import OVERTAKEN, Job, Replacement, Report, StepRequest, Uncorrected
 from headworks.stage.recompute.range_target import RangeTarget, range_target_of
 from headworks.stage.recompute.ranges import ALL_TIME, TimeCounts, TimeRange, keeps_time
 from headworks.stage.recompute.spool import Spool
@@ -54,7 +54,7 @@ class StageSteps:
 
             self._archive = ArchiveInput(job.archive)
 
-    def run(self, request: Request) -> Report:
+    def run(self, request: StepRequest) -> Report:
         """Run one step."""
         steps = {
             "mark": self._mark,
@@ -75,7 +75,7 @@ class StageSteps:
 
     # --- mark
 
-    def _mark(self, _: Request) -> Report:
+    def _mark(self, _: StepRequest) -> Report:
         job, report = self._job, Report()
         report.grid = grid_of(job.spec.window_s, os.environ) if job.spec.window_s else None
         self._targets.clear()
@@ -111,7 +111,7 @@ class StageSteps:
 
     # --- settle
 
-    def _settle(self, request: Request) -> Report:
+    def _settle(self, request: StepRequest) -> Report:
         source, deadline = self._snapshot(), time.monotonic() + SETTLE_S
         for delivery in self._deliveries:
             while self._affects(delivery.route, delivery.pending(source), request.range):
@@ -140,7 +140,7 @@ class StageSteps:
 
     # --- compute
 
-    def _compute(self, request: Request) -> Report:
+    def _compute(self, request: StepRequest) -> Report:
         job, report = self._job, Report()
         period = ALL_TIME if job.needs_history else request.range
         rejected_count, first_reason = 0, ""
@@ -197,7 +197,7 @@ class StageSteps:
 
     # --- compare
 
-    def _compare(self, request: Request) -> Report:
+    def _compare(self, request: StepRequest) -> Report:
         name, period = self._job.name, request.range
         report = Report(doubts=self._state_doubts(period) if request.is_truncated else [])
         stored = [(delivery.route, target.count) for delivery, target in self._targets]
@@ -224,7 +224,7 @@ class StageSteps:
 
     # --- replace
 
-    def _replace(self, request: Request) -> Report:
+    def _replace(self, request: StepRequest) -> Report:
         report = Report()
         for delivery, target in self._targets:
             results = self._counted(self._results(delivery.route, request.range), "wrote")

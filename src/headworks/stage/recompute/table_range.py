@@ -16,7 +16,7 @@ from headworks.stage.databases.table_rows import RowMapper
 from headworks.stage.databases.table_schema import TableSchema
 from headworks.stage.databases.table_writer import TableWriter, insert_statement
 from headworks.stage.positions.table_slots import TableSlots
-from headworks.stage.recompute.messages import Replacement, Request
+from headworks.stage.recompute.messages import Replacement, StepRequest
 from headworks.stage.recompute.ranges import BUCKETS_MAX, NEVER_MS, TimeCounts, TimeRange
 from headworks.stage.route import Route
 from headworks.streams.captured_changes import table_of
@@ -59,7 +59,7 @@ class TableRange:
                 return "its `upsert` key does not include `time`"
             if columns and not self._time_ms():
                 return "it has no column `time` that holds the records' timestamps"
-            if slots.has_other_writers():
+            if slots.has_other_writers() or TablePositions(self._database, self._route).is_shared():
                 raise self._refusal("another stage or node has also written to it", "exclude it with --target")
         return ""
 
@@ -77,7 +77,7 @@ class TableRange:
             self._begin()
             return self._count(period)
 
-    def replace(self, request: Request, chunks: Iterable[list[Record]], check: Callable[[], None]) -> Replacement:
+    def replace(self, request: StepRequest, chunks: Iterable[list[Record]], check: Callable[[], None]) -> Replacement:
         self._rejections.clear()
         with closing(self._database) as database:
             self._begin()
