@@ -47,6 +47,8 @@ nav:
       - guides/topics.md
       - guides/stages.md
       - guides/cookbook.md
+      - guides/pipeline-tests.md
+      - guides/recompute.md
       - guides/readings.md
       - guides/modbus.md
       - guides/opcua.md

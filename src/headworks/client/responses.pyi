@@ -635,6 +635,16 @@ class PushesSent(TypedDict):
     sent: list[PushSent]
     schema: str
 
+class RecordCounts(TypedDict):
+    received: int
+    delivered: int
+    filtered: int
+    unmatched: int
+    late: int
+    dead: int
+    pending: int
+    delivered_unmatched: int
+
 class Redundancy(TypedDict):
     servers: list[str]
     services: list[ServiceHealth]
@@ -898,6 +908,7 @@ class TargetState(TypedDict):
     fallback: str
     alarms: Alarms | None
     evaluated_s: float
+    counts: RecordCounts | None
 
 class Topics(TypedDict):
     bootstrap: str
@@ -1092,6 +1103,7 @@ Why = TypedDict(
         "conditions": list[Condition],
         "shared_store": str,
         "delivery": list[str],
+        "records": dict[str, RecordCounts],
         "schema": str,
         "node": NotRequired[str],
         "unreachable": NotRequired[list[Unreachable]],
