@@ -1,5 +1,6 @@
 """A replay gives a stage either all records of a window or none."""
 
+import time
 from collections import Counter
 
 import pytest
@@ -9,7 +10,7 @@ from headworks.stage.interface import Batch, Position
 from headworks.stage.kafka.fetch_buffer import read_until
 from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.windowing.window_grid import WindowGrid
-from headworks.stage.windowing.window_replay import WindowReplay
+from headworks.stage.windowing.window_replay import WindowReplay, closed_until
 from headworks.stage.windowing.windows import Windows, split_mark
 from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record
@@ -86,3 +87,19 @@ def test_a_compacted_topic_is_refused(client):
     client.change_configs("in", {"cleanup.policy": "compact"})
     with pytest.raises(Refused, match="compacted"):
         replayed(client, [0, 0])
+
+
+def test_an_expired_partition_does_not_hold_back_recent_windows(client):
+    produce(client, 0, 1)
+    client.delete_records([("in", 0)])
+    client.change_configs("in", {"retention.ms": str(START_MS)})
+    produce(client, 1, 32)
+    assert replayed(client, [1, 0]) == {40: 1}
+
+
+def test_a_record_from_the_future_does_not_close_the_current_window(client):
+    produce(client, 0, 1, int(time.time() + 1800) - START_MS // 1000)
+    positions = WindowReplay(client, "in", GRID, late_ms=0, closed_ms=0).align({0: Position(1, "id")}).positions
+    assert split_mark(positions[0])[0] == Position(1, "id")
+    assert START_MS < closed_until(positions) <= time.time() * 1000
+    assert closed_until({0: Position(1, "id")}) == 0
