@@ -12,6 +12,7 @@ from decimal import Decimal
 from typing import NamedTuple
 
 ELAPSED_S_MIN = 1.0  # readings that arrive together may have nearly the same timestamp
+LEAP_FACTOR = 100  # without `max_rate`, a leap is this much faster than the counter has ever been
 DIP_MS_MAX = 300_000  # a slight fall that lasts longer is not a burst of redelivered readings
 
 
@@ -28,6 +29,8 @@ class CounterState(NamedTuple):
     accepted: Reading
     newest: Reading
     suspect: Reading | None = None
+    peak_increase: float = 0.0
+    peak_rate: float = 0.0
 
 
 class CounterLimits(NamedTuple):
@@ -47,25 +50,57 @@ class Step(NamedTuple):
 
 def advance(state: CounterState | None, reading: Reading, limits: CounterLimits) -> Step:
     """Apply a reading that is not late."""
-    continued = CounterState(reading, reading)
     if state is None:
-        return Step(continued)
-    accepted, newest, suspect = state
-    if reading == newest:
+        return Step(CounterState(reading, reading))
+    if reading == state.newest:
         return Step(state)
+    accepted, suspect = state.accepted, state.suspect
+    increase = _increase(accepted, reading, limits)
     may_be_glitch = reading.value == 0 and accepted.value > 0
-    if not may_be_glitch and (increase := _increase(accepted, reading, limits)) is not None:
-        return Step(continued, increase)
+    if increase is not None and not may_be_glitch:
+        is_large = increase >= accepted.value / 2
+        if not (is_large and _is_leap(state, reading, increase, limits)):
+            return _accept(state, accepted, reading, increase)
     if suspect is None or (since_suspect := _increase(suspect, reading, limits)) is None:
         keeps_jumping = suspect is not None and accepted.value < suspect.value < reading.value
-        return Step(CounterState(accepted, reading, reading), has_gap=keeps_jumping)
+        return Step(state._replace(newest=reading, suspect=reading), has_gap=keeps_jumping)
     is_dip = accepted.value / 2 <= suspect.value < accepted.value
     if since_suspect == 0 or (is_dip and reading.time_ms - suspect.time_ms < DIP_MS_MAX):
-        return Step(CounterState(accepted, reading, suspect))
+        return Step(state._replace(newest=reading))
+    if increase is not None and suspect.value < accepted.value < reading.value:  # a leap after a glitch
+        return Step(state._replace(newest=reading, suspect=reading))
     is_reset = suspect.value < accepted.value / 2
-    if is_reset and _increase(Reading(accepted.time_ms, 0), reading, limits) is not None:
-        return Step(continued, reading.value)
-    return Step(continued, since_suspect, has_gap=True)
+    zero = Reading(accepted.time_ms, 0)
+    if (
+        is_reset
+        and _increase(zero, reading, limits) is not None
+        and not _is_leap(state, reading, reading.value, limits)
+    ):
+        return _accept(state, zero, reading, reading.value)
+    return _accept(state, suspect, reading, since_suspect)._replace(has_gap=True)
+
+
+def _accept(state: CounterState, since: Reading, reading: Reading, increase: float) -> Step:
+    peak_increase = max(state.peak_increase, increase)
+    peak_rate = max(state.peak_rate, increase / _elapsed_s(since, reading))
+    return Step(CounterState(reading, reading, None, peak_increase, peak_rate), increase)
+
+
+def _is_leap(state: CounterState, reading: Reading, increase: float, limits: CounterLimits) -> bool:
+    """Whether an increase is far beyond the counter's pace both before and after it, as after a change of scale."""
+    is_established = 0 < LEAP_FACTOR * state.peak_increase < state.accepted.value
+    if limits.max_rate is not None or not is_established:
+        return False
+    first, accepted = state.suspect or reading, state.accepted
+    if (first.value > accepted.value) != (reading.value > accepted.value):  # the suspect was a glitch
+        first = reading
+    since_first = max(reading.value - first.value, 0)
+    rate = max(state.peak_rate, since_first / _elapsed_s(first, reading))
+    return increase - since_first > LEAP_FACTOR * rate * _elapsed_s(accepted, first)
+
+
+def _elapsed_s(before: Reading, after: Reading) -> float:
+    return max((after.time_ms - before.time_ms) / 1000, ELAPSED_S_MIN)
 
 
 def _increase(before: Reading, after: Reading, limits: CounterLimits) -> float | None:
@@ -76,8 +111,7 @@ def _increase(before: Reading, after: Reading, limits: CounterLimits) -> float |
             increase = _sum(increase, limits.rollover)
         if increase >= limits.rollover / 2:
             return None
-    elapsed_s = max((after.time_ms - before.time_ms) / 1000, ELAPSED_S_MIN)
-    is_too_fast = limits.max_rate is not None and increase > limits.max_rate * elapsed_s
+    is_too_fast = limits.max_rate is not None and increase > limits.max_rate * _elapsed_s(before, after)
     return None if increase < 0 or is_too_fast else increase
 
 

@@ -56,6 +56,13 @@ CASES = {
     "redelivery across the rollover": ("kwh, null, 65536", [65530, 4, 65530, 6], [10, 2]),
     "reset despite a rollover": ("kwh, 1, 65536", [60000, 3, 5], [5]),
     "spike": ("kwh, 1", [5000, 999999, 999999, 5001], [1]),
+    "spike without a maximum rate": ("kwh", [5000, 5001, 999999, 5002], [1, 1]),
+    "spike after a glitch": ("kwh", [5000, 5001, 0, 999999, 5002], [1, 1]),
+    "lasting load after standby": ("kwh", [5000, 5001, 9001, 13001, 17001], [1, 8000, 4000]),
+    "burst of a new counter": ("kwh", [1, 2, 900, 901], [1, 898, 1]),
+    "burst of an old counter": ("kwh", [5000, 5001, 7001, 7002], [1, 2000, 1]),
+    "reset of an old counter": ("kwh", [5000, 5001, 0, 0, 900], [1, 900]),
+    "reset during an outage": ("kwh", [(0, 5000), (1, 5001), (900, 800), (901, 801)], [1, 801]),
     "outage": ("kwh, 1", [(0, 5000), (100, 11000)], [6000]),
     "coarse steps": ("kwh, 0.01", [7, 8, 8, 9, 9], [1, 1]),
     "timestamp in the future": ("kwh", [(0, 1), (10**8, 2), (2, 3)], [1, 1]),
@@ -76,6 +83,9 @@ def test_increases(arguments, readings, expected):
         ("kwh, 1", [0, 5000, 5002], [2]),
         ("kwh, 1", [5000, 2000, 2002], [2]),
         ("kwh", [5000, *range(4000, 4007)], [5, 1]),
+        ("kwh", [50450, 50460, 5047, 5048, 5049], [10, 1, 1]),  # the scale is corrected
+        ("kwh", [5045, 5046, 50470, 50480, 50490], [1, 10, 10]),
+        ("kwh", [5045, 5046, *[50460] * 1000, 50470], [1, 10]),
         ("kwh, 0.001", [0, 10, 20], []),
     ],
 )
