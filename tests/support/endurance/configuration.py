@@ -100,6 +100,7 @@ def platform(settings: Settings) -> Yaml:
             "orders": {},
             "readings": {},
             "notices": {"retention": "2d"},
+            "payloads": {"retention": "forever"},
             "linked": {"retention": "forever"},
             "invoices": {"retention": "forever"},
         },
@@ -108,6 +109,7 @@ def platform(settings: Settings) -> Yaml:
             "hooks": {
                 "from": "webhook:/orders",
                 "listen": {"http": f"tcp://127.0.0.1:{settings.webhook_port}"},
+                "raw": "payloads",
                 "to": "orders",
             },
             ledger_name: ledger | ({"formerly": "ledger"} if settings.renames else {}),

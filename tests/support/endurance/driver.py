@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
 
+from support.cli import Done
 from support.endurance import backups, checker, workloads
 from support.endurance.checker import Condition, DeadLetter
 from support.endurance.configuration import MANUAL, SERVER
@@ -66,6 +67,7 @@ class Driver:
         self._world.advance(INSTALLATION_S)
         wait_for(lambda: self._world.records(SERVER, "invoices"), "the first run of the monthly job")
         wait_for(lambda: ROUTES["edge"].arrived(self._world), "the first record from the edge node")
+        wait_for(lambda: self._recompute().good(), "the first recompute")
 
     def play(self, each: Round) -> None:
         world, repairs = self._world, []
@@ -91,6 +93,7 @@ class Driver:
         """Recover the server with the stored kit, and run the batch jobs, after which no record may be pending."""
         backups.lose_machine(self._world, Random(self._seed), SERVER)
         self._eventually(self._unhealthy, "the restored platform", attend=True)
+        self._recompute()
         for name, route in ROUTES.items():
             if route.job:
                 acknowledged = self._acknowledged(route)
@@ -98,6 +101,14 @@ class Driver:
                 self._attend()
                 self._require(self._undelivered(name, acknowledged, may_be_pending=False), name)
         self._recover()
+
+    def _recompute(self) -> Done:
+        """After retention or a wrong clock, the command may refuse. The table must keep each record either way."""
+        done = self._world.hw(SERVER, "stage", "recompute", "archive", "--from", "earliest", "--yes")
+        self._world.trace(f"  {done.out}{done.err}")
+        if done.code:
+            self._world.hw(SERVER, "stage", "recompute", "--abort")
+        return done
 
     def _recover(self) -> None:
         """Wait until everything works again, and check the evidence so far."""

@@ -82,6 +82,7 @@ def _linked(world: World) -> list[Copy]:
 ORDERS, IN_ORDERS = ("hook", "shop"), ((SERVER, "orders"),)
 ROUTES = {
     "table": Route(ORDERS, IN_ORDERS, _table("select id from orders"), Guarantee(readers=("main/ledger",))),
+    "raw": Route(("hook",), (), lambda world: _topic(world, SERVER, "payloads"), Guarantee(readers=("main/hooks",))),
     "window": Route(
         ORDERS,
         IN_ORDERS,
