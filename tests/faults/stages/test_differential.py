@@ -326,6 +326,7 @@ def test_a_changing_pipeline_equals_the_final_queries_in_duckdb(server: Server, 
         offline = plant.add_meter()  # it reports after its windows have closed
         send([record for minute in range(30, 60) for record in plant.reading(offline, start_ms + minute * 60_000)])
         here.up(changing_configuration(source_url, url, FINAL_SQL, 2))
+        send()  # the live state lacks the meters that the wrong query dropped, so the range includes their next reading
         edited_ms = plant.clock_ms + 60_000
         send()
         kill_recompute(here, url, rng.choice(("details", "totals")), edited_ms)
