@@ -74,6 +74,8 @@ def test_a_replay_rewrites_whole_windows(here: Site) -> None:
     wait_for(lambda: query("select n from sums order by time")[:2] == [100, 260], "the first results")
     preview = here.hw("stage", "replay", "scale", "--json").good()
     assert preview.json["counted_twice"] == ["main/sums"] and "hw stage recompute scale" in preview.err
+    assert preview.json["appended_twice"] == ["scaled"] and "would get them again: scaled" in preview.err
+    assert "recompute" not in here.hw("stage", "replay", "sums").good().err
     replay = ("stage", "replay", "sums", "--from", "2024-01-01T00:00:14Z", "--json")
     assert "00:00:10" not in here.hw(*replay, "--partial-windows").good().err
     query("update sums set n = 0")

@@ -6,6 +6,8 @@ from collections import Counter
 import pytest
 
 from headworks.errors import Refused
+from headworks.model.stages import StageSpec
+from headworks.operations.topics.stage_replay import appending_targets
 from headworks.stage.interface import Batch, Position
 from headworks.stage.kafka.fetch_buffer import read_until
 from headworks.stage.kafka.topics import OffsetPositions
@@ -80,6 +82,11 @@ def test_an_emptied_partition_may_have_had_records_of_any_window(client):
 def test_closed_windows_stay_closed_at_the_end_of_the_topic(client):
     aligned = WindowReplay(client, "in", GRID, late_ms=0, closed_ms=START_MS).align({0: Position(0)})
     assert split_mark(aligned.positions[0]) == (Position(0), (START_MS, 0))
+
+
+def test_targets_without_upsert_would_get_results_twice():
+    targets = ("postgresql://u:${secret:p}@db/a?table=bill", "parquet:archive/", "sqlite:a.db?table=t&upsert=key")
+    assert appending_targets(StageSpec("in", targets)) == ["postgresql://db/a?table=bill", "parquet:archive/"]
 
 
 def test_a_compacted_topic_is_refused(client):

@@ -15,8 +15,10 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks.client import Answer, Client, name_of
+from headworks.config.building.stages import parse_with_placeholders
 from headworks.config.run_environment import Launch
 from headworks.connectors.table import SOURCES, parse_address, shown_address
+from headworks.connectors.table_targets import is_table_pattern
 from headworks.errors import Error, NotFound, Refused, from_dict
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stages import StageSpec
@@ -68,9 +70,13 @@ def move_positions(
         report(notice, "yellow")
     is_rewound = start not in (LATEST, STORED) and any((move.after or 0) < (move.before or 0) for move in outcome.moves)
     repeating = counting_twice(platform, unit.full_name, spec) if is_rewound else []
+    appending = appending_targets(spec) if is_rewound else []
+    if appending:
+        report(f"these targets keep their earlier results and would get them again: {', '.join(appending)}", "yellow")
     if repeating:
         names = ", ".join(map(short, repeating))
         report(f"these downstream stages would count the replayed records twice: {names}", "yellow")
+    if appending or repeating:
         report(f"to replace their results instead, use `hw stage recompute {name} --from TIME`", "yellow")
     positions = msgspec.to_builtins(outcome.moves)
     return {
@@ -79,6 +85,7 @@ def move_positions(
         "done": confirmed,
         "positions": positions,
         "counted_twice": repeating,
+        "appended_twice": appending,
     }
 
 
@@ -99,7 +106,13 @@ def counting_twice(platform: PlatformSpec, name: str, replayed: StageSpec) -> li
 
 def _is_idempotent(spec: StageSpec) -> bool:
     has_state = spec.window_s or spec.rule or state_references(spec.sql, spec.lookups).names
-    return not has_state and all("upsert=" in target for target in spec.targets)
+    return not has_state and not appending_targets(spec)
+
+
+def appending_targets(spec: StageSpec) -> list[str]:
+    """The targets, for display, in which a repeated result does not replace the earlier one."""
+    targets = map(parse_with_placeholders, spec.targets)
+    return [target.shown for target in targets if not ("upsert" in target.options or is_table_pattern(target.name))]
 
 
 def _with_target(spec: StageSpec, target: str | None) -> StageSpec:
