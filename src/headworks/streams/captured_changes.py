@@ -25,12 +25,20 @@ END_KEY = b"hw-snapshot-end"
 Operation = Literal["begin", "snapshot", "end", "insert", "update", "delete", "truncate"]
 
 
+class SourceColumns(msgspec.Struct, frozen=True):
+    """The columns of a source table, and those that queries have used although it lacks them. Names are casefolded."""
+
+    present: tuple[str, ...]
+    missing: tuple[str, ...] = ()
+
+
 class CapturedChange(msgspec.Struct, frozen=True, omit_defaults=True):
     """`key` lists the columns of the source's primary key. It is empty once a transform has replaced the record key."""
 
     op: Operation
     key: tuple[str, ...] = ()
     last: bool = False
+    columns: SourceColumns | None = None  # on the first marker of a snapshot that has passed a query
 
 
 @lru_cache(maxsize=CACHED_HEADERS_MAX)

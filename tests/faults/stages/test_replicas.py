@@ -209,6 +209,35 @@ def test_a_change_that_cannot_be_followed_keeps_the_rows(shop: Shop, migration: 
     assert sql(shop.url, "select id, zip from r order by 1") == sql(shop.url, "select id, zip from staff order by 1")
 
 
+@pytest.mark.parametrize(
+    "place",
+    [
+        "direct",
+        "before a topic",
+        *(pytest.param(place, marks=pytest.mark.nightly) for place in ("after a topic", "after a query", "one table")),
+    ],
+)
+def test_a_filter_whose_column_is_renamed_keeps_the_rows(shop: Shop, place: str) -> None:
+    query, target = "select id, zip from records where badge < 8 or amount > 0", f"{shop.url}?table=copy.*"
+    if place == "direct":
+        shop.add("tables=staff", target, query)
+    elif place == "one table":
+        shop.add("table=staff", shop.topic, "select id from records where badge < 8")
+        shop.add(shop.topic, f"{shop.url}?table=copy.staff&upsert=id")
+    else:
+        first = {"before a topic": query, "after a query": "select * from records"}.get(place, "")
+        shop.add("tables=staff", shop.topic, first)
+        shop.add(shop.topic, target, "" if first == query else query)
+    shop.sync(RETYPE)
+    for statement in ("alter table staff rename badge to amount; update staff set zip = 'x'", "select"):
+        with pytest.raises(Conflict, match="has no column badge"):
+            shop.sync(statement)
+        assert sql(shop.url, "select id from copy.staff order by 1") == [(1,), (2,)]
+        shop.restart()
+    shop.sync("delete from copy.staff")
+    assert len(sql(shop.url, "table copy.staff")) == (0 if place == "one table" else 4)
+
+
 def test_a_login_that_cannot_create_a_spool_reports_the_emptied_replica(shop: Shop) -> None:
     shop.add("table=staff", target := f"{shop.url}?table=r&upsert=id")
     shop.stages.pop()._close()

@@ -10,7 +10,7 @@ Read next: `streams/captured_changes.py`, `stage/databases/table_replica.py`.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -18,7 +18,15 @@ from headworks.connectors.table_targets import is_table_pattern, source_table
 from headworks.errors import Conflict
 from headworks.model.stages import Address, StageSpec
 from headworks.stage.transforms.transform import Result
-from headworks.streams.captured_changes import END_KEY, INPUT_HEADER, CapturedChange, change_of, table_of, with_change
+from headworks.streams.captured_changes import (
+    END_KEY,
+    INPUT_HEADER,
+    CapturedChange,
+    SourceColumns,
+    change_of,
+    table_of,
+    with_change,
+)
 from headworks.streams.log.record_batch import Record, header_text
 from headworks.streams.sql_expressions import Origin, result_origins
 from headworks.streams.sql_statements import ALONE, METADATA_COLUMNS, columns_of, missing_columns, state_references
@@ -48,6 +56,7 @@ class ChangeRelay:
         """Transform a batch in one call. Raises Conflict if the query uses a column that the source has lost."""
         if not self._spec.changes_records or not any(change_of(record) for record in records if record.headers):
             return transform(records)
+        records = [self._with_columns(record) if record.value is None else record for record in records]
         may_add = self._is_replica or (self._target.in_kafka and any(map(table_of, records)))
         is_traced = may_add and self._is_traceable
         if is_traced and any(map(self._needs_result, records)):
@@ -97,12 +106,29 @@ class ChangeRelay:
         # A query that names `value` handles tombstones itself, unless that is a column of the table.
         return [record] if record.value is None and ALONE in declared_types(record) else []
 
+    def _with_columns(self, marker: Record) -> Record:
+        """Name the missing columns in a snapshot's marker. Only a replica knows whether the table used to have them."""
+        change = change_of(marker)
+        if not (change and change.op == "begin" and self._sql) or self._spec.fields:
+            return marker
+        if types := declared_types(marker):
+            columns = SourceColumns(tuple(map(str.casefold, columns_of(types))))
+        elif change.columns and table_of(marker):
+            columns = change.columns
+        else:
+            return marker
+        missing = sorted({*columns.missing, *map(str.casefold, self._missing(columns.present))})
+        return with_change(marker, replace(change, columns=replace(columns, missing=tuple(missing))))
+
+    def _missing(self, columns: Iterable[str]) -> list[str]:
+        return missing_columns(self._sql, list({*METADATA_COLUMNS, ALONE, *columns}))
+
     def _check_columns(self, marker: Record) -> None:
         types, target = declared_types(marker), self._target
         is_applied = "upsert" in target.options and table_of(marker) in ("", source_table(target))
         if not types or not is_applied or self._spec.fields:
             return
-        if missing := missing_columns(self._sql, list({*METADATA_COLUMNS, ALONE, *columns_of(types)})):
+        if missing := self._missing(columns_of(types)):
             message = f"cannot replace the rows of {target.name}: its source has no column {', '.join(missing)}"
             raise Conflict(message, hint=f"update the query; the columns are {', '.join(types)}")
 
@@ -114,7 +140,7 @@ def _relabeled(output: Record, *, has_key: bool, keeps_end: bool) -> Record:
     if change.op == "begin":
         output = output._replace(headers=without_types(output.headers))
         if not (keeps_end or table_of(output)):
-            change = CapturedChange("truncate", change.key)
+            change = replace(change, op="truncate", last=False)
     elif has_key:
         return output
     return with_change(output, change if has_key else replace(change, key=()))

@@ -11,14 +11,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+import msgspec
+
 from headworks.errors import Conflict, Denied
 from headworks.stage.databases.database import Database
 from headworks.stage.interface import Position
 from headworks.stage.route import Route
+from headworks.streams.captured_changes import SourceColumns
 
 POSITIONS = "headworks_positions"
 OWN_TABLE = -1  # a pseudo-partition: a stage created the table named in the note
 REPLICATED = -3  # likewise: a stage with `table=*` writes to that table
+SOURCE_COLUMNS = -4  # likewise: the note has the `SourceColumns` of a replica's latest snapshot
 COLUMNS = (  # name and type, valid in both databases
     ("stage", "varchar(400) not null"),
     ("partition", "integer not null"),
@@ -87,6 +91,17 @@ class TablePositions:
         mark = self._database.mark
         query = f"select 1 from {POSITIONS} where partition = {REPLICATED} and stage <> {mark} and note = {mark}"
         return bool(self._database.select(query, (self._group, self._table)))
+
+    def swap_source_columns(self, columns: SourceColumns) -> SourceColumns | None:
+        """Store the columns of a new snapshot in the open transaction, and return those of the previous one."""
+        database, mark = self._database, self._database.mark
+        query = f"select note from {POSITIONS} where stage = {mark} and partition = {SOURCE_COLUMNS}"
+        key = f"columns:{self._group}"  # a claim must be the lowest partition of its group
+        rows = database.select(query, (key,))
+        insert = f"insert into {POSITIONS} values ({mark}, {SOURCE_COLUMNS}, 0, {mark}, 0)"
+        upsert = f"{insert} on conflict (stage, partition) do update set note = excluded.note"
+        database.execute(upsert, (key, msgspec.json.encode(columns).decode()))
+        return msgspec.json.decode(rows[0][0], type=SourceColumns) if rows else None
 
     def _mark(self, partition: int) -> None:
         database, mark = self._database, self._database.mark

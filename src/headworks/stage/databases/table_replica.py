@@ -22,8 +22,9 @@ from headworks.stage.databases.table_schema import TableSchema
 from headworks.stage.databases.table_writer import TableWriter, delete_statement, insert_statement
 from headworks.stage.positions.table_slots import TableSlots
 from headworks.stage.route import Route
-from headworks.streams.captured_changes import change_of
+from headworks.streams.captured_changes import SourceColumns, change_of
 from headworks.streams.log.record_batch import Record, header_text
+from headworks.streams.sql_statements import columns_of
 from headworks.streams.truncation import TRUNCATE, is_marker
 from headworks.streams.typed_records import declared_types
 
@@ -96,6 +97,7 @@ class TableReplica:
         if not (self.is_ordered or keeps_rows):
             reason = "the records of several partitions have no order"
             raise Refused(f"cannot empty {self._name} as its source requires: {reason}")
+        self._check_columns(marker)
         self._spool.drop()
         self.starts_over = True
         if is_table_pattern(self._route.target.name):
@@ -116,12 +118,29 @@ class TableReplica:
     def _delete_all(self) -> int:
         return self._database.execute(f"delete from {table_name(self._database, self._name)}")
 
+    def _has_rows(self) -> bool:
+        query = f"select 1 from {table_name(self._database, self._name)} limit 1"
+        return bool(self.schema.table.columns and self._database.select(query))
+
+    def _check_columns(self, marker: Record) -> None:
+        """A query reads a missing column as null, which is harmless only if this table never had the column."""
+        change = change_of(marker)
+        if not change or not (change.columns or change.op == "begin"):
+            return
+        columns = change.columns or SourceColumns(tuple(map(str.casefold, columns_of(declared_types(marker)))))
+        lost = set(columns.missing)
+        if before := self._positions.swap_source_columns(columns):
+            added = {*map(str.casefold, self.schema.table.columns)} - {*before.missing}
+            lost &= {*before.present, *added}
+        if lost and self._has_rows():
+            message = f"cannot replace the rows of {self._name}: its source has no column {', '.join(sorted(lost))}"
+            hint = f"update the query; if it still needs the column or precedes a topic, also empty {self._name}"
+            raise Conflict(message, hint=hint)
+
     def _check_ownership(self, marker: Record) -> None:
         """If some rows may have another origin, the user decides."""
         database, problem = self._database, f"cannot empty {self._name} as its source requires"
-        if "truncate" in self._options:
-            return
-        if not database.select(f"select 1 from {table_name(database, self._name)} limit 1"):
+        if "truncate" in self._options or not self._has_rows():
             return
         has_same_key = header_text(marker, TRUNCATE) == str(len(self.mapper.key_columns()))
         if not has_same_key and (key := ",".join(self.mapper.source_key)):
