@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from headworks.errors import Conflict, Corrupt, Refused, Unavailable
 from headworks.model.stages import StageSpec
-from headworks.operations.recompute.chain import Chain, Member, Order
+from headworks.operations.recompute.chain import Chain, Member, Order, Superseded
 from headworks.operations.recompute.plan import plan_of
 from headworks.operations.recompute.processes import with_spools
 from headworks.stage.recompute import archive_range, steps, table_range
@@ -345,9 +345,9 @@ def test_records_of_a_stage_that_this_node_does_not_know_are_refused(line):
 
 def test_outdated_results_of_an_upstream_stage_need_force(line):
     edited(line, TABLE)
-    line.recompute(3, superseded=TimeRange(at(1), at(3)))
-    with pytest.raises(Refused, match="still has its old results"):
-        line.recompute(2, superseded=TimeRange(at(1), at(3)))
+    line.recompute(3, superseded=Superseded(TimeRange(at(1), at(3)), "meters"))
+    with pytest.raises(Refused, match="start at meters instead"):
+        line.recompute(2, superseded=Superseded(TimeRange(at(1), at(3)), "meters"))
 
 
 def test_a_redriven_record_counts_once(line, broker):

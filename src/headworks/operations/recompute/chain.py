@@ -28,6 +28,13 @@ class Order(msgspec.Struct, frozen=True):
     force: bool = False
 
 
+class Superseded(NamedTuple):
+    """A range in which a topic has outdated results, and the stage at which the latest recompute started."""
+
+    range: TimeRange
+    stage: str
+
+
 class Member(NamedTuple):
     """A stage, and the function that runs one of its steps."""
 
@@ -46,9 +53,9 @@ class Outcome(NamedTuple):
 
 
 class Chain:
-    """`members` are in the order of the plan. In the range `superseded`, the input has outdated results."""
+    """`members` are in the order of the plan. `superseded` describes the first one's source."""
 
-    def __init__(self, members: Sequence[Member], order: Order, superseded: TimeRange | None = None) -> None:
+    def __init__(self, members: Sequence[Member], order: Order, superseded: Superseded | None = None) -> None:
         self._members, self._order, self._superseded = members, order, superseded
 
     def preview(self) -> Outcome:
@@ -138,9 +145,10 @@ class Chain:
         return False
 
     def _input_doubts(self, period: TimeRange) -> list[str]:
-        if self._superseded is None or not self._superseded.overlaps(period):
+        if self._superseded is None or not self._superseded.range.overlaps(period):
             return []
-        return [f"an upstream stage was recomputed, but {self._members[0].job.spec.source} still has its old results"]
+        upstream, topic = self._superseded.stage, self._members[0].job.spec.source
+        return [f"{upstream} was recomputed, but {topic} still has its old results, so start at {upstream} instead"]
 
 
 def _replacements(reports: Iterable[Report]) -> list[Replacement]:

@@ -29,6 +29,16 @@ class Plan(NamedTuple):
     jobs: list[Job]
     uncorrected: list[Uncorrected]
 
+    @property
+    def warnings(self) -> list[str]:
+        """A recomputed archive loses the order of its topic."""
+        return [
+            f"once recomputed, {target.shown} cannot be read with --archive; --target can exclude it"
+            for job in self.jobs
+            for target in map(parse_address, job.spec.targets)
+            if target.kind == "parquet" and not job.spec.changes_records
+        ]
+
 
 def plan_of(specs: Mapping[str, StageSpec], first: str, selected: Collection[str] = ()) -> Plan:
     """`specs` has all stages, expanded from `first` on. `selected` limits the targets. Raises Refused or NotFound."""

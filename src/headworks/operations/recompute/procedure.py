@@ -20,7 +20,7 @@ from headworks.names import short
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.archives import archive_stages
 from headworks.operations.procedures import Procedure, Progress
-from headworks.operations.recompute.chain import Chain, Member, Order, Outcome
+from headworks.operations.recompute.chain import Chain, Member, Order, Outcome, Superseded
 from headworks.operations.recompute.plan import plan_of
 from headworks.operations.recompute.processes import StageProcess, with_spools
 from headworks.operations.topics.stage_replay import find_stage, process_options
@@ -80,7 +80,7 @@ class _Run:
         specs |= {name: _spec_of(launch) for name, launch in self._launches.items()}
         self._plan = plan_of(specs, self._order.stage, order.targets)
         self._superseded_file = journal_file(self._home, NAME).with_name("superseded.json")
-        self._superseded = read_record(self._superseded_file, dict[str, TimeRange]) or {}  # by topic
+        self._superseded = read_record(self._superseded_file, dict[str, Superseded]) or {}  # by topic
 
     def preview(self) -> Answer:
         with self._chain() as chain:
@@ -111,8 +111,10 @@ class _Run:
         """A later recompute that starts at an intermediate topic would bring the old results back."""
         self._enter(REPLACING, replace(self._order, end_ms=period.end_ms))
         for job in self._plan.jobs[1:]:
-            start_ms, end_ms = self._superseded.get(job.spec.source, period)
-            self._superseded[job.spec.source] = TimeRange(min(start_ms, period.start_ms), max(end_ms, period.end_ms))
+            earlier = self._superseded.get(job.spec.source)
+            start_ms, end_ms = earlier.range if earlier else period
+            merged = TimeRange(min(start_ms, period.start_ms), max(end_ms, period.end_ms))
+            self._superseded[job.spec.source] = Superseded(merged, self._order.stage)
         files.replace(self._superseded_file, msgspec.json.encode(self._superseded), durable=True)
 
     @contextmanager
@@ -160,7 +162,7 @@ class _Run:
             "targets": msgspec.to_builtins(outcome.replacements),
             "uncorrected": msgspec.to_builtins([*outcome.uncorrected, *self._plan.uncorrected]),
             "needs_force": outcome.doubts,
-            "warnings": outcome.warnings,
+            "warnings": [*outcome.warnings, *self._plan.warnings],
         }
 
 
