@@ -327,7 +327,7 @@ def test_a_changing_pipeline_equals_the_final_queries_in_duckdb(server: Server, 
         send([record for minute in range(30, 60) for record in plant.reading(offline, start_ms + minute * 60_000)])
         here.up(changing_configuration(source_url, url, FINAL_SQL, 2))
         send()  # the live state lacks the meters that the wrong query dropped, so the range includes their next reading
-        edited_ms = plant.clock_ms + 60_000
+        edited_ms = plant.clock_ms - WINDOW_S * 1000
         send()
         kill_recompute(here, url, rng.choice(("details", "totals")), edited_ms)
         send()

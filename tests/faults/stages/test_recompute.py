@@ -229,6 +229,32 @@ def test_windows_are_rounded_state_is_warmed_and_late_records_are_included(line)
     assert rows(TABLE) == [80, 90, 70 - 20]
 
 
+@pytest.mark.parametrize("is_relayed", [False, True])
+def test_a_range_must_not_split_the_windows_of_an_earlier_length(line, is_relayed):
+    output = line.middle if is_relayed else TABLE
+    line.send(1, 6, 11, 16, 21)
+    line.stage(output, SUM, window_s=600)
+    if is_relayed:
+        line.stage(TABLE, "", "store", line.middle)
+    line.step_until(TABLE, [7, 27])
+    line.stage(output, SUM, window_s=300)
+    for period in ((5, 10), (0, 5), (10, 15), (15, None)):
+        with pytest.raises(Refused, match="may split a window"):
+            line.recompute(*period)
+    line.recompute(10)
+    assert rows(TABLE) == [7, 11, 16]
+
+
+@pytest.mark.parametrize("window_s", [0, 600])
+def test_a_misspelt_field_needs_force(line, window_s):
+    line.send(1, 11)
+    line.stage(TABLE, SUM, window_s=window_s)
+    line.step_until(TABLE, [1] if window_s else [1, 11])
+    line.stage(TABLE, "select sum(nn) as n from records", window_s=window_s)
+    with pytest.raises(Refused, match="`nn`"):
+        line.recompute()
+
+
 def test_state_follows_a_key_into_an_added_partition(line):
     line.client.add_partitions(line.source, 2)
     line.send(1, 2, partition=1)

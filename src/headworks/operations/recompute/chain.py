@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -70,7 +70,7 @@ class Chain:
         if not complete_ms and self._has_older_rows(oldest_ms, marks, computed):
             complete_ms = marks[0].oldest_record_ms + 1
             period = self._range(complete_ms, end_ms, grids)
-        reports = [*marks, *computed, *self._run(StepRequest("compare", period, is_truncated=bool(complete_ms)))]
+        reports = [*marks, *computed, *self._compare(period, marks, is_truncated=bool(complete_ms))]
         return Outcome(
             period,
             _replacements(reports),
@@ -95,7 +95,7 @@ class Chain:
             reasons = "; ".join(f"{target.target}: {target.reason}" for target in outcome.uncorrected)
             raise Refused(f"cannot recompute {order.stage}: no target can be corrected", hint=reasons)
         if outcome.doubts and not order.force:
-            hint = "input may be missing; if the change is meant to have this effect, add --force"
+            hint = "check the stages and the range; if this effect is intended, add --force"
             raise Refused(f"cannot recompute {order.stage}: {'; '.join(outcome.doubts)}", hint=hint)
         self._order = msgspec.structs.replace(order, end_ms=outcome.range.end_ms)
         before_writing(outcome.range)
@@ -104,6 +104,13 @@ class Chain:
 
     def _run(self, request: StepRequest) -> list[Report]:
         return [member.run(request) for member in self._members]
+
+    def _compare(self, period: TimeRange, marks: Sequence[Report], *, is_truncated: bool) -> Iterator[Report]:
+        closed_by_topic = dict[str, int]()
+        for (job, run), mark in zip(self._members, marks, strict=True):
+            closed_ms = closed_by_topic.get(job.spec.source, 0)
+            yield run(StepRequest("compare", period, is_truncated, closed_ms=closed_ms))
+            closed_by_topic |= dict.fromkeys(job.spec.target_topics, mark.closed_ms or closed_ms)
 
     def _end_ms(self, marks: Sequence[Report], grids: Sequence[WindowGrid]) -> int:
         finished_ms = int(time.time() * 1000) - self._late_ms()

@@ -27,10 +27,15 @@ class LiveDelivery:
         self.route, self._home, self._grid = route, home, grid
         self._closed_ms = dict[int, int]()  # by partition
 
+    @property
+    def closed_ms(self) -> int:
+        """The end of the windows that `note_closed_windows` found closed."""
+        return max(self._closed_ms.values(), default=0)
+
     def note_closed_windows(self, source: TopicSnapshot) -> None:
         """Call this before taking the earlier snapshot for `arrived`."""
         _, self._closed_ms = self._progress(source)
-        self._check_grid(max(self._closed_ms.values()))
+        self._check_grid(self.closed_ms)
 
     def pending(self, source: TopicSnapshot) -> Iterator[list[Record]]:
         """The records after the stored position, including those in open windows and unwritten files."""

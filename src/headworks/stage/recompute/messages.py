@@ -44,6 +44,7 @@ class StepRequest(msgspec.Struct, frozen=True):
     range: TimeRange = ALL_TIME
     is_truncated: bool = False  # the input lacks the oldest records
     force: bool = False
+    closed_ms: int = 0  # the end of the closed windows of the nearest stage upstream that has any
 
 
 class Replacement(msgspec.Struct, frozen=True):
@@ -68,6 +69,7 @@ class Report(msgspec.Struct, omit_defaults=True):
     """The result of a step. `doubts` are signs of missing input, which only the user can rule out."""
 
     grid: WindowGrid | None = None
+    closed_ms: int = 0  # the end of its closed windows
     complete_from_ms: int = 0  # older input has been deleted
     oldest_record_ms: int = NEVER_MS  # of the input
     oldest_result_ms: int = NEVER_MS

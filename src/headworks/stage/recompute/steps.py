@@ -31,6 +31,7 @@ from headworks.streams.sql_statements import state_references
 
 SETTLE_S, POLL_S = 30.0, 0.2  # for a live stage to finish the range
 KEYS_MAX = 1_000_000  # whose first record is noted
+MISSING_FIELD = "no record so far has"  # in a warning: a misspelt name would replace values with null
 _time_of = attrgetter("timestamp_ms")
 
 
@@ -91,6 +92,7 @@ class StageSteps:
                 self._targets.append((delivery, target))
             if report.grid is not None:
                 delivery.note_closed_windows(self._marked)
+                report.closed_ms = max(report.closed_ms, delivery.closed_ms)
             self._deliveries.append(delivery)
         self._marked = self._snapshot()
         if job.input_fd is None:
@@ -161,7 +163,9 @@ class StageSteps:
                 self._note_keys(records)
                 runner.feed(job.name, records if job.needs_history else period.select(records))
             runner.finish()
-            report.warnings += [f"{job.name}: {warning}" for warning in runner.warnings.values()]
+            for warning in runner.warnings.values():
+                findings = report.doubts if MISSING_FIELD in warning else report.warnings
+                findings.append(f"{job.name}: {warning}")
         self._spool.flush()
         if rejected_count:
             report.warnings.append(f"{job.name} fails on {pluralize(rejected_count, 'record')}: {first_reason}")
@@ -200,6 +204,7 @@ class StageSteps:
     def _compare(self, request: StepRequest) -> Report:
         name, period = self._job.name, request.range
         report = Report(doubts=self._state_doubts(period) if request.is_truncated else [])
+        report.doubts += self._split_windows(request)
         stored = [(delivery.route, target.count) for delivery, target in self._targets]
         stored += [(route, partial(_count_in_topic, route)) for route in self._routes if route.target.in_kafka]
         for route, count in stored:
@@ -212,6 +217,18 @@ class StageSteps:
             if not route.target.in_kafka:
                 report.replacements.append(Replacement(name, route.target.shown, before.total, after.total))
         return report
+
+    def _split_windows(self, request: StepRequest) -> Iterator[str]:
+        """Stored rows may come from an earlier `window` or zone. Only a row at a boundary proves that they share it."""
+        for delivery, target in self._targets:
+            closed_ms = delivery.closed_ms if self._job.spec.window_s else request.closed_ms
+            for edge, time_ms in zip(("start", "end"), request.range, strict=True):
+                instant = TimeRange(time_ms, time_ms + 1)
+                if time_ms >= closed_ms or time_ms <= target.oldest_ms():
+                    continue
+                if not any(map(instant.select, delivery.pending(self._marked))) and not target.count(instant).total:
+                    name = delivery.route.target.shown
+                    yield f"{name} has no row at the {edge} of the range, which may split a window of an earlier length"
 
     def _state_doubts(self, period: TimeRange) -> list[str]:
         if self._state.columns_of(LAST_OUTPUT):
