@@ -45,8 +45,10 @@ def test_wrong_fields_are_corrected_from_the_raw_payloads() -> None:
         archived = here.hw("stage", "recompute", "store", "--from", "earliest", "--archive", "--json").good().json
         assert [target["rows_after"] for target in archived["targets"]] == [1, 1]
 
-        here.up(PLATFORM % (port, "power int * 10"))
         command = ("stage", "recompute", "meters", "--from", "2h")
+        here.write(corrected := PLATFORM % (port, "power int * 10"))
+        assert "the applied version of meters was used" in here.hw(*command).good().out
+        here.up(corrected)
         assert "alarms are not repeated" in here.hw(*command).good().out
         execute("create trigger guard before delete on readings begin select raise(abort, 'read only'); end")
         assert "read only" in here.hw(*command, "--yes").err

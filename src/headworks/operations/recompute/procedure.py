@@ -23,6 +23,7 @@ from headworks.operations.procedures import Procedure, Progress
 from headworks.operations.recompute.chain import Chain, Member, Order, Outcome, Superseded
 from headworks.operations.recompute.plan import plan_of
 from headworks.operations.recompute.processes import StageProcess, with_spools
+from headworks.operations.topics.edited_stage import edit_notice
 from headworks.operations.topics.stage_replay import find_stage, process_options
 from headworks.stage.offline.graph import reachable
 from headworks.stage.recompute.messages import Archive
@@ -153,6 +154,11 @@ class _Run:
         )
 
     def _response(self, outcome: Outcome, *, done: bool) -> Answer:
+        edits = [
+            f"the applied version of {job.name} was used; its file differs or cannot be read"
+            for job in self._plan.jobs
+            if edit_notice(self._home, self._platform, find_stage(self._platform, job.name))
+        ]
         return {
             "schema": "hw.recompute/1",
             "stage": self._order.stage,
@@ -162,7 +168,7 @@ class _Run:
             "targets": msgspec.to_builtins(outcome.replacements),
             "uncorrected": msgspec.to_builtins([*outcome.uncorrected, *self._plan.uncorrected]),
             "needs_force": outcome.doubts,
-            "warnings": [*outcome.warnings, *self._plan.warnings],
+            "warnings": [*outcome.warnings, *self._plan.warnings, *edits],
         }
 
 
