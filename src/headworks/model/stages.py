@@ -180,9 +180,8 @@ class Address(NamedTuple):
         place = strip_credentials(self.place).removeprefix(f"{self.kind}://")
         if self.kind == "kafka":
             return f"{SHARED}:{self.name}" if self.is_shared else f"kafka://{place}/{self.name}"
-        return (
-            f"{self.kind}:{'//' * self.place.startswith(self.kind + '://')}{place}{self.name and '?table='}{self.name}"
-        )
+        table = f"?tables={self.options['tables']}" if "tables" in self.options else self.name and f"?table={self.name}"
+        return f"{self.kind}:{'//' * self.place.startswith(self.kind + '://')}{place}{table}"
 
 
 def group_of(stage: str, target: Address) -> str:

@@ -17,7 +17,7 @@ from typing import Literal
 import msgspec
 
 from headworks.streams.log.record_batch import Headers, Record
-from headworks.streams.typed_records import CACHED_HEADERS_MAX
+from headworks.streams.typed_records import CACHED_HEADERS_MAX, declared_types
 
 CHANGE_HEADER, TABLE_HEADER = "hw-change", "hw-table"
 INPUT_HEADER = "hw-change-input"  # exists only while a query runs; see `stage/capture/change_relay.py`
@@ -30,6 +30,7 @@ class SourceColumns(msgspec.Struct, frozen=True):
 
     present: tuple[str, ...]
     missing: tuple[str, ...] = ()
+    mentioned: tuple[str, ...] = ()  # the words of transforms whose columns cannot be resolved
 
 
 class CapturedChange(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -39,6 +40,7 @@ class CapturedChange(msgspec.Struct, frozen=True, omit_defaults=True):
     key: tuple[str, ...] = ()
     last: bool = False
     columns: SourceColumns | None = None  # on the first marker of a snapshot that has passed a query
+    non_key: tuple[str, ...] | None = None  # on a delete that has passed a query; see `non_key_fields`
 
 
 @lru_cache(maxsize=CACHED_HEADERS_MAX)
@@ -67,6 +69,15 @@ def with_change(record: Record, change: CapturedChange | None) -> Record:
     """Replace or remove the header."""
     headers = tuple([header for header in record.headers if header[0] != CHANGE_HEADER])
     return record._replace(headers=headers + change_header(change) if change else headers)
+
+
+def non_key_fields(tombstone: Record) -> tuple[str, ...]:
+    """The fields of a deleted row that are known not to be copies of the source's key, casefolded."""
+    if (change := change_of(tombstone)) is None:
+        return ()
+    if change.non_key is not None:
+        return change.non_key
+    return tuple([name.casefold() for name in declared_types(tombstone) if name not in change.key])
 
 
 def table_of(record: Record) -> str:

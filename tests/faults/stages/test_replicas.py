@@ -17,9 +17,10 @@ import pytest
 from headworks.errors import Conflict
 from headworks.model.stages import StageSpec
 from headworks.stage.capture import capture_source
+from headworks.stage.databases.table_positions import COLUMNS, POSITIONS
 from headworks.stage.delivery import Delivery
 from support.postgresql import NO_SYNC, Server, postgresql
-from support.routes import source_at
+from support.routes import source_at, target_at
 from support.stages import consume, stages_by_hand
 from support.waiting import TIMEOUT_S, wait_for
 
@@ -225,7 +226,7 @@ def test_a_filter_whose_column_is_renamed_keeps_the_rows(shop: Shop, place: str)
         shop.add("table=staff", shop.topic, "select id from records where badge < 8")
         shop.add(shop.topic, f"{shop.url}?table=copy.staff&upsert=id")
     else:
-        first = {"before a topic": query, "after a query": "select * from records"}.get(place, "")
+        first = {"before a topic": query, "after a query": "select *, 1 as one from records"}.get(place, "")
         shop.add("tables=staff", shop.topic, first)
         shop.add(shop.topic, target, "" if first == query else query)
     shop.sync(RETYPE)
@@ -236,6 +237,24 @@ def test_a_filter_whose_column_is_renamed_keeps_the_rows(shop: Shop, place: str)
         shop.restart()
     shop.sync("delete from copy.staff")
     assert len(sql(shop.url, "table copy.staff")) == (0 if place == "one table" else 4)
+
+
+def test_a_plain_filter_keeps_the_columns_of_its_source(shop: Shop) -> None:
+    sql(shop.url, "insert into notes values ('a', '2026-01-02', '{{a,b},{c,d}}'); truncate staff")
+    shop.add("tables=staff,notes", f"{shop.url}?table=copy.*", "select * from records where tags is not null")
+    for statement in ("select", "alter table staff add floor int default 1"):
+        shop.sync(statement)
+        for table in ("staff", "notes"):
+            assert contents(shop.url, f"copy.{table}") == contents(shop.url, table)
+
+
+def test_stages_may_create_the_table_of_positions_at_once(shop: Shop) -> None:
+    with closing(target_at(f"{shop.url}?table=r")) as target, ThreadPoolExecutor(1) as pool:
+        with psycopg.connect(shop.url) as other:
+            other.execute(f"create table {POSITIONS} ({', '.join(map(' '.join, COLUMNS))})")
+            opened = pool.submit(target.open, "t", [0])
+            wait_for(lambda: sql(shop.url, "select 1 from pg_locks where not granted"), "the second creation")
+        assert opened.result() == {}
 
 
 def test_a_login_that_cannot_create_a_spool_reports_the_emptied_replica(shop: Shop) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -159,6 +159,47 @@ def test_a_key_that_deletes_cannot_follow_is_refused(file: File) -> None:
     assert file.column("select number from r") == [2]
     with pytest.raises(Conflict, match="cannot find its row"):
         file.write(renamed[0]._replace(key=b"2"))
+
+
+def relayed(query: str, *records: Record, **settings: Any) -> list[Record]:
+    relay = ChangeRelay(StageSpec("in", (), query, **settings), parse_address("sqlite:x?table=*"))
+    return relay.apply(partial(Sql(query).apply, "in", 0), records).records
+
+
+@pytest.mark.parametrize("op", ["delete", "update"])
+@pytest.mark.parametrize(
+    ("column", "is_key"),
+    [
+        *((column, False) for column in ("*", "badge", "zip as badge", "id + 1 as badge", "cast(zip as int) badge")),
+        *((f"{copy} as badge", True) for copy in ("id", "records.ID", "key", "cast(id as text)", "id || ''")),
+    ],
+)
+def test_a_first_delete_removes_the_right_row_or_waits(file: File, op: Operation, column: str, is_key: bool) -> None:
+    file.column("create table r (badge integer primary key)")
+    file.column("insert into r values (3), (7)")
+    file.open("table=r&upsert=badge")
+    records = relayed(f"select {column} from records where zip > 7", captured(op, 3, badge=7, zip=7))
+    with nullcontext() if is_key else pytest.raises(Conflict, match="cannot find its row"):
+        file.write(*relayed("select * from records", *records))
+    assert file.column("select badge from r") == ([7] if is_key else [3, 7])
+
+
+@pytest.mark.parametrize("settings", [{}, {"fields": (("id", "id"),)}], ids=["resolved", "mentioned"])
+def test_only_a_column_that_the_table_had_is_lost(file: File, settings: dict[str, Any]) -> None:
+    def copy(**fields: Any) -> None:
+        records = [captured(op, 1, "r", **fields) for op in ("begin", "snapshot", "end")]
+        file.open("table=*")
+        file.write(*relayed("select id, 1 as other from records where active or records.other", *records, **settings))
+
+    copy(Active=1, unused=1)
+    copy(Active=1)
+    with pytest.raises(Conflict, match=r"has no column active\b(?!,)"):
+        copy(enabled=1)
+    assert file.column() == [1]
+
+
+def test_a_list_of_tables_is_shown_as_written() -> None:
+    assert parse_address("postgresql://db/shop?tables=public.*&capture=changes").shown.endswith("shop?tables=public.*")
 
 
 def test_a_column_named_key_is_not_the_record_key(file: File) -> None:

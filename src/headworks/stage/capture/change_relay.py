@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 
 from msgspec.structs import replace
 
@@ -24,15 +25,18 @@ from headworks.streams.captured_changes import (
     CapturedChange,
     SourceColumns,
     change_of,
+    non_key_fields,
     table_of,
     with_change,
 )
 from headworks.streams.log.record_batch import Record, header_text
-from headworks.streams.sql_expressions import Origin, result_origins
+from headworks.streams.sql_expressions import Origin, result_origins, usage_of
 from headworks.streams.sql_statements import ALONE, METADATA_COLUMNS, columns_of, missing_columns, state_references
-from headworks.streams.typed_records import declared_types, without_types
+from headworks.streams.typed_records import CACHED_HEADERS_MAX, declared_types, without_types
 
 _FILTER = re.compile(r"\b(where|join|having|limit|except|intersect|json_each|json_tree)\b", re.IGNORECASE)
+_CONVERSION = re.compile(r"\bcast\s*\(\s*([\w.`]+)\s+as\s+\w+\s*\)|\|\|\s*''(?!')", re.IGNORECASE)
+_EXTRACTION = re.compile(r"\bvalue\s*->>?\s*'(?:\$\.)?(\w+)'|\bjson_extract\(value,\s*'\$\.(\w+)'\)", re.IGNORECASE)
 
 
 class ChangeRelay:
@@ -45,6 +49,7 @@ class ChangeRelay:
         self._is_replica = "upsert" in target.options or is_table_pattern(target.name)
         self._sets_key = self._selects("key") or "key" in dict(spec.fields)
         self._is_traceable = bool(spec.sql) and not state.names and not self._selects("headers")
+        self._keeps_types = bool(spec.sql) and not spec.fields and usage_of(self._sql).is_filter
         self._may_filter = not self._is_traceable or bool(_FILTER.search(self._sql))
 
     def _selects(self, column: str) -> bool:
@@ -56,7 +61,9 @@ class ChangeRelay:
         """Transform a batch in one call. Raises Conflict if the query uses a column that the source has lost."""
         if not self._spec.changes_records or not any(change_of(record) for record in records if record.headers):
             return transform(records)
-        records = [self._with_columns(record) if record.value is None else record for record in records]
+        records = [
+            self._with_non_key(self._with_columns(record)) if record.value is None else record for record in records
+        ]
         may_add = self._is_replica or (self._target.in_kafka and any(map(table_of, records)))
         is_traced = may_add and self._is_traceable
         if is_traced and any(map(self._needs_result, records)):
@@ -65,7 +72,10 @@ class ChangeRelay:
             result = transform(records)
         keys = set() if self._sets_key else {record.key for record in records}
         keeps_end = is_traced or not self._may_filter
-        outputs = [_relabeled(output, has_key=output.key in keys, keeps_end=keeps_end) for output in result.records]
+        outputs = [
+            _relabeled(output, has_key=output.key in keys, keeps_end=keeps_end, keeps_types=self._keeps_types)
+            for output in result.records
+        ]
         return result._replace(records=outputs)
 
     def _needs_result(self, record: Record) -> bool:
@@ -102,23 +112,36 @@ class ChangeRelay:
         if has_failed or self._sets_key:
             return []
         if change.op == "update" and self._target.options.get("truncate") != "false":
-            return [with_change(record._replace(value=None), replace(change, op="delete"))]
+            return [self._with_non_key(with_change(record._replace(value=None), replace(change, op="delete")))]
         # A query that names `value` handles tombstones itself, unless that is a column of the table.
         return [record] if record.value is None and ALONE in declared_types(record) else []
 
     def _with_columns(self, marker: Record) -> Record:
         """Name the missing columns in a snapshot's marker. Only a replica knows whether the table used to have them."""
         change = change_of(marker)
-        if not (change and change.op == "begin" and self._sql) or self._spec.fields:
+        if not (change and change.op == "begin" and (self._sql or self._spec.fields)):
             return marker
         if types := declared_types(marker):
-            columns = SourceColumns(tuple(map(str.casefold, columns_of(types))))
+            columns = change.columns or SourceColumns(tuple(map(str.casefold, columns_of(types))))
         elif change.columns and table_of(marker):
             columns = change.columns
         else:
             return marker
-        missing = sorted({*columns.missing, *map(str.casefold, self._missing(columns.present))})
-        return with_change(marker, replace(change, columns=replace(columns, missing=tuple(missing))))
+        if self._spec.fields or self._spec.lookups:
+            paths = " ".join(f"{name} {path}" for name, path in self._spec.fields)
+            words = {*columns.mentioned, *usage_of(self._sql).names, *re.findall(r"\w+", paths.casefold())}
+            columns = replace(columns, mentioned=tuple(sorted(words - {*columns.present})))
+        else:
+            missing = {*columns.missing, *map(str.casefold, self._missing(columns.present))}
+            columns = replace(columns, missing=tuple(sorted(missing)))
+        return with_change(marker, replace(change, columns=columns))
+
+    def _with_non_key(self, tombstone: Record) -> Record:
+        """Tell a replica by which columns it must not look for the deleted row."""
+        change = change_of(tombstone)
+        if not (change and change.op == "delete" and self._sql):
+            return tombstone
+        return with_change(tombstone, replace(change, non_key=_non_key_results(self._sql, non_key_fields(tombstone))))
 
     def _missing(self, columns: Iterable[str]) -> list[str]:
         return missing_columns(self._sql, list({*METADATA_COLUMNS, ALONE, *columns}))
@@ -133,12 +156,22 @@ class ChangeRelay:
             raise Conflict(message, hint=f"update the query; the columns are {', '.join(types)}")
 
 
-def _relabeled(output: Record, *, has_key: bool, keeps_end: bool) -> Record:
+@lru_cache(maxsize=CACHED_HEADERS_MAX)
+def _non_key_results(sql: str, non_key: tuple[str, ...]) -> tuple[str, ...]:
+    """The columns that a query computes, or takes from `non_key`. A mere conversion of the key still equals it."""
+    sql = _CONVERSION.sub(r" \1 ", _EXTRACTION.sub(r"`\1\2`", sql))
+    origins = result_origins(sql, {name: Origin(sources=(name,)) for name in usage_of(sql).names})
+    copies = {name for name, origin in origins.items() if origin.sources and {*origin.sources}.isdisjoint(non_key)}
+    return tuple(sorted({*non_key, *origins} - copies))
+
+
+def _relabeled(output: Record, *, has_key: bool, keeps_end: bool, keeps_types: bool) -> Record:
     """Remove the claims of the headers that the transform has invalidated."""
     if (change := change_of(output)) is None:
         return output
     if change.op == "begin":
-        output = output._replace(headers=without_types(output.headers))
+        if not keeps_types:
+            output = output._replace(headers=without_types(output.headers))
         if not (keeps_end or table_of(output)):
             change = replace(change, op="truncate", last=False)
     elif has_key:

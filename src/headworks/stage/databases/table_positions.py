@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from headworks.errors import Conflict, Denied
+from headworks.errors import Conflict, Denied, Refused
 from headworks.stage.databases.database import Database
 from headworks.stage.interface import Position
 from headworks.stage.route import Route
@@ -118,6 +118,10 @@ def create_positions(database: Database) -> None:
     try:
         database.execute(statement)
         database.commit()
+    except Refused:  # PostgreSQL reports a duplicate key if another stage has just created the table
+        database.commit()  # ends the failed transaction
+        if not database.columns(POSITIONS):
+            raise
     except Denied as error:
         hint = f"give the stage read and write access to this table; to create it, run as an administrator: {statement}"
         raise Denied(error.message, hint=hint) from error

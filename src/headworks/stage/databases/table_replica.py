@@ -132,6 +132,7 @@ class TableReplica:
         if before := self._positions.swap_source_columns(columns):
             added = {*map(str.casefold, self.schema.table.columns)} - {*before.missing}
             lost &= {*before.present, *added}
+            lost |= {*columns.mentioned} & {*before.present}
         if lost and self._has_rows():
             message = f"cannot replace the rows of {self._name}: its source has no column {', '.join(sorted(lost))}"
             hint = f"update the query; if it still needs the column or precedes a topic, also empty {self._name}"

@@ -38,7 +38,7 @@ from headworks.stage.databases.database import COMPUTED
 from headworks.stage.databases.table_schema import TableSchema
 from headworks.stage.databases.table_writer import Run, TableWriter
 from headworks.stage.notices import Notices
-from headworks.streams.captured_changes import change_of
+from headworks.streams.captured_changes import change_of, non_key_fields
 from headworks.streams.log.record_batch import Record
 from headworks.streams.sql_rows import SHAPES_MAX, SIGNATURES_MAX, headers_column, text_or_bytes
 from headworks.streams.sql_statements import ALONE, METADATA_COLUMNS
@@ -123,6 +123,8 @@ class RowMapper:
             if record.value is None and self._key_fields:
                 if self._schema.table.columns:
                     identity = identity or self._identity(record)
+                    if has_other_key:
+                        self._check_deletion(record, identity)
                     if not (runs and runs[-1].is_delete):
                         runs.append(Run(identity, [], is_delete=True))
                     runs[-1].rows.extend(self._deleted_keys(record, identity))
@@ -405,9 +407,21 @@ class RowMapper:
             for row in self._deleted_keys(record, self.key_columns()):
                 if row == values or [*map(str, row)] == [*map(str, values)]:
                     return
+        raise self._missing_source_key()
+
+    def _check_deletion(self, tombstone: Record, identity: tuple[str, ...]) -> None:
+        """A delete may arrive before any row has shown that the upsert key differs from the source's."""
+        fields = non_key_fields(tombstone)
+        if identity != self.key_columns() or (identity == ("key",) and "key" not in fields):
+            return
+        renamed = {*identity} - {*self._column_names(self.source_key)}
+        if {*map(str.casefold, renamed)} & {*fields, *map(str.casefold, self._column_names(fields))}:
+            raise self._missing_source_key()
+
+    def _missing_source_key(self) -> Conflict:
         source = ", ".join(self.source_key)
         message = f"cannot upsert into {self._table.name}: without the source's key, a delete cannot find its row"
-        raise Conflict(message, hint=f"add {source} to the table and to the query")
+        return Conflict(message, hint=f"add {source} to the table and to the query, then replay the capture")
 
     def _deleted_keys(self, record: Record, key: tuple[str, ...]) -> list[list[Any]]:
         """The values that a record's key has for these columns."""
