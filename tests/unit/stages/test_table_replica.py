@@ -198,6 +198,14 @@ def test_only_a_column_that_the_table_had_is_lost(file: File, settings: dict[str
     assert file.column() == [1]
 
 
+def test_a_new_filter_may_use_a_column_that_the_table_never_had(file: File) -> None:
+    snapshot = [captured(op, 1, "r") for op in ("begin", "snapshot", "end")]
+    file.open("table=*")
+    file.write(*snapshot)
+    file.write(*relayed("select * from records where active", *snapshot))
+    assert not file.column()
+
+
 def test_a_list_of_tables_is_shown_as_written() -> None:
     assert parse_address("postgresql://db/shop?tables=public.*&capture=changes").shown.endswith("shop?tables=public.*")
 
