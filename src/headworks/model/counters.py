@@ -88,7 +88,8 @@ def _accept(state: CounterState, since: Reading, reading: Reading, increase: flo
 
 def _is_leap(state: CounterState, reading: Reading, increase: float, limits: CounterLimits) -> bool:
     """Whether an increase is far beyond the counter's pace both before and after it, as after a change of scale."""
-    is_established = 0 < LEAP_FACTOR * state.peak_increase < state.accepted.value
+    has_pace = state.peak_rate > 0 or reading.value < state.accepted.value  # a reset is judged after the next rise
+    is_established = has_pace and LEAP_FACTOR * state.peak_increase < state.accepted.value
     if limits.max_rate is not None or not is_established:
         return False
     first, accepted = state.suspect or reading, state.accepted
