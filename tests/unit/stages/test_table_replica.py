@@ -198,6 +198,22 @@ def test_only_a_column_that_the_table_had_is_lost(file: File, settings: dict[str
     assert file.column() == [1]
 
 
+def test_an_emptied_replica_accepts_a_lost_column_although_its_backlog_refills_it(file: File) -> None:
+    def snapshot(number: int, **fields: int) -> list[Record]:
+        records = [captured(op, number, "r", **fields) for op in ("begin", "snapshot", "end")]
+        return relayed("select * from records where coalesce(active, enabled)", *records)
+
+    file.open("table=*")
+    file.write(*snapshot(1, active=1))
+    backlog = [captured("insert", 2, "r", active=1), *snapshot(3, enabled=1)]
+    with pytest.raises(Conflict, match="has no column active"):
+        file.write(*backlog)
+    file.column("delete from r")
+    file.open("table=*")
+    file.write(*backlog)
+    assert file.column() == [3] and "has lost the column active" in file.incidents[0]
+
+
 def test_a_new_filter_may_use_a_column_that_the_table_never_had(file: File) -> None:
     snapshot = [captured(op, 1, "r") for op in ("begin", "snapshot", "end")]
     file.open("table=*")

@@ -49,6 +49,7 @@ class TableReplica:
         self.mapper = RowMapper(database, self.schema, self._options)
         self.is_ordered = True
         self.starts_over = False  # the source has withdrawn all rows, or is being read from its start
+        self._had_rows = True  # before the current transaction
 
     @property
     def warning(self) -> str:
@@ -67,6 +68,10 @@ class TableReplica:
         self.schema.refresh()
         if "upsert" in self._options:
             self._spool.refresh()
+
+    def note_stored_rows(self) -> None:
+        """Call this first in a transaction with a marker. A user accepts lost columns by emptying the table."""
+        self._had_rows = "upsert" in self._options and self._has_rows()
 
     def apply(self, records: Sequence[Record]) -> None:
         """Raises Refused for a record that cannot be stored, and Conflict for a change that cannot be followed."""
@@ -133,10 +138,13 @@ class TableReplica:
             added = {*map(str.casefold, self.schema.table.columns)} - {*before.missing}
             lost &= {*before.present, *added}
             lost |= {*columns.mentioned} & {*before.present}
-        if lost and self._has_rows():
-            message = f"cannot replace the rows of {self._name}: its source has no column {', '.join(sorted(lost))}"
+        names = ", ".join(sorted(lost))
+        if lost and self._had_rows:
+            message = f"cannot replace the rows of {self._name}: its source has no column {names}"
             hint = f"update the query; if it still needs the column or precedes a topic, also empty {self._name}"
             raise Conflict(message, hint=hint)
+        if lost and self._has_rows():
+            self.mapper.warnings.add(f"the source of {self._name} has lost the column {names}, which a query uses")
 
     def _check_ownership(self, marker: Record) -> None:
         """If some rows may have another origin, the user decides."""

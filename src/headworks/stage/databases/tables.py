@@ -23,6 +23,7 @@ from headworks.stage.interface import Position, RolledBack
 from headworks.stage.route import Route
 from headworks.streams.captured_changes import key_prefix, table_of
 from headworks.streams.log.record_batch import Record
+from headworks.streams.truncation import is_marker
 
 
 class TableTarget:
@@ -108,7 +109,10 @@ class TableTarget:
 
     def _apply(self, records: Sequence[Record]) -> None:
         is_first = not any(position.offset for position in self.written.values())
-        for replica, share in self._by_table(records):
+        shares = list(self._by_table(records))
+        for replica in {replica for replica, share in shares if any(map(is_marker, share))}:
+            replica.note_stored_rows()
+        for replica, share in shares:
             replica.is_ordered = self._is_ordered
             replica.starts_over |= is_first
             replica.apply(share)
