@@ -77,7 +77,7 @@ def main() -> None:
         here.up(TOPICS + STAGES)
         wait_for(lambda: row_counts(here) == [count + 1, count + 1, METERS * HOURS], "the backlog", timeout_s=600)
         backlog_s = cpu_s(here) - before_s
-        print(here.hw("stage", "recompute", "energy", "--from", "earliest", "--yes", timeout_s=600).good().out)
+        here.hw("stage", "recompute", "energy", "--from", "earliest", "--yes", timeout_s=600).good()
         recompute_s = cpu_s(here) - before_s - backlog_s
     print(f"| {count:,} records | CPU seconds | ratio |\n|---|---|---|")
     print(f"| backlog | {backlog_s:.1f} | 1 |\n| recompute | {recompute_s:.1f} | {recompute_s / backlog_s:.2f} |")
