@@ -39,6 +39,7 @@ from headworks.streams.hosted.migration import TopicCopy, clear_target, private_
 
 RETRY_TIMEOUT_S = 300.0
 POLL_S = 0.5
+SILENCE_S_MAX = 60.0  # a server that is restarting its units can miss requests without being offline
 PROCEDURE, SUBJECT = "topic-migration", "topic migration"
 
 
@@ -46,6 +47,19 @@ class MigrationRecord(Record):
     """The journal of a migration."""
 
     service: str
+
+
+class Presence:
+    """The servers that have responded, and have not been silent for `SILENCE_S_MAX` since."""
+
+    def __init__(self) -> None:
+        self.online = set[str]()
+        self._silent_since = dict[str, float]()
+
+    def note(self, responding: set[str], now: float) -> None:
+        """Record the result of one request to all servers."""
+        self._silent_since = {node: self._silent_since.get(node, now) for node in self.online - responding}
+        self.online = responding | {node for node, since in self._silent_since.items() if now - since < SILENCE_S_MAX}
 
 
 def migrate_topics(client: Client, service: str, show: Progress, *, force: bool) -> Answer:
@@ -71,6 +85,7 @@ class _Migration:
         self._client, self._home, self._service, self._procedure = client, client.home, service, procedure
         self._data_dir = client.home / Layout.VOLUMES / "main" / service
         self._copied: Answer | None = None
+        self._presence = Presence()
 
     def run(self, *, force: bool) -> Answer:
         state, command = self._advance(), f"hw topic migrate {self._service}"
@@ -98,7 +113,10 @@ class _Migration:
 
     def _advance(self, kafka: HostedKafka | None = None) -> MigrationShape:
         body = {"kafka": msgspec.to_builtins(kafka)}
-        return self._client.fetch(MigrationShape, "POST", "/v1/nodes/topics/migration", body, timeout_s=RETRY_TIMEOUT_S)
+        path = "/v1/nodes/topics/migration"
+        state = self._client.fetch(MigrationShape, "POST", path, body, timeout_s=RETRY_TIMEOUT_S)
+        self._presence.note({server["node"] for server in state["servers"] if server["reachable"]}, time.monotonic())
+        return state
 
     def _report_wait(self, reason: Unavailable) -> None:
         self._procedure.report(f"waiting: {reason.message}")
@@ -202,7 +220,8 @@ class _Migration:
 
     def _switched(self) -> MigrationShape:
         state = self._advance()
-        if pending := [server["node"] for server in state["servers"] if server["reachable"] and not server["switched"]]:
+        unswitched = {server["node"] for server in state["servers"] if not server["switched"]}
+        if pending := sorted(unswitched & self._presence.online):
             hint = "the topics are in Kafka, and the nodes keep trying; see `hw status`"
             raise Unavailable(f"the switch to Kafka is incomplete on {', '.join(pending)}", hint=hint)
         return state
