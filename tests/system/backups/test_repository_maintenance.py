@@ -6,13 +6,13 @@ import time
 
 import pytest
 
-from headworks.errors import Conflict, Refused
+from headworks.errors import Conflict, Refused, Unavailable
 from headworks.home import Layout
 from headworks.host.offsite_status import BackupStatus, Keyring, KitStatus, read_status, write_status
 from headworks.model.offsite import OffsiteSettings
 from headworks.operations.backup.progress import Progress
 from headworks.operations.offsite.catalog import Catalog, Cut
-from headworks.operations.offsite.keys import revoke_earlier_kits
+from headworks.operations.offsite.keys import remove_other_keys, revoke_earlier_kits
 from headworks.operations.offsite.kit import SCHEMA, Kit, Offsite
 from headworks.operations.offsite.maintenance import maintain
 from headworks.operations.offsite.restic import Restic, WrongKey
@@ -139,3 +139,9 @@ def test_only_the_owner_revokes_keys_and_only_after_printing_its_kit(repository)
         restic.contact()
         with pytest.raises(WrongKey):
             restic.with_key("old").contact()
+
+
+def test_a_key_that_the_store_silently_keeps_is_reported(repository, monkeypatch):
+    monkeypatch.setattr(repository.restic, "remove_key", lambda id: None)
+    with pytest.raises(Unavailable, match="refused to delete a key"):
+        remove_other_keys(repository.restic)
