@@ -17,6 +17,7 @@ import msgspec
 
 from headworks.model.compatibility import RESTARTS, Since
 from headworks.model.containers import Container
+from headworks.model.dashboards import DashboardSpec
 from headworks.model.edge_access import UnitAccess
 from headworks.model.placement import Here, Needs, NodeChoice
 from headworks.model.provisions import Binding, Provision
@@ -488,6 +489,7 @@ class PlatformSpec(msgspec.Struct, frozen=True):
     # also of times without an offset in CSV files and charts
     zone: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = "UTC"
     outbound: Annotated[OutboundSettings, Since("0.4.0", restarts=False, ignorable=False)] = OutboundSettings()
+    dashboards: Annotated[tuple[DashboardSpec, ...], Since("0.4.0", restarts=False, ignorable=True)] = ()
 
     def service_of(self, unit: UnitSpec) -> UnitSpec | None:
         """The main unit of the recipe that defines this unit. Companions are named `SERVICE-SUFFIX`."""

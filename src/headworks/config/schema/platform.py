@@ -22,6 +22,7 @@ from headworks.config.schema.alerts import Alerts, AppAlerts
 from headworks.config.schema.backup import Backup
 from headworks.config.schema.broker import Broker
 from headworks.config.schema.console import AnyConsole
+from headworks.config.schema.dashboards import Dashboard
 from headworks.config.schema.field_types import (
     Boolean,
     Constant,
@@ -179,6 +180,9 @@ class Platform(ConfigFile):
         default=None,
         description="Start the web console with the platform: `true`, `HOST:PORT`, or a map. Default: started on "
         "demand by `hw console`.",
+    )
+    dashboards: Annotated[dict[str, Dashboard], StoredIn(PlatformSpec, "dashboards")] = Field(
+        default={}, description="Up to 50 pages of values and trends in the web console."
     )
     shared_topics: Annotated[list[Text], one_or_many] = Field(
         default=["*"],
