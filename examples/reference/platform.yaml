@@ -52,6 +52,15 @@ commit_interval: 10s            # MQTT, Modbus and polling stages commit this of
 #   no_proxy: [plant.example, 10.0.0.0/8]
 #   ca: [/etc/ssl/private-ca.pem]
 
+dashboards:                     # pages of the web console
+  pumps:
+    title: Pump house
+    topic: plc.raw
+    period: 8h
+    panels:
+      - {value: celsius, key: "pump-*", title: Temperature, unit: °C}
+      - {trend: celsius}
+
 volumes:                        # named storage, used as ${volume:NAME}
   exports:
     size: null                  # a plain directory; a size such as 20GB is enforced after `sudo hw volume apply`

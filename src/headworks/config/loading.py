@@ -29,6 +29,7 @@ from headworks.config.building.cluster import build_streams
 from headworks.config.building.cluster_store import build_store
 from headworks.config.building.console import build_console
 from headworks.config.building.cross_checks import Pair, check_pools, check_units
+from headworks.config.building.dashboards import build_dashboards
 from headworks.config.building.data import DEFAULT_DATA_DIR, check_data, data_dir_of
 from headworks.config.building.data_triggers import check_topics
 from headworks.config.building.declared import Declared, NamedCalendars
@@ -61,6 +62,7 @@ from headworks.config.schema.validate import ValidationContext, report_variable,
 from headworks.config.schema.yaml_snippets import as_list, command_argv
 from headworks.home import Layout
 from headworks.model import bindings
+from headworks.model.dashboards import DashboardSpec
 from headworks.model.digests import config_digest
 from headworks.model.limits import DISK_LIMIT_MIN, NAME
 from headworks.model.replication import Definition
@@ -192,6 +194,7 @@ class Loading:
         self.health = HealthSettings()
         self.alerts = AlertSettings()
         self.outbound = OutboundSettings()
+        self.dashboards: tuple[DashboardSpec, ...] = ()
         self.disk_limit: int | None = None
         self.commit_interval_s: float | None = None
         self.apps_directory = ""
@@ -263,7 +266,7 @@ class Loading:
         spec = msgspec.structs.replace(spec, shared_topics=self.shared_topics, health=self.health, alerts=self.alerts)
         spec = msgspec.structs.replace(spec, console=self.console, disk_limit_bytes=self.disk_limit, zone=self.zone)
         spec = msgspec.structs.replace(spec, apps_directory=self.apps_directory, broker=self.broker, pools=self.pools)
-        spec = msgspec.structs.replace(spec, outbound=self.outbound)
+        spec = msgspec.structs.replace(spec, outbound=self.outbound, dashboards=self.dashboards)
         spec = msgspec.structs.replace(spec, digest=config_digest(spec))
         warnings = tuple(sorted(self.report.warnings))
         return Loaded(
@@ -332,6 +335,7 @@ class Loading:
             _note_literal_passwords(_mapping(rest.get("backup")).only(["to"]), self.report)
             self.outbound = build_outbound(declared, settings.outbound, self.checks)
             self.console = build_console(declared, settings.console)
+            self.dashboards = build_dashboards(declared, settings.dashboards)
             self.streams = build_streams(declared, settings.engines.streams, self.checks)
             self.store = build_store(declared, settings.engines.store, self.checks)
             self.values = build_values(declared, self.binder.engine(declared, "values", settings.engines.values))

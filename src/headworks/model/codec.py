@@ -26,6 +26,7 @@ from typing import Any
 import msgspec
 
 from headworks.model.alerts import Alert
+from headworks.model.dashboards import DashboardSpec
 from headworks.model.keys import ALERTS_KEY, PLATFORM_KEY, request_in, split_app_key
 from headworks.model.releases import Deployment, Release
 from headworks.model.specs import (
@@ -60,6 +61,7 @@ class AppliedConfig(msgspec.Struct, frozen=True):
     broker: BrokerSpec | None = None
     pools: dict[str, int] = {}
     outbound: OutboundSettings = OutboundSettings()
+    dashboards: tuple[DashboardSpec, ...] = ()
 
 
 def _platform_settings(source: AppliedConfig | PlatformSpec) -> dict[str, Any]:

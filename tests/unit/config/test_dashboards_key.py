@@ -1,0 +1,57 @@
+"""`dashboards:`, and the thresholds that its charts take from alert rules."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from headworks.config import Checks, ConfigError, load
+from headworks.model.dashboards import DashboardSpec, PanelSpec
+from headworks.model.specs import PlatformSpec
+from headworks.model.thresholds import fields_in, thresholds_in
+
+
+def platform(directory: Path, dashboards: str) -> PlatformSpec:
+    (directory / "platform.yaml").write_text(f"platform: test\ndashboards: {{{dashboards}}}\n")
+    return load(directory, checks=Checks(home=str(directory))).spec
+
+
+def test_panels_inherit_the_topic_and_change_the_digest(tmp_path: Path) -> None:
+    spec = platform(tmp_path, "hall: {topic: a, panels: [{value: x, unit: bar}, {trend: y, topic: b, key: p*}]}")
+    panels = (PanelSpec("a", "x", title="x", unit="bar"), PanelSpec("b", "y", trend=True, key="p*", title="y"))
+    assert spec.dashboards == (DashboardSpec("hall", "hall", 3600.0, panels),)
+    assert spec.digest != platform(tmp_path, "").digest
+
+
+@pytest.mark.parametrize(
+    ("dashboards", "message"),
+    [
+        ("a: {panels: [{value: x}]}", "the panel has no topic"),
+        ("a: {topic: 'mqtt://b', panels: [{value: x}]}", "invalid topic name"),
+        ("a: {topic: t, panels: [{value: x, trend: x}]}", "either `value` or `trend`"),
+        ("a: {topic: t, panels: [{key: x}]}", "either `value` or `trend`"),
+        ("a: {topic: t, panels: []}", "1 to 24 panels"),
+        ("a: {topic: t, period: 1s, panels: [{value: x}]}", "between 1m and 366d"),
+        ("a/b: {topic: t, panels: [{value: x}]}", "invalid dashboard name"),
+    ],
+)
+def test_an_invalid_dashboard_is_rejected(tmp_path: Path, dashboards: str, message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
+        platform(tmp_path, dashboards)
+
+
+@pytest.mark.parametrize(
+    ("condition", "thresholds", "fields"),
+    [
+        ("celsius > 90", [("celsius", 90)], ["celsius"]),
+        ('running AND (-1.5e1 >= t OR "a b"<.5)', [("t", -15), ("a b", 0.5)], ["t", "a b", "running"]),
+        ("bar not between 2 and 6", [("bar", 2), ("bar", 6)], ["bar"]),
+        ("outlet - inlet > 5", [], ["outlet", "inlet"]),
+        ("abs(drift) > 5 or load > 0.9 * rated", [], ["drift", "load", "rated"]),
+        ("state = 'a or b > 1 or c' -- or d > 2", [], ["state"]),
+    ],
+)
+def test_only_a_bare_field_has_a_threshold(condition: str, thresholds: list[object], fields: list[str]) -> None:
+    assert [(threshold.field, threshold.value) for threshold in thresholds_in(condition)] == thresholds
+    assert fields_in(condition) == fields
