@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from headworks.config.building.declared import Declared
 from headworks.config.schema.dashboards import Dashboard
 from headworks.model.dashboards import DASHBOARDS_MAX, PANELS_MAX, DashboardSpec, PanelSpec
+from headworks.model.limits import NAME
 from headworks.model.stages import is_topic
-from headworks.names import NAME
 
 PERIOD_S_MIN, PERIOD_S_MAX = 60, 366 * 86_400
 
