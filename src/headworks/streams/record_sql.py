@@ -35,6 +35,7 @@ from headworks.model.field_types import FieldTypes
 from headworks.model.record_counts import Outcome
 from headworks.model.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.streams.log.record_batch import Record
+from headworks.streams.record_groups import RecordGroup
 from headworks.streams.sql_aggregates import original_name
 from headworks.streams.sql_comparisons import UNCONVERTED, Comparisons, register_conversions
 from headworks.streams.sql_counters import Counters
@@ -45,6 +46,7 @@ from headworks.streams.sql_joins import JoinProbe, Miss
 from headworks.streams.sql_lookups import LookupTables
 from headworks.streams.sql_results import ResultPlan
 from headworks.streams.sql_rows import SHAPES_MAX, Batch, Layout, RowReader, original_of
+from headworks.streams.sql_scan import scan
 from headworks.streams.sql_state import COUNTER_DELTA, LAST_OUTPUT, PREVIOUS, STATE_TABLES, without_counter_references
 from headworks.streams.sql_statements import compiles, missing_columns, state_references, statement_for
 from headworks.streams.truncation import is_marker
@@ -54,6 +56,7 @@ QUERY_S_MAX = 10.0  # for one record
 BATCH_RECORDS_MIN = 32  # smaller batches are faster record by record
 SKIPPED_BATCHES = 16  # after `apply_batch` has wasted its work
 _KEY = Origin(sources=("key",))
+_ORIGINAL = "headworks_original_%d"
 _STEPS = 100_000  # of SQLite's virtual machine, between two checks of the deadline
 
 
@@ -65,6 +68,7 @@ class _Prepared:
     statement: str
     absent: list[str]
     originals: Sequence[str] = ()  # the columns whose original strings are its last parameters
+    scan_sql: str = ""  # `sql` with columns in place of those parameters
     plan: ResultPlan | None = None
     probe: JoinProbe | None = None
 
@@ -212,6 +216,27 @@ class RecordQuery:
             return list(chain.from_iterable(map(repeat, records, map(len, results))))
         return (prepared.plan or self._plan(prepared, batch.layout)).records(results, batch)
 
+    def scan(self, group: RecordGroup, digit: str) -> tuple[Batch, str]:
+        """The input rows, and a digit that summarises the result of each. This is ten times as fast as `apply_batch`.
+
+        The query must only select expressions from `records`. Raises Refused if the records need `apply`.
+        """
+        if (batch := self._reader.read_group(group)) is None:
+            raise Refused("the records are not uniform")
+        prepared = self._prepared.get(batch.layout) or self._prepare(batch.layout)
+        bound = zip(batch.layout.columns, batch.bound, strict=True)
+        columns = {name: values for name, values in bound if name.casefold() in self._reader.names}
+        count = len(group.records) if columns else 1  # without inputs, all results are equal
+        columns |= {name: [None] * count for name in prepared.absent}
+        columns |= {_ORIGINAL % index: _originals(name, batch) for index, name in enumerate(prepared.originals)}
+        self._deadline = 0.0
+        query = partial(scan, self._cursor, prepared.scan_sql or prepared.sql, digit, columns or {"time": [None]})
+        try:
+            digits = self._aggregates.run(query, self._reader.warn, batch.layout.types)
+        except (sqlite3.Error, OverflowError, ValueError) as error:
+            raise Refused(f"cannot run the query: {error}") from error
+        return batch, digits * (len(group.records) // count)
+
     def _plan(self, prepared: _Prepared, layout: Layout) -> ResultPlan:
         """Build the result plan from the query without its rewritten comparisons, which would rename columns."""
         inputs = (*layout.columns, *prepared.absent)
@@ -246,7 +271,8 @@ class RecordQuery:
         if comparisons.sql != sql:
             statement = statement_for(comparisons.sql, inputs, self.state)
             if compiles(self._database, statement, len(inputs) + len(comparisons.originals)):
-                return _Prepared(comparisons.sql, statement, absent, comparisons.originals)
+                scan_sql = Comparisons(sql, strings, lambda _, index: _ORIGINAL % index, self._joined).sql
+                return _Prepared(comparisons.sql, statement, absent, comparisons.originals, scan_sql)
             self._reader.warn(UNCONVERTED)
         return _Prepared(sql, statement_for(sql, inputs, self.state), absent)
 
@@ -264,6 +290,8 @@ def _outcome(miss: Miss | None, has_results: bool) -> Outcome:
 
 def _originals(name: str, batch: Batch) -> list[str | None]:
     """`original_of` for each record of a batch."""
+    if not batch.layout.is_object:
+        return [original_of(name, batch.layout, {}, record) for record in batch.records]
     index = [column.casefold() for column in batch.layout.columns].index(name)
     return [value if type(value) is str else None for value in batch.decoded[index]]
 

@@ -26,6 +26,7 @@ from headworks.model.wire_format import without_schema_id
 from headworks.streams.captured_changes import CHANGE_HEADER, INPUT_HEADER
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import decoding_fault, text_of
+from headworks.streams.record_groups import RecordGroup, has_exact_fractions
 from headworks.streams.sql_aggregates import Aggregates
 from headworks.streams.sql_comparisons import StringColumns, placeholder_warning
 from headworks.streams.sql_expressions import compared_columns, usage_of
@@ -120,6 +121,13 @@ def time_comparison_warning(column: str) -> str:
     return f"`{column}` is a string but is compared with `time`, a number; use unixepoch({column})"
 
 
+def _signatures(columns: Sequence[list[Any]]) -> Iterable[tuple[type, ...]]:
+    """The distinct combinations of value types."""
+    if all(len({*map(type, column)}) == 1 for column in columns):
+        return [tuple(type(column[0]) for column in columns)]
+    return dict.fromkeys(zip(*(map(type, column) for column in columns), strict=True))
+
+
 class RowReader:
     """Reads records as the rows that a query needs. Not thread-safe, but other threads may read `warnings`.
 
@@ -202,9 +210,28 @@ class RowReader:
         decoded.append([time_ms / 1000 for time_ms in times_ms])
         if self._has_headers:
             decoded.append([headers_column(records[0])] * len(records))
-        decoded += [*state, *fields]
+        return self._bound(shape, records, [*decoded, *state, *fields])
+
+    def read_group(self, group: RecordGroup) -> Batch | None:
+        """`read_columns` for decoded records, and a query without `*` or state. `time` is 0 if it is unused."""
+        records = group.records
+        decoded: list[list[Any]] = [[text_or_bytes(record.key) for record in records]] if self._has_key else []
+        if "time" in self.names:
+            decoded.append([record.timestamp_ms / 1000 for record in records])
+        else:
+            decoded.append([0.0] * len(records))
+        if self._has_headers:
+            decoded.append(list(map(headers_column, records)))
+        if group.fields is not None:
+            shape = self._shapes.get((group.header, *group.fields)) or self._shape(group.header, group.fields)
+            return self._bound(shape, records, [*decoded, *(list(group.fields[name]) for name in shape.fields)])
+        if self._required:
+            return None
+        return self._bound(self._plain, records, [*decoded, list(map(plain_value, records))])
+
+    def _bound(self, shape: _Shape, records: Sequence[Record], decoded: list[list[Any]]) -> Batch | None:
         layouts, conversions = set[Layout](), defaultdict[int, dict[type, _Conversion]](dict)
-        for signature in dict.fromkeys(zip(*(map(type, column) for column in decoded), strict=True)):
+        for signature in _signatures(decoded):
             layout, needed = shape.bindings.get(signature) or self._binding(shape, signature)
             layouts.add(layout)
             for index, convert in needed:
@@ -215,7 +242,7 @@ class RowReader:
         return Batch(layouts.pop(), records, decoded, bound) if len(layouts) == 1 else None
 
     def _keeps_zeros(self, header: bytes | None) -> bool:
-        return header is not None and self._per_record and (b'"decimal' in header or b'"json' in header)
+        return self._per_record and has_exact_fractions(header)
 
     def _shape(self, header: bytes | None, fields: Mapping[str, Any]) -> _Shape:
         pairs = zip(columns_of(fields), fields, strict=True)

@@ -10,16 +10,17 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict, deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from headworks.errors import Refused, Unavailable
 from headworks.streams.client.connection import CANCELLED
-from headworks.streams.client.interface import KafkaClient, RecordBatch
+from headworks.streams.client.interface import KafkaClient, RecordBatch, StoredBatch
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
 
 BATCH_RECORDS_MAX = 1000  # per partition and read; a stored batch is not split
+FULL_BYTES, FULL_RECORDS = 512 << 10, 500  # such a response may have been cut off by a limit of its client
 STALLED_S = 30.0
 SPANS_MAX = 256  # per partition; beyond that, the newest span grows
 
@@ -35,8 +36,10 @@ class _Span(NamedTuple):
 class FetchBuffer:
     """Reads one topic. Offsets are given by partition."""
 
-    def __init__(self, client: KafkaClient, topic: str) -> None:
+    def __init__(self, client: KafkaClient, topic: str, records_max: int = 0) -> None:
         self._client, self._topic = client, topic
+        self._records_max = max(records_max, BATCH_RECORDS_MAX)
+        self._was_full = False  # the last response
         self._batches = defaultdict[int, deque[RecordBatch]](deque)
         self._offsets: dict[int, int] = {}  # of the next read
         self._spans = defaultdict[int, deque[_Span]](deque)
@@ -56,6 +59,11 @@ class FetchBuffer:
             self._fetch(offsets, 0.0)
         self._peeked = False
         return {partition: self._take(partition) for partition in offsets if self._batches[partition]}
+
+    @property
+    def may_have_backlog(self) -> bool:
+        """Whether the last read has probably left records behind."""
+        return self._was_full or any(self._batches.values())
 
     def fetched_until(self, partition: int) -> int:
         """The offset after the records that were read or are buffered. Retention can no longer take those away."""
@@ -99,7 +107,9 @@ class FetchBuffer:
             for partition, offset in offsets.items()
         }
         try:
-            for batch in self._client.fetch(request, int(wait_s * 1000)):
+            batches = list(self._client.fetch(request, int(wait_s * 1000)))
+            self._was_full = _is_full(batches)
+            for batch in batches:
                 self._batches[batch.partition].append(batch)
         except Unavailable as error:
             if error.code != CANCELLED:  # otherwise the stage is stopping
@@ -112,7 +122,7 @@ class FetchBuffer:
     def _take(self, partition: int) -> tuple[list[Record], int]:
         batches, spans, records = self._batches[partition], self._spans[partition], list[Record]()
         start = end = self._offsets[partition]
-        while batches and len(records) < BATCH_RECORDS_MAX:
+        while batches and len(records) < self._records_max:
             batch = batches.popleft()
             records += batch.records
             end = batch.following
@@ -124,6 +134,14 @@ class FetchBuffer:
         elif records:  # a span includes the transaction markers before it
             spans.append(_Span(min(start, spans[-1].end) if spans else 0, end, records[0].timestamp_ms))
         return records, end
+
+
+def _is_full(batches: Sequence[RecordBatch]) -> bool:
+    stored_bytes = sum(len(batch.data) for batch in batches if isinstance(batch, StoredBatch))
+    records = [record for batch in batches if not isinstance(batch, StoredBatch) for record in batch.records]
+    if len(records) >= FULL_RECORDS:
+        return True
+    return stored_bytes + sum(len(record.value or b"") for record in records) >= FULL_BYTES
 
 
 def read_until(client: KafkaClient, topic: str, starts: Mapping[int, int], ends: Mapping[int, int]) -> Iterator[Record]:

@@ -155,24 +155,31 @@ class TopicSource:
         return {number: offset for (_, number), offset in offsets.items()}
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
-        """Waits no longer than the topic has been idle.
-
-        A read from an external cluster cannot be interrupted by a stop, and input tends to cease just when the upstream
-        stage is being replaced too.
-        """
         if not places:  # there are more instances than partitions
             time.sleep(wait_s)
             return []
         if len(self._current_positions(places)) < len(places):
             raise Unavailable(f"{self._topic} was deleted and recreated")
-        wait_s = min(wait_s, max(time.monotonic() - self._read_at, WAIT_S_MIN))
-        fetched = self._buffer.read({number: position.offset for number, position in places.items()}, wait_s)
-        if fetched:
-            self._read_at = time.monotonic()
+        fetched = self._fetch({number: position.offset for number, position in places.items()}, wait_s)
         return [self._batch(number, *result) for number, result in fetched.items()]
 
+    def _fetch(self, offsets: Mapping[int, int], wait_s: float) -> dict[int, tuple[list[Record], int]]:
+        """Waits no longer than the topic has been idle.
+
+        A read from an external cluster cannot be interrupted by a stop, and input tends to cease just when the upstream
+        stage is being replaced too.
+        """
+        wait_s = min(wait_s, max(time.monotonic() - self._read_at, WAIT_S_MIN))
+        fetched = self._buffer.read(offsets, wait_s)
+        if fetched:
+            self._read_at = time.monotonic()
+        return fetched
+
+    def _has_redriven(self, records: list[Record]) -> bool:
+        return has_redriven(records)
+
     def _batch(self, partition: int, records: list[Record], following: int) -> Batch:
-        if any(name.startswith(REDRIVEN) for headers in {record.headers for record in records} for name, _ in headers):
+        if self._has_redriven(records):
             records = [own for record in records if (own := for_group(record, self._topic, self._group))]
         return Batch(partition, records, OffsetPositions(records, self._id), Position(following, self._id))
 
@@ -191,7 +198,10 @@ class TopicSource:
         offsets = {number: max(position.offset, starts[number]) for number, position in own.items()}
         self._buffer.release(offsets)
         waiting = sum(max(0, ends[number] - offset) for number, offset in offsets.items())
-        return Backlog(waiting, self._buffer.oldest_ms(offsets) / 1000 if waiting else 0.0)
+        return Backlog(waiting, self._waiting_since(offsets, ends) if waiting else 0.0)
+
+    def _waiting_since(self, offsets: Mapping[int, int], ends: Mapping[int, int]) -> float:
+        return self._buffer.oldest_ms(offsets) / 1000
 
     def _current_positions(self, positions: Mapping[int, Position]) -> dict[int, Position]:
         """Drop the positions that belong to a previous source topic."""
@@ -261,8 +271,17 @@ class FormerTopic(TopicSource):
         self._handover.pause(self._topic, {number: position.offset for number, position in places.items()}, self._id)
 
 
+def has_redriven(records: Sequence[Record]) -> bool:
+    """Whether any record is a redriven dead letter, which only one consumer group may read."""
+    return any(name.startswith(REDRIVEN) for headers in {record.headers for record in records} for name, _ in headers)
+
+
 def create_source(route: Route) -> TopicSource:
     """The constructor of topic sources."""
+    if route.spec.rule is not None:
+        from headworks.stage.rules.rule_source import RuleSource
+
+        return RuleSource(route)
     client = route.client(route.source)
     if isinstance(client, EmbeddedClient) and isinstance(route.stopping, PollableEvent):
         client.cancel = route.stopping

@@ -11,10 +11,10 @@ from __future__ import annotations
 
 import heapq
 import time
-from collections import OrderedDict
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
-from hashlib import blake2b
+from itertools import compress, repeat
+from operator import gt, itemgetter
 
 import msgspec
 
@@ -24,24 +24,35 @@ from headworks.foundation.durations import span
 from headworks.model.alert_rules import ALARMS_MAX, FIRING, Alarm, Alarms, RuleSpec
 from headworks.model.predicate import parse
 from headworks.model.record_counts import Outcome
-from headworks.stage.notices import Notices
+from headworks.stage.notices import LASTS_S, Notices
 from headworks.stage.positions.claims import digest
+from headworks.stage.rules.decoded_batch import SUBJECT_PREFIX, DecodedBatch, shortened, subject_of
+from headworks.stage.rules.verdicts import (
+    DECISIVE,
+    IGNORED,
+    UNEVALUATED,
+    VERDICTS,
+    VIOLATING,
+    BatchVerdicts,
+    Evaluator,
+    Verdict,
+)
 from headworks.stage.transforms.late_keys import LateKeys
 from headworks.stage.transforms.state_store import StateStore
-from headworks.stage.transforms.transform import Result, Sql
+from headworks.stage.transforms.transform import Result
 from headworks.streams.event_order import is_late
 from headworks.streams.log.record_batch import Record
 from headworks.streams.record_fields import RecordFields
 from headworks.streams.truncation import is_marker
-from headworks.streams.typed_records import decode_fields, field_text
 
 LISTED_S_MIN = 15.0  # even a brief alarm must last long enough to raise an alert
 PRECISION = 0.05  # times are stored after this fraction of the rule's duration, not with each record
 UNMATCHED_S = 60.0  # a `key` pattern is reported once other keys have been arriving for this long
-TIMED_KEYS_MAX = 10_000  # the most recently active keys, whose newest timestamp is kept
+TIMED_KEYS_MAX = 10_000  # the most recently active keys, whose newest timestamp is stored
+BATCH_RECORDS_MIN = 4  # fewer are faster one by one
 TIMES_SAVE_S_MIN, TIMES_SAVED_PER_S = 10.0, 20  # the more keys, the less often their timestamps are stored
 SAMPLE_BYTES_MAX = KEY_CHARS_MAX = 200
-_TOPIC, _KEY = b"topic", b":"  # the entry of the whole topic, and the prefix of the subjects
+_TOPIC, _KEY = b"topic", SUBJECT_PREFIX  # the entry of the whole topic, and the prefix of the subjects
 _TIMES = b"times"
 
 
@@ -79,13 +90,15 @@ class AlertRule:
     """A `Transform` from the records of a topic to the transitions of a rule. Other threads may read `alarms`."""
 
     def __init__(self, spec: RuleSpec, topic: str) -> None:
-        self._spec, self._topic, self._sql = spec, topic, Sql(spec.sql)
+        self._spec, self._topic, self._sql = spec, topic, Evaluator(spec)
         self.store = StateStore(f"rule {digest(topic, spec.key, spec.by, spec.where, str(bool(spec.when)))}")
         self._slack_s = PRECISION * min(filter(None, (spec.silent_s, spec.for_s, spec.forget_s)), default=float("inf"))
         self._listed_at, self._notices = dict[bytes, float](), Notices()
         self._late_keys = LateKeys(self._notices)
         self._ignored_at: float | None = None  # when the first record did not match `key`
         self._key_warning = ""
+        self._key_matches = dict[bytes, bool]()  # cached results of `_matches_key`, by shortened key
+        self._matched_at = 0.0
         self.alarms: Alarms | None = None
         self.restore()
 
@@ -100,21 +113,35 @@ class AlertRule:
         self._saved_at = self.timers.now
         self.timers.has_matched |= self._has_subjects()  # version 0.3.0 did not store it
         stored = self.store.entries.get(_TIMES)
-        self._newest_ms = OrderedDict(msgspec.msgpack.decode(stored, type=NewestTimes).by_key if stored else {})
+        self._newest_ms = msgspec.msgpack.decode(stored, type=NewestTimes).by_key if stored else {}
         self._times_due_at = 0.0
+        self._key_matches.clear()
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         transitions, failed = list[Record](), dict[int, str]()
         outcomes: dict[Outcome, list[int]] = {}
         had_matched = self.timers.has_matched
-        for number, record in enumerate(records):
+        numbers: Sequence[int] = range(len(records))
+        verdicts = None
+        if len(records) >= BATCH_RECORDS_MIN and self._sql.takes_batches:
+            batch = records if isinstance(records, DecodedBatch) else DecodedBatch(records)
+            if not batch.has_markers:
+                verdicts = self._sql.evaluate_batch(batch, self._select(batch))
+                numbers = self._apply_healthy(verdicts, batch.times_ms)
+                if ignored := verdicts.indexes(IGNORED):
+                    outcomes["filtered"] = ignored
+        for number in numbers:
+            record = records[number]
             if is_marker(record):
                 self._newest_ms.clear()
                 subjects = [key for key in self.store.entries if key.startswith(_KEY)]
                 transitions += [item for key in subjects for item in self._forget(key)]
                 continue
             try:
-                result = self._apply(topic, partition, record)
+                if verdicts and (verdict := VERDICTS.get(verdicts.codes[number])):
+                    result = self._apply_evaluated(verdicts.subjects.keys[number], record, verdict)
+                else:
+                    result = self._apply(partition, record)
             except Refused as error:
                 failed[number] = error.message
                 continue
@@ -122,8 +149,43 @@ class AlertRule:
                 transitions += result
             else:
                 outcomes.setdefault(result, []).append(number)
+        if len(self._newest_ms) > 2 * TIMED_KEYS_MAX:
+            self._newest_ms = self._most_recent_times()
         self._save_timers(is_urgent=bool(transitions) or self.timers.has_matched != had_matched)
         return Result(transitions, failed, outcomes)
+
+    def _select(self, batch: DecodedBatch) -> bytes:
+        """For each record, whether it matches `key`."""
+        if not self._spec.key:
+            return b"\1" * len(batch)
+        known, keys, unknown = self._key_matches, batch.subjects.short_keys, 2
+        if len(known) > 2 * TIMED_KEYS_MAX or self.timers.now - self._matched_at > LASTS_S / 2:  # renews the notices
+            known.clear()
+            self._matched_at = self.timers.now
+        mask = bytearray(map(known.get, keys, repeat(unknown)))
+        number = -1
+        while (number := mask.find(unknown, number + 1)) >= 0:
+            mask[number] = known[keys[number]] = self._matches_key(batch[number])
+        if not self.timers.has_matched:  # the warning depends on the time
+            self._matches_key(batch[0])
+        return bytes(mask)
+
+    def _apply_healthy(self, verdicts: BatchVerdicts, times_ms: Sequence[int]) -> list[int]:
+        """Advance the time of the keys that are and stay healthy. Returns the indexes of the remaining records."""
+        if not self._spec.when or (self._spec.by and UNEVALUATED in verdicts.codes):
+            return verdicts.indexes(UNEVALUATED, *VERDICTS)
+        keys, short_keys, disordered = verdicts.subjects
+        notable = {keys[number] for number in verdicts.indexes(UNEVALUATED, *VIOLATING)} | disordered
+        notable.update(self.store.entries, [_KEY + key for key in self._late_keys])
+        notable -= {_TOPIC, _TIMES}
+        is_timed = verdicts.mask(*DECISIVE)
+        newest_ms = map(self._newest_ms.get, compress(short_keys, is_timed), repeat(0))
+        notable.update(compress(compress(keys, is_timed), map(gt, newest_ms, compress(times_ms, is_timed))))
+        numbers = list(compress(range(len(keys)), map(notable.__contains__, keys))) if notable else []
+        for number in numbers:
+            is_timed[number] = False
+        self._newest_ms.update(zip(compress(short_keys, is_timed), compress(times_ms, is_timed), strict=True))
+        return [number for number in numbers if verdicts.codes[number] != IGNORED]
 
     def _matches_key(self, record: Record) -> bool:
         key, pattern, timers = (record.key or b"").decode(errors="replace"), self._spec.key, self.timers
@@ -141,71 +203,68 @@ class AlertRule:
                 self._key_warning = f"no key so far matches `{pattern}`; the topic has keys such as `{sample}`"
         return False
 
-    def _apply(self, topic: str, partition: int, record: Record) -> list[Record] | Outcome:
+    def _apply(self, partition: int, record: Record) -> list[Record] | Outcome:
         """The transitions that a record causes, or the reason why it does not count."""
-        spec, key, verdict = self._spec, _KEY + (record.key or b""), {}
+        spec = self._spec
         if spec.key and not self._matches_key(record):
             return "filtered"
         if record.value is None:
-            return self._forget(key)
+            return self._forget(subject_of(record))
         if spec.where and not parse(spec.where)(RecordFields(partition, record)):
             return "filtered"
-        if spec.when or spec.by:
-            result = self._sql.apply(topic, partition, [record])
-            if result.failed:
-                raise Refused(result.failed[0])
-            verdict = decode_fields(result.records[0].value) or {}
-        if spec.by:
-            key = _KEY if verdict["subject"] is None else _KEY + field_text(verdict["subject"]).encode()
+        key, verdict = self._sql.evaluate(record)
+        return self._apply_evaluated(key, record, verdict)
+
+    def _apply_evaluated(self, key: bytes, record: Record, verdict: Verdict) -> list[Record] | Outcome:
         subject = _decode(stored) if (stored := self.store.entries.get(key)) else None
-        if not spec.when:
+        if not self._spec.when:
             return self._record_arrival(key, subject)
-        has_verdict = verdict["violates"] is not None or verdict["recovers"] is not None
+        has_verdict = verdict.violates is not None or verdict.recovers is not None
         if has_verdict and not self._advance_time(key, subject, record.timestamp_ms):
             return "late"
-        if verdict["violates"] != 1 and subject is None:
+        if verdict.violates != 1 and subject is None:
             return []
         return self._apply_verdict(key, subject or Subject(self.timers.now), record, verdict)
 
     def _advance_time(self, key: bytes, subject: Subject | None, time_ms: int) -> bool:
         """Make a timestamp the newest of its key. Returns false if it is late."""
-        times, short_key = self._newest_ms, _shortened(key)
+        times, short_key = self._newest_ms, shortened(key)
         newest_ms = times.get(short_key, 0)
         if is_late(time_ms, newest_ms) or (subject is not None and is_late(time_ms, subject.since_ms)):
             self._late_keys.observe(key[1:], is_late=True)
             return False
         self._late_keys.observe(key[1:], is_late=False)
         times[short_key] = time_ms
-        times.move_to_end(short_key)
-        if len(times) > TIMED_KEYS_MAX:
-            times.popitem(last=False)
         return True
+
+    def _most_recent_times(self) -> dict[bytes, int]:
+        if len(self._newest_ms) <= TIMED_KEYS_MAX:
+            return self._newest_ms
+        return dict(sorted(self._newest_ms.items(), key=itemgetter(1))[-TIMED_KEYS_MAX:])
 
     def _save_times(self) -> None:
         """Storing them with every batch would multiply the writes of a rule whose keys are all healthy."""
         if self.timers.now >= self._times_due_at and (self._newest_ms or _TIMES in self.store.entries):
-            self.store.put(_TIMES, _encode(NewestTimes(by_key=dict(self._newest_ms))))
+            self.store.put(_TIMES, _encode(NewestTimes(by_key=self._most_recent_times())))
             self._times_due_at = self.timers.now + max(TIMES_SAVE_S_MIN, len(self._newest_ms) / TIMES_SAVED_PER_S)
 
-    def _apply_verdict(
-        self, key: bytes, subject: Subject, record: Record, verdict: dict[str, int | None]
-    ) -> list[Record]:
+    def _apply_verdict(self, key: bytes, subject: Subject, record: Record, verdict: Verdict) -> list[Record]:
         """A null verdict, as for a missing field, changes nothing."""
         transitions, now = [], self.timers.now
         if now - subject.seen_at > self._slack_s:
             subject.seen_at = now
         if subject.is_firing:
-            if verdict["recovers"] == 1 and verdict["violates"] != 1:
+            if verdict.recovers == 1 and verdict.violates != 1:
                 transitions.append(self._toggle(key, subject))
-        elif verdict["violates"] is not None:
-            if verdict["violates"] and subject.since_at is None:
+        elif verdict.violates is not None:
+            if verdict.violates and subject.since_at is None:
                 subject.since_at, subject.since_ms = now, record.timestamp_ms
                 subject.sample = f"{self._spec.when[:200]}: {_text(record.value or b'', SAMPLE_BYTES_MAX)}"
-            held_ms = record.timestamp_ms - subject.since_ms + verdict["violates"]  # a value holds until the next one
+            held_ms = record.timestamp_ms - subject.since_ms + verdict.violates  # a value holds until the next one
             if subject.since_at is not None and held_ms > self._spec.for_s * 1000:
                 transitions.append(self._toggle(key, subject))
                 return transitions + self._apply_verdict(key, subject, record, verdict)
-            if not verdict["violates"]:
+            if not verdict.violates:
                 subject.since_at = None
         self._put(key, subject)
         return transitions
@@ -263,7 +322,7 @@ class AlertRule:
         stored = self.store.entries.get(key)
         self.store.put(key, None)
         self._listed_at.pop(key, None)
-        self._newest_ms.pop(_shortened(key), None)
+        self._newest_ms.pop(shortened(key), None)
         return [self._toggle(key, subject)] if stored and (subject := _decode(stored)).is_firing else []
 
     def _put(self, key: bytes, subject: Subject) -> None:
@@ -298,11 +357,6 @@ class AlertRule:
             matching = "matching " * bool(spec.key or spec.where)
             return Alarm(name, f"{self._topic} has had no {matching}records for {span(spec.silent_s)}")
         return Alarm(name, f"{name or 'a sender without a key'} has sent nothing for {span(spec.silent_s)}")
-
-
-def _shortened(key: bytes) -> bytes:
-    """At most 32 bytes, so that the timestamps of all keys fit into one record."""
-    return key if len(key) <= 32 else blake2b(key, digest_size=16).digest()
 
 
 def _text(data: bytes, bytes_max: int) -> str:

@@ -8,13 +8,16 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from math import inf
+from typing import cast
 
 from headworks.errors import Conflict, Refused
 from headworks.model.alert_rules import EVIDENCE_S, Alarms
-from headworks.stage.interface import Ends, Position
+from headworks.stage.interface import Batch, Ends, Position
 from headworks.stage.route import Route
-from headworks.stage.rules.alert_rule import AlertRule
+from headworks.stage.rules.alert_rule import BATCH_RECORDS_MIN, AlertRule
+from headworks.stage.rules.rule_source import RuleSource
 from headworks.stage.transforms.stateful import StatefulDelivery
+from headworks.stage.transforms.transform import Result
 from headworks.streams.client.group_offsets import offsets_at
 from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record
@@ -29,6 +32,7 @@ class RuleDelivery(StatefulDelivery):
     """Writes the transitions of a rule to its topic."""
 
     def __init__(self, name: str, ends: Ends, rule: AlertRule, route: Route) -> None:
+        self._shared = cast(RuleSource, ends.source)
         super().__init__(name, ends._replace(may_idle=False), rule, route=route, store=rule.store)
         self._rule, self._ticked_at, self._check_at = rule, 0.0, 0.0
         self._awaited: tuple[dict[int, int], float, float] | None = None  # the end offsets and clocks of one moment
@@ -50,6 +54,14 @@ class RuleDelivery(StatefulDelivery):
             positions = {n: at._replace(offset=recent[self._source.name, n]) for n, at in positions.items()}
         self._target.write([], positions)
         return positions
+
+    def _transformed(self, batch: Batch) -> Result:
+        if len(batch.records) >= BATCH_RECORDS_MIN and self._shared.feed is not None:
+            records = self._shared.feed.decoded(batch.records)
+            decode = self._decoding(batch)
+            if decoded := records.converted(decode) if decode else records:
+                return self._apply_transform(batch.partition, decoded)
+        return super()._transformed(batch)
 
     def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
         try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 
 from headworks.model.device_values import example
 from headworks.stage.notices import Notices
@@ -17,6 +18,9 @@ class LateKeys:
     def __init__(self, notices: Notices) -> None:
         self._notices = notices
         self._since = dict[bytes, float]()
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._since)
 
     def observe(self, key: bytes, *, is_late: bool) -> None:
         """Note a record of a key."""

@@ -1,0 +1,129 @@
+"""Evaluates the expressions of a rule, on one record or on a whole batch. Both give the same results.
+
+Read next: `alert_rule.py`, which applies them to the state of each key.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import compress, product
+from typing import Any, NamedTuple
+
+from headworks.errors import Refused
+from headworks.model.alert_rules import RuleSpec
+from headworks.stage.rules.decoded_batch import SUBJECT_PREFIX, DecodedBatch, Subjects, subject_of
+from headworks.stage.transforms.transform import Sql
+from headworks.streams.log.record_batch import Record
+from headworks.streams.record_groups import RecordGroup
+from headworks.streams.sql_expressions import usage_of
+from headworks.streams.sql_rows import Batch
+from headworks.streams.sql_text import normalized
+from headworks.streams.typed_records import decode_fields, field_text
+
+KNOWN_SUBJECTS_MAX, KNOWN_CHARS_MAX = 20_000, 200
+
+
+class Verdict(NamedTuple):
+    """The results of `when` and `until`: 0, 1, or None for a missing field."""
+
+    violates: int | None
+    recovers: int | None
+
+
+# A batch has one byte for each record: one of these two, or the digit of its verdict.
+IGNORED, UNEVALUATED = 0, 1
+_DIGIT = "3 * ifnull(violates, 2) + ifnull(recovers, 2)"
+VERDICTS = {ord("0") + number: Verdict(*pair) for number, pair in enumerate(product((0, 1, None), repeat=2))}
+VIOLATING = bytes(code for code, verdict in VERDICTS.items() if verdict.violates)
+DECISIVE = bytes(code for code, verdict in VERDICTS.items() if verdict != (None, None))
+
+
+class BatchVerdicts(NamedTuple):
+    """The code and the subject of each record."""
+
+    codes: bytearray
+    subjects: Subjects
+
+    def mask(self, *codes: int) -> bytearray:
+        """For each record, whether it has one of these codes."""
+        table = bytearray(256)
+        for code in codes:
+            table[code] = 1
+        return self.codes.translate(table)
+
+    def indexes(self, *codes: int) -> list[int]:
+        """The records that have one of these codes."""
+        mask = self.mask(*codes)
+        return list(compress(range(len(mask)), mask)) if 1 in mask else []
+
+
+class Evaluator(Sql):
+    """The query of a rule."""
+
+    def __init__(self, spec: RuleSpec) -> None:
+        super().__init__(spec.sql)
+        self._spec = spec
+        self._subject_columns = usage_of(normalized(f"select {spec.by or 'null'}\n")).names
+        self._known_subjects = dict[tuple[Any, ...], bytes]()  # by the inputs of `by`
+        expressions = f"{spec.when} {spec.until} {spec.by}"
+        reads_table = re.search(r"\brecords\b(?!\.)", expressions, re.IGNORECASE)
+        is_volatile = re.search(r"\brandom|\bnow\b|\bcurrent_(time|date)|\(\s*\)", spec.by, re.IGNORECASE)
+        self.takes_batches = not (reads_table or is_volatile or spec.where)
+
+    def evaluate(self, record: Record) -> tuple[bytes, Verdict]:
+        """The subject and the verdict of a record. Raises Refused if the query fails."""
+        if not (self._spec.when or self._spec.by):
+            return subject_of(record), Verdict(None, None)
+        result = self.apply("", 0, [record])
+        if result.failed:
+            raise Refused(result.failed[0])
+        fields = decode_fields(result.records[0].value) or {}
+        verdict = Verdict(fields["violates"], fields["recovers"])
+        if not self._spec.by:
+            return subject_of(record), verdict
+        return SUBJECT_PREFIX + (b"" if fields["subject"] is None else field_text(fields["subject"]).encode()), verdict
+
+    def evaluate_batch(self, batch: DecodedBatch, is_selected: bytes) -> BatchVerdicts:
+        """Tombstones stay `UNEVALUATED`, and so does a whole group if the query fails on one of its records."""
+        codes = bytearray(is_selected)
+        keys = list(batch.subjects.keys) if self._spec.by else []
+        for whole in batch.groups if self._spec.when or self._spec.by else ():
+            group = whole.restricted(is_selected) if IGNORED in is_selected else whole
+            if group.records:
+                with suppress(Refused):
+                    rows, digits = self._query_for(group.records).scan(group, _DIGIT)
+                    if self._spec.by:
+                        _assign(keys, group.indexes, self._subjects(group, rows))
+                    _assign(codes, group.indexes, digits.encode())
+        return BatchVerdicts(codes, Subjects.of(keys, batch.times_ms) if self._spec.by else batch.subjects)
+
+    def _subjects(self, group: RecordGroup, rows: Batch) -> list[bytes]:
+        """`by` is evaluated once for each combination of its inputs."""
+        columns = zip(rows.layout.columns, rows.decoded, strict=True)
+        inputs = [values for name, values in columns if name.casefold() in self._subject_columns]
+        if group.fields is None and "value" in self._subject_columns:
+            inputs.append([record.value for record in group.records])
+        if not all({*map(type, values)} <= {str, bytes, int, type(None)} for values in inputs):
+            raise Refused("equal inputs may differ in spelling, as 1 and 1.0 do")
+        known, subjects = self._known_subjects, []
+        if len(known) > KNOWN_SUBJECTS_MAX:
+            known.clear()
+        combinations = zip([rows.layout] * len(group.records), *inputs, strict=True)
+        for record, combination in zip(group.records, combinations, strict=True):
+            if (subject := known.get(combination)) is None:
+                subject, _ = self.evaluate(record)
+                if len(repr(combination[1:])) <= KNOWN_CHARS_MAX:
+                    known[combination] = subject
+            subjects.append(subject)
+        return subjects
+
+
+def _assign(target: bytearray | list[bytes], indexes: Sequence[int], values: Any) -> None:
+    """Set the items at ascending indexes."""
+    if indexes[-1] - indexes[0] + 1 == len(indexes):
+        target[indexes[0] : indexes[-1] + 1] = values
+    else:
+        deque(map(target.__setitem__, indexes, values), maxlen=0)

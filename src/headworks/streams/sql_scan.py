@@ -1,0 +1,40 @@
+"""Runs a query on many rows in one statement. SQLite needs far less time for a row than for a statement."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from typing import Any
+
+from headworks.streams.sql_text import quoted_name
+
+CHUNK_ROWS = (256, 32, 1)  # few sizes, because each needs a compiled statement
+PARAMETERS_MAX = 999  # in SQLite before 3.32
+
+
+def scan(cursor: sqlite3.Cursor, sql: str, digit: str, columns: Mapping[str, Sequence[Any]]) -> str:
+    """The digit of each row. `sql` maps each row of `records` to one result, and `digit` is an expression on that."""
+    width, remaining = len(columns), len(next(iter(columns.values())))
+    parameters: list[Any] = [None] * (width * remaining)
+    for number, values in enumerate(columns.values()):
+        parameters[number::width] = values
+    digits, start = [], 0
+    for size in CHUNK_ROWS:
+        rows = max(1, min(size, PARAMETERS_MAX // width))
+        while remaining > rows // 8:
+            count = min(rows, remaining)
+            chunk = parameters[start : start + count * width]
+            chunk += chunk[-width:] * (rows - count)  # repeating a row cannot cause a new error
+            ((result,),) = cursor.execute(_statement(sql, digit, tuple(columns), rows), chunk).fetchall()
+            digits.append(result[:count])
+            start += count * width
+            remaining -= count
+    return "".join(digits)
+
+
+@lru_cache(maxsize=1024)
+def _statement(sql: str, digit: str, columns: tuple[str, ...], rows: int) -> str:
+    values = ",".join([f"({','.join('?' * len(columns))})"] * rows)
+    table = f"records({', '.join(map(quoted_name, columns))}) as (values {values})"
+    return f"with {table} select group_concat({digit}, '') from (\n{sql}\n)"
