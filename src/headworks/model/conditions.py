@@ -81,6 +81,7 @@ class Condition(msgspec.Struct, frozen=True):
     recurred_at: float = 0.0  # when it last got worse; an earlier acknowledgement no longer covers it
     since_at: float = 0.0  # set by the registry
     node: str = ""  # empty for this node and for the cluster
+    severity: str = ""  # of a rule; other alerts are critical if `failed`, and otherwise warnings
 
     def concerns(self, unit: str) -> bool:
         """Whether the condition is relevant to a unit of this node, given by its full name."""

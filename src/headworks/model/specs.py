@@ -443,6 +443,15 @@ class HealthSettings(msgspec.Struct, frozen=True):
     folders: tuple[str, ...] = ()  # whose file systems are monitored, besides those of the home and the units
 
 
+class AlertRoute(msgspec.Struct, frozen=True):
+    """Selects the alerts for some of the destinations. An empty filter selects all."""
+
+    to: tuple[str, ...]
+    severity: tuple[str, ...] = ()
+    rules: tuple[str, ...] = ()  # glob patterns
+    escalate_after_s: float = 0.0  # how long an alert must have been unacknowledged
+
+
 class AlertSettings(msgspec.Struct, frozen=True):
     """When a problem raises an alert, and how often reminders are sent (`core/alerts.py`)."""
 
@@ -453,6 +462,8 @@ class AlertSettings(msgspec.Struct, frozen=True):
     to: Annotated[tuple[str, ...], Since("0.3.0", restarts=False, ignorable=True)] = ()
     heartbeat: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = ""
     heartbeat_every_s: Annotated[float, Since("0.3.0", restarts=False, ignorable=True)] = 60.0
+    # their URLs are also in `to`, so an older version sends them every alert
+    routes: Annotated[tuple[AlertRoute, ...], Since("0.4.0", restarts=False, ignorable=True)] = ()
 
 
 class OutboundSettings(msgspec.Struct, frozen=True):
