@@ -9,6 +9,7 @@ from importlib.util import find_spec
 
 MODULES = {
     "acme": ("acme",),
+    "apprise": ("apprise",),
     "avro": ("fastavro",),
     "kafka": ("confluent_kafka",),
     "modbus": ("pymodbus",),

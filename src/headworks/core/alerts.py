@@ -4,27 +4,34 @@ A problem must persist for `alerts: {after: …}`, so neither a planned restart 
 raises an alert. A unit that will not be retried alerts at once (`failed_after`), since waiting changes nothing. An
 alert resolves after a healthy period of `after`, so a flapping unit raises only one.
 
+A silenced alert, and one that belongs to the group of a flood, is *quiet*: it is listed and can be acknowledged, but has
+no reminders, and its events have kinds of their own, so that they trigger no notification task.
+
 `system/health/alerts.py` passes the current problems to `judge`, which returns an `AlertsSeen` event. `fold.py` applies
 it with `record_changes`, so the state and the events are committed together.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
+from collections import Counter
 from math import inf
 from typing import Any
 
-import msgspec
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from headworks.core.draft import Draft, record_event
 from headworks.foundation.durations import span
-from headworks.model.alerts import Alert, AlertAcknowledged, AlertsSeen, Problem
+from headworks.model.alert_controls import SilenceIndex
+from headworks.model.alert_rules import ALARMS_MAX, DETAILED_MAX
+from headworks.model.alerts import Alert, AlertAcknowledged, AlertChange, AlertsSeen, Problem
 from headworks.model.keys import ALERTS_KEY
 from headworks.model.specs import AlertSettings
 from headworks.model.state import Now
 
 ALERTS_MAX = 1000  # open alerts; further problems appear only in `hw status`
+GROUPED_MAX = 5000  # counted separately, so that a flood cannot displace other alerts
 
 
 class Memory(Struct):
@@ -44,33 +51,97 @@ class Findings(Struct, frozen=True):
 
     problems: Iterable[Problem]
     well: Mapping[str, str]
+    silences: SilenceIndex = SilenceIndex(())
+    expired: SilenceIndex = SilenceIndex(())
 
 
 def judge(
     alerts: Mapping[str, Alert], findings: Findings, memory: Memory, settings: AlertSettings, now: Now
 ) -> AlertsSeen | None:
     """Return the alerts to raise, repeat and resolve, or None if there are none."""
-    raised, repeated, solved = list[Alert](), list[Problem](), dict[str, str]()
-    memory.final.clear()
-    for problem in findings.problems:
-        if problem.final:
-            memory.final.add(problem.about)
-        memory.well.pop(problem.about, None)
-        since = memory.wrong.setdefault(problem.about, now.steady)
-        alert = alerts.get(problem.about)
-        if alert is None:
-            is_due = now.steady - since >= _wait_s(problem.about, memory, settings)
-            if is_due and len(alerts) + len(raised) < ALERTS_MAX:
-                raised.append(Alert(problem, now.wall - (now.steady - since), now.wall, now.wall))
-        elif not alert.is_acknowledged(problem) and _remind_in_s(alert, settings, now) <= 0:
-            repeated.append(problem)
+    problems = {problem.about: problem for problem in findings.problems}
+    raised = _due_alerts(alerts, problems.values(), memory, settings, now)
+    solved = dict[str, str]()
     for subject, reason in findings.well.items():
         if now.steady - memory.well.setdefault(subject, now.steady) >= settings.after_s:
             memory.wrong.pop(subject, None)
             del memory.well[subject]
             if subject in alerts:
                 solved[subject] = reason
-    return AlertsSeen(tuple(raised), tuple(repeated), solved) if raised or repeated or solved else None
+    current = {**alerts, **raised}
+    silenced = {id for id in current if findings.silences.find(id)}
+    groups = complete_groups({id: alert for id, alert in current.items() if id not in findings.well})
+    silenced |= {group for group, members in groups.items() if silenced.issuperset(members)}
+    attended = attended_groups(current)
+    repeated, changed = list[Problem](), list[AlertChange]()
+    for id, alert in alerts.items():
+        if id in findings.well:
+            continue
+        problem = problems.get(id, alert.problem)
+        if not alert.problem.group:
+            problem = replace(problem, group="")
+        if (change := _change(alert, problem, silenced, findings.expired, now)) is not None:
+            changed.append(change)
+        elif id in problems and id not in attended and _needs_reminder(alert, problem, settings, now):
+            repeated.append(problem)
+    new = tuple(
+        replace(alert, is_silenced=id in silenced, is_quiet=id in silenced or bool(alert.problem.group))
+        for id, alert in raised.items()
+    )
+    seen = AlertsSeen(new, tuple(repeated), solved, changed=tuple(changed))
+    return None if seen == AlertsSeen() else seen
+
+
+def _due_alerts(
+    alerts: Mapping[str, Alert], problems: Iterable[Problem], memory: Memory, settings: AlertSettings, now: Now
+) -> dict[str, Alert]:
+    """Note the problems in `memory`, and return new alerts for those that have lasted long enough."""
+    raised = dict[str, Alert]()
+    counts = Counter(bool(alert.problem.group) for alert in alerts.values())
+    memory.final.clear()
+    for problem in problems:
+        if problem.final:
+            memory.final.add(problem.about)
+        memory.well.pop(problem.about, None)
+        age_s = now.steady - memory.wrong.setdefault(problem.about, now.steady)
+        is_grouped = bool(problem.group)
+        has_room = counts[is_grouped] < (GROUPED_MAX if is_grouped else ALERTS_MAX)
+        if problem.about not in alerts and has_room and age_s >= _wait_s(problem.about, memory, settings):
+            raised[problem.about] = Alert(problem, now.wall - age_s, now.wall, now.wall)
+            counts[is_grouped] += 1
+    return raised
+
+
+def _change(
+    alert: Alert, problem: Problem, silenced: Container[str], expired: SilenceIndex, now: Now
+) -> AlertChange | None:
+    is_silenced = problem.about in silenced
+    if alert.is_silenced and not is_silenced:
+        silence = expired.find(problem.about)  # its end is the same on all servers, unlike the time of this check
+        return AlertChange(problem, False, (silence.ended_at or silence.until_at) if silence else now.wall)
+    updated = replace(alert.problem, severity=problem.severity, kind=problem.kind, group=problem.group)
+    return None if (updated, is_silenced) == (alert.problem, alert.is_silenced) else AlertChange(updated, is_silenced)
+
+
+def _needs_reminder(alert: Alert, problem: Problem, settings: AlertSettings, now: Now) -> bool:
+    return not alert.is_acknowledged(problem) and _remind_in_s(alert, settings, now) <= 0
+
+
+def complete_groups(alerts: Mapping[str, Alert]) -> dict[str, list[str]]:
+    """The members of each group that has reached no limit, so that all its problems have alerts of their own."""
+    groups = dict[str, list[str]]()
+    for id, alert in alerts.items():
+        if alert.problem.group:
+            groups.setdefault(alert.problem.group, []).append(id)
+    if sum(map(len, groups.values())) >= GROUPED_MAX:
+        return {}
+    return {group: members for group, members in groups.items() if len(members) < DETAILED_MAX - 2 * ALARMS_MAX}
+
+
+def attended_groups(alerts: Mapping[str, Alert]) -> set[str]:
+    """The groups whose members are all acknowledged or silenced. They need neither reminders nor escalation."""
+    groups = complete_groups(alerts).items()
+    return {group for group, members in groups if all(alerts[id].taken_by or alerts[id].is_silenced for id in members)}
 
 
 def next_check_s(alerts: Mapping[str, Alert], memory: Memory, settings: AlertSettings, now: Now) -> float | None:
@@ -88,7 +159,7 @@ def _wait_s(subject: str, memory: Memory, settings: AlertSettings) -> float:
 
 def _remind_in_s(alert: Alert, settings: AlertSettings, now: Now) -> float:
     """Seconds until the next reminder. After a large clock step back it is due at once, which corrects `told_at`."""
-    if not settings.remind_s:
+    if not settings.remind_s or alert.is_silenced or alert.problem.group:
         return inf
     elapsed_s = now.wall - max(alert.told_at, alert.taken_at)
     return settings.remind_s - elapsed_s if elapsed_s > -settings.remind_s else 0.0
@@ -99,36 +170,45 @@ def record_changes(draft: Draft, event: AlertsSeen, now: Now) -> None:
     for alert in event.raised:
         if (subject := alert.problem.about) not in draft.alerts:
             _put_alert(draft, subject, alert)
-            record_event(draft, "AlertRaised", subject, now, raised_text(alert.problem), **event_data(alert))
+            _record(draft, "AlertRaised", alert, now, raised_text(alert.problem))
+    for change in event.changed:
+        if (stored := draft.alerts.get(change.problem.about)) is not None:
+            alert = stored.changed(change, event.at or now.wall)
+            _put_alert(draft, change.problem.about, alert)
+            if stored.is_quiet and not alert.is_quiet:
+                _record(draft, "AlertRaised", alert, now, raised_text(alert.problem))
+            elif change.resumed_at and not alert.is_quiet:
+                _record(draft, "AlertRepeated", alert, now, reminder_text(alert, now.wall))
     for problem in event.repeated:
         if (stored := draft.alerts.get(problem.about)) is not None and not stored.is_acknowledged(problem):
             stored = stored.repeated(problem, event.at or now.wall)
             _put_alert(draft, problem.about, stored)
-            record_event(
-                draft, "AlertRepeated", problem.about, now, reminder_text(stored, now.wall), **event_data(stored)
-            )
+            _record(draft, "AlertRepeated", stored, now, reminder_text(stored, now.wall))
     for subject, reason in event.solved.items():
         if (stored := draft.alerts.get(subject)) is not None:
             _put_alert(draft, subject, None)
-            record_event(
-                draft, "AlertSolved", subject, now, resolved_text(stored, reason, now.wall), **event_data(stored)
-            )
+            _record(draft, "AlertSolved", stored, now, resolved_text(stored, reason, now.wall))
 
 
 def acknowledge(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
     """Acknowledge an alert, which suppresses reminders, or withdraw the acknowledgement."""
     alert = draft.alerts.get(event.about)
-    if alert is None or (event.released and not alert.taken_by):
+    if alert is None or (event.released and not alert.taken_by) or 0 < event.serial <= alert.taken_serial:
         return
+    alert = replace(alert, taken_serial=event.serial or max(int(now.wall * 1000), alert.taken_serial + 1))
     if event.released:
-        updated = msgspec.structs.replace(alert, taken_by="", taken_at=0.0, note="", told_at=now.wall)
+        updated = replace(alert, taken_by="", taken_at=0.0, note="", told_at=now.wall)
         text = f"acknowledgement withdrawn by {event.by}"
     else:
-        updated = msgspec.structs.replace(alert, taken_by=event.by, taken_at=now.wall, note=event.note)
+        updated = replace(alert, taken_by=event.by, taken_at=event.at or now.wall, note=event.note)
         text = f"acknowledged by {event.by}"
     _put_alert(draft, event.about, updated)
     text = f"{text}: {event.note}" if event.note else text
-    record_event(draft, "AlertTaken", event.about, now, text, **event_data(updated))
+    _record(draft, "AlertTaken", updated, now, text)
+
+
+def _record(draft: Draft, kind: str, alert: Alert, now: Now, text: str) -> None:
+    record_event(draft, f"Quiet{kind}" if alert.is_quiet else kind, alert.problem.about, now, text, **event_data(alert))
 
 
 def _put_alert(draft: Draft, subject: str, alert: Alert | None) -> None:
@@ -158,6 +238,15 @@ def resolved_text(alert: Alert, reason: str, now: float) -> str:
 def event_data(alert: Alert) -> dict[str, Any]:
     """The payload common to all alert events."""
     problem = alert.problem
-    optional = {"run": problem.run, "by": alert.taken_by, "fix": problem.fix, "command": problem.command}
+    optional = {
+        "run": problem.run,
+        "by": alert.taken_by,
+        "fix": problem.fix,
+        "command": problem.command,
+        "severity": problem.severity,
+        "note": alert.note,
+        "silenced": alert.is_silenced,
+        "shared": problem.shared,
+    }
     data = {"failed": problem.failed, "since": round(alert.since_at, 3), "waiting": problem.waiting}
     return data | {name: value for name, value in optional.items() if value}

@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from headworks.core import alerts, apply_config
+from headworks.core import alert_controls, alerts, apply_config
 from headworks.core.cluster import (
     apply_assignment,
     leases,
@@ -38,6 +38,7 @@ from headworks.core.scheduling import changed_files, data_triggers, overlap
 from headworks.core.supervision import operator_requests, restart, routing
 from headworks.model import events as e
 from headworks.model.actions import End, ForgetRun
+from headworks.model.alert_controls import AlertControlsChanged
 from headworks.model.alerts import AlertAcknowledged, AlertsSeen
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.proxy import PortAssigned, RunDrained, RunRouted
@@ -456,5 +457,6 @@ _HANDLERS: dict[type, Callable[[Draft, Any, Now], None]] = {
     RunDrained: routing.drained,
     AlertsSeen: alerts.record_changes,
     AlertAcknowledged: alerts.acknowledge,
+    AlertControlsChanged: alert_controls.merge,
     e.HistoryEvent: lambda draft, event, _: draft.events.append(event),
 }

@@ -24,7 +24,7 @@ from headworks.foundation import files
 from headworks.foundation.files import lines_of
 from headworks.home import Layout
 from headworks.host.output.files import instance_in
-from headworks.model.keys import ALERTS_KEY, OUTBOX, entry_of_chunk, request_in, split_app_key
+from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY, OUTBOX, entry_of_chunk, request_in, split_app_key
 from headworks.names import short
 from headworks.streams.log.recovery.quarantine import REQUEST_NAME, SUFFIX, quarantined_files
 
@@ -158,6 +158,8 @@ def describe_entry(key: str) -> tuple[str, str]:
     if kind in KINDS:
         content, effect = KINDS[kind]
         return content.format(short(name)), effect
+    if key == ALERT_CONTROLS_KEY:
+        return "the list of silences", "silenced alerts will be sent again"
     if key == ALERTS_KEY:
         return "the list of open alerts", "ongoing problems will raise new alerts"
     if key.startswith("/platform/"):

@@ -5,11 +5,23 @@ Read next: `config/building/alert_rules.py`, `stage/rules/alert_rule.py`.
 
 from __future__ import annotations
 
+from typing import Annotated
+from urllib.parse import quote, unquote
+
 import msgspec
+
+from headworks.model.alerts import Severity
+from headworks.model.compatibility import Since
+from headworks.model.thresholds import fields_in, thresholds_in
+from headworks.names import split_node
 
 EVIDENCE_S = 10.0  # between a rule's reports that it is being evaluated
 ALARMS_MAX = 20  # per rule; further keys share one condition
+DETAILED_MAX = 2000  # per rule: the alarms that operators can handle individually
 FIRING = "firing"  # the `state` of a transition
+RULE = "rule"  # the prefix of IDs: `rule:hot:pump-1`
+OTHERS = "+"  # replaces the key in the ID of the shared condition
+PLACEHOLDER = r"\{([^{}:]+)(?::\.(\d)f)?\}"  # in a message: a field, and its number of decimals
 
 
 class RuleSpec(msgspec.Struct, frozen=True):
@@ -25,6 +37,14 @@ class RuleSpec(msgspec.Struct, frozen=True):
     forget_s: float = 0.0  # 0: never
     where: str = ""  # a predicate of `model/predicate.py`, for a trigger
     notifies: bool = True  # False for a trigger
+    severity: Annotated[Severity, Since("0.4.0", restarts=False, ignorable=True)] = "warning"
+    message: Annotated[str, Since("0.4.0", restarts=True, ignorable=True)] = ""  # with `PLACEHOLDER`s
+
+    @property
+    def threshold(self) -> tuple[str, float | None]:
+        """The principal field of `when`, if any, and the first number with which it is compared."""
+        limits = (threshold.value for threshold in thresholds_in(self.when))
+        return next(iter(fields_in(self.when)), ""), next(limits, None)
 
     @property
     def sql(self) -> str:
@@ -47,6 +67,49 @@ class Alarms(msgspec.Struct, frozen=True):
     listed: list[Alarm]
     more: int = 0
     newest_at: float = 0.0
+    is_idle: bool = False  # the rule has no state for any key, so it has no device to retire
+
+
+class AlarmDetail(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An alarm, with the key, watched value and time of its latest record since the rule was started."""
+
+    text: str
+    record_key: str | None = None
+    value: float | bool | str | None = None
+    at: float | None = None
+
+
+class AlarmReport(msgspec.Struct, frozen=True):
+    """Body of POST /v1/self/stage/alarms: a rule's alarms by key, and the retirements that it has committed."""
+
+    alarms: Annotated[dict[str, AlarmDetail], msgspec.Meta(max_length=DETAILED_MAX)]
+    retired: tuple[str, ...] = ()
+
+
+class KeysToRetire(msgspec.Struct, frozen=True):
+    """Response of POST /v1/self/stage/alarms: the keys that the rule must forget, by the ID of the retirement."""
+
+    keys: dict[str, str]
+    schema: str = "hw.stage.alarms/1"
+
+
+def alarm_id(rule: str, key: str) -> str:
+    """The ID of an alarm's condition and alert."""
+    return f"{RULE}:{rule}:{quote(key)}".removesuffix(":")
+
+
+def others_id(rule: str) -> str:
+    """The ID of the condition that the keys beyond `ALARMS_MAX` share."""
+    return f"{RULE}:{rule}:{OTHERS}"
+
+
+def split_alarm_id(id: str) -> tuple[str, str]:
+    """The rule and the key in the ID of an alert; both are empty for other alerts."""
+    prefix, _, rest = split_node(id)[0].partition(":")
+    if prefix != RULE:
+        return "", ""
+    rule, _, key = rest.partition(":")
+    return rule, "" if key == OTHERS else unquote(key)
 
 
 def rule_unit(rule: str) -> str:

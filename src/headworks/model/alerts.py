@@ -5,7 +5,13 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 import msgspec
+from msgspec.structs import replace
+
+Severity = Literal["critical", "warning", "info"]
+SEVERITIES = ("critical", "warning", "info")
 
 
 class Problem(msgspec.Struct, frozen=True):
@@ -21,6 +27,17 @@ class Problem(msgspec.Struct, frozen=True):
     command: str = ""
     shared: bool = False  # every server raises the same alert
     recurred_at: float = 0.0  # when it last got worse
+    severity: str = "warning"
+    kind: str = ""  # of its condition
+    group: str = ""  # in a flood, the condition that stands for this problem and others, such as `rule:hot:+`
+
+
+class AlertChange(msgspec.Struct, frozen=True):
+    """New attributes of an open alert. `resumed_at` is set if its silence has ended."""
+
+    problem: Problem
+    is_silenced: bool
+    resumed_at: float = 0.0
 
 
 class Alert(msgspec.Struct, frozen=True):
@@ -33,6 +50,10 @@ class Alert(msgspec.Struct, frozen=True):
     taken_by: str = ""  # who acknowledged it, which suppresses reminders
     taken_at: float = 0.0
     note: str = ""  # their comment
+    taken_serial: int = 0  # orders the changes of the acknowledgement across nodes
+    is_silenced: bool = False
+    resumed_at: float = 0.0  # when its last silence ended
+    is_quiet: bool = False  # silenced or grouped ever since it was raised, so there was no event `AlertRaised`
 
     def is_acknowledged(self, problem: Problem) -> bool:
         """Whether an acknowledgement covers the problem as it is now."""
@@ -40,7 +61,14 @@ class Alert(msgspec.Struct, frozen=True):
 
     def repeated(self, problem: Problem, at: float) -> Alert:
         """The alert after a reminder."""
-        return Alert(problem, self.since_at, self.raised_at, at)
+        serial = self.taken_serial + bool(self.taken_by)
+        return replace(self, problem=problem, told_at=at, taken_by="", taken_at=0.0, note="", taken_serial=serial)
+
+    def changed(self, change: AlertChange, at: float) -> Alert:
+        """The alert after a change. At the end of a silence it needs a new acknowledgement."""
+        is_quiet = self.is_quiet and (change.is_silenced or bool(change.problem.group))
+        alert = replace(self, problem=change.problem, is_silenced=change.is_silenced, is_quiet=is_quiet)
+        return replace(alert.repeated(change.problem, at), resumed_at=change.resumed_at) if change.resumed_at else alert
 
 
 class AlertsSeen(msgspec.Struct, frozen=True):
@@ -50,6 +78,7 @@ class AlertsSeen(msgspec.Struct, frozen=True):
     repeated: tuple[Problem, ...] = ()
     solved: dict[str, str] = {}
     at: float = 0.0  # the time of the reminders; default: that of the commit
+    changed: tuple[AlertChange, ...] = ()
 
 
 class AlertAcknowledged(msgspec.Struct, frozen=True):
@@ -59,3 +88,5 @@ class AlertAcknowledged(msgspec.Struct, frozen=True):
     by: str
     note: str = ""
     released: bool = False
+    serial: int = 0  # this and the time are set if another node has recorded it first
+    at: float = 0.0

@@ -11,6 +11,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from headworks.model.alert_controls import AlertControlsChanged
 from headworks.model.alerts import AlertAcknowledged, AlertsSeen
 from headworks.model.leases import TaskRecord
 from headworks.model.placement import Here
@@ -340,6 +341,7 @@ HISTORY_KINDS = (  # documented in docs/reference/events.md
     "RolledBack",
     "HealthUnknown", "AlertRaised", "AlertRepeated", "AlertTaken", "AlertSolved", "GroupMoved", "DiskCleaned",
     "ReleasesPruned", "ReleasesRebuilt", "ShareApplied", "ShareRefused", "StoreMoved", "LeaseLost", "TaskMoved",
+    "QuietAlertRaised", "QuietAlertTaken", "QuietAlertSolved", "SilenceAdded", "SilenceEnded", "DeviceRetired",
 )  # fmt: skip
 
 
@@ -359,7 +361,7 @@ Event = (
     | PrefixWatched | FilesChanged | RunNotified | RecordsArchived | DataArrived | HistoryEvent | LoadFailed
     | UpgradeRequested | UpgradeControlled | ReleasePrepared | AssignmentApplied | ReleaseMarked | ReleasesRebuilt
     | PortAssigned | RunRouted | RunDrained
-    | SmokeTested | AlertsSeen | AlertAcknowledged | UnitLeased | LeaseLost | StartWithheld
+    | SmokeTested | AlertsSeen | AlertAcknowledged | AlertControlsChanged | UnitLeased | LeaseLost | StartWithheld
     | RemoteUnitsSeen | ReachedPublished
     | RemoteClientsSeen
     | ReplicaChanged

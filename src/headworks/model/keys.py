@@ -21,6 +21,7 @@ SEGMENT_BYTES_MAX = 200
 SEGMENTS_MAX = 16
 PLATFORM_KEY = "/platform/head"
 ALERTS_KEY = "/platform/alerts"
+ALERT_CONTROLS_KEY = "/platform/alert-controls"
 OUTBOX = "/outbox"
 CHUNKS = "/platform/chunks"  # parts of values that are too large for one entry
 RESERVED_PREFIXES = ("/platform", "/app", "/request", OUTBOX)  # prefixes reserved for the platform's state

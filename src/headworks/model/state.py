@@ -15,6 +15,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from headworks.model.alert_controls import AlertControls
 from headworks.model.alerts import Alert
 from headworks.model.copy_on_write import TimerQueue, copy_of
 from headworks.model.pools import PoolUse
@@ -324,6 +325,7 @@ class State(msgspec.Struct):
     pools: dict[str, PoolUse] = {}  # by name
     elsewhere: RemoteUnits = RemoteUnits()  # dependencies on other nodes
     claim_holders: dict[str, list[str]] = {}  # removed instances by their `claims`; replaced, never modified
+    alert_controls: AlertControls = AlertControls()
 
     def copy(self) -> State:
         """Return a copy that shares the frozen entries."""
@@ -333,7 +335,7 @@ class State(msgspec.Struct):
             dict(self.retired), set(self.rolling), dict(self.previous), dict(self.incomplete_targets),
             dict(self.deployments), dict(self.releases),
             dict(self.alerts), dict(self.awaited), dict(self.leases), dict(self.pools), self.elsewhere,
-            self.claim_holders,
+            self.claim_holders, self.alert_controls,
         )  # fmt: skip
 
     def unit(self, name: str) -> UnitSpec | None:

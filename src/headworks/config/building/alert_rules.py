@@ -5,6 +5,7 @@ Such a stage is supervised, placed, monitored and backed up like any other. Read
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
@@ -13,13 +14,14 @@ from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode
 from headworks.config.schema.alerts import AlertRule
 from headworks.config.schema.validate import find_node
-from headworks.model.alert_rules import FIRING, RuleSpec, rule_unit
+from headworks.model.alert_rules import FIRING, PLACEHOLDER, RuleSpec, rule_unit
 from headworks.model.specs import TopicSpec
 from headworks.model.stages import is_topic
 from headworks.model.triggers import Data
 from headworks.names import short
 
 SILENT_S_MIN = 1.0
+MESSAGE_CHARS_MAX = 200
 
 
 class RuleStage(NamedTuple):
@@ -38,7 +40,7 @@ def stages_of_rules(file: Declared, rules: Mapping[str, AlertRule]) -> Iterator[
         path, full_name = ("alerts", "rules", name), short(file.full(name))
         rule = RuleSpec(
             full_name, settings.when, settings.until, settings.for_, settings.silent_for or 0.0,
-            settings.key, settings.by, settings.forget_after,
+            settings.key, settings.by, settings.forget_after, severity=settings.severity, message=settings.message,
         )  # fmt: skip
         if problem := next(_problems(settings), None):
             key, message, hint = problem
@@ -63,6 +65,12 @@ def _problems(rule: AlertRule) -> Iterator[tuple[str, str, str]]:
             yield "silent_for", f"`silent_for` must be at least {SILENT_S_MIN:g}s", ""
     if 0 < rule.forget_after <= (rule.silent_for or rule.for_):
         yield "forget_after", "a key would be forgotten before its alert", "use a longer duration, such as `30d`"
+    if len(rule.message) > MESSAGE_CHARS_MAX:
+        yield "message", f"the message is longer than {MESSAGE_CHARS_MAX} characters", ""
+    if re.search("[{}]", re.sub(PLACEHOLDER, "", rule.message)):
+        yield "message", "invalid placeholder", "write `{key}`, `{celsius}` or `{celsius:.1f}`"
+    if not rule.when and any(name != "key" for name, _ in re.findall(PLACEHOLDER, rule.message)):
+        yield "message", "a silent device has no record to take fields from", "use only `{key}`"
     for key, expression in (("when", rule.when), ("until", rule.until), ("by", rule.by)):
         queries = (f"select 1 from records where {expression}", RuleSpec("", when=expression).sql)
         for problem in filter(None, map(query_problem, queries)) if expression else ():

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import re
+from fnmatch import fnmatchcase
 
 from headworks.config.building.declared import Declared
 from headworks.config.schema.alerts import Alerts
 from headworks.errors import Refused
-from headworks.model.specs import AlertSettings
+from headworks.model.specs import AlertRoute, AlertSettings
 from headworks.notifications.destinations import WebDestination, parse_destination
 
 HEARTBEAT_S_MIN = 1.0
 DESTINATIONS_MAX = 20
+ROUTES_MAX = 100
 _REFERENCE = re.compile(r"\$\{[^}]*\}")
 _LITERAL_CREDENTIAL = re.compile(r"^[^/]*//[^/?#:]*:(?![^/?#]*\$\{)[^/?#]+@|#(?:.*&)?token=(?![^&]*\$\{)")
 
@@ -21,12 +23,31 @@ def build_alerts(declared: Declared, settings: Alerts) -> AlertSettings:
     to = tuple(_url(declared, text, "to", number) for number, text in enumerate(settings.to))
     if len(set(to)) < len(to):
         declared.refuse(("alerts", "to"), "duplicate destination", "list each URL once")
+    routes = tuple(_route(declared, settings, number, to) for number in range(len(settings.routes)))
+    if len(routes) > ROUTES_MAX:
+        declared.refuse(("alerts", "routes"), f"too many routes (the limit is {ROUTES_MAX})")
+    to += tuple(dict.fromkeys(url for route in routes for url in route.to))
     if len(to) > DESTINATIONS_MAX:
         declared.refuse(("alerts", "to"), f"too many destinations (the limit is {DESTINATIONS_MAX})")
     if settings.heartbeat_every < HEARTBEAT_S_MIN:
         declared.refuse(("alerts", "heartbeat_every"), "the heartbeat interval must be at least 1s")
     heartbeat = _url(declared, settings.heartbeat, "heartbeat") if settings.heartbeat else ""
-    return settings.to_spec(AlertSettings, to=to, heartbeat=heartbeat)
+    return settings.to_spec(AlertSettings, to=to, heartbeat=heartbeat, routes=routes)
+
+
+def _route(declared: Declared, settings: Alerts, number: int, unfiltered: tuple[str, ...]) -> AlertRoute:
+    route, path = settings.routes[number], ("alerts", "routes", number)
+    to = tuple(_url(declared, text, "routes", number, "to", index) for index, text in enumerate(route.to))
+    if not to:
+        declared.refuse((*path, "to"), "a route needs a destination")
+    if set(to) & set(unfiltered):
+        declared.refuse((*path, "to"), "this destination already receives every alert", "remove it from `alerts.to`")
+    for pattern in route.rules:
+        may_be_elsewhere = "/" in pattern or "*" in pattern
+        if not may_be_elsewhere and not any(fnmatchcase(name, pattern) for name in settings.rules):
+            hint = f"write `APP/{pattern}` for the rule of an app, or `main/{pattern}` for that of another node"
+            declared.refuse((*path, "rules"), f"unknown rule `{pattern}`", hint)
+    return AlertRoute(to, tuple(route.severity), tuple(route.rules), route.escalate_after)
 
 
 def _url(declared: Declared, written: str, *key: str | int) -> str:

@@ -10,6 +10,8 @@ from headworks.config.schema.field_types import Constant, Duration, Text
 from headworks.config.schema.history import StoredIn
 from headworks.config.schema.placement import Nodes
 from headworks.config.schema.section import Section, one_or_many
+from headworks.model.alert_rules import RuleSpec
+from headworks.model.alerts import Severity
 from headworks.model.specs import AlertSettings
 from headworks.model.stages import StageSpec
 
@@ -31,7 +33,26 @@ class AlertRule(Section):
     forget_after: Duration = Field(
         default=0.0, description="Forget a key and resolve its alert after this long without a record. `0` keeps it."
     )
+    severity: Annotated[Severity, StoredIn(RuleSpec, "severity")] = Field(
+        default="warning", description="Orders the list of alerts, and selects `alerts.routes`."
+    )
+    message: Annotated[Constant, StoredIn(RuleSpec, "message")] = Field(
+        default="", description="The text of the alert, with the record's fields: `{key} is at {celsius:.1f} °C`."
+    )
     node: Nodes = Field(default=None, description="Where the rule of a deployed app runs, as for a unit.")
+
+
+class NotificationRoute(Section):
+    """Sends the alerts that match all its filters to further destinations."""
+
+    to: Annotated[list[Text], one_or_many] = Field(description="A URL or a list of URLs, as in `alerts.to`.")
+    severity: Annotated[list[Severity], one_or_many] = Field(default=[], description="Only alerts of these severities.")
+    rules: Annotated[list[Constant], one_or_many] = Field(
+        default=[], description="Only the alerts of these rules, such as `hot`, `boiler-*` or `APP/hot`."
+    )
+    escalate_after: Duration = Field(
+        default=0.0, description="Only alerts that nobody has acknowledged within this time."
+    )
 
 
 class AppAlerts(Section):
@@ -49,7 +70,11 @@ class Alerts(AppAlerts):
         default=[],
         description="A URL or a list of URLs that receive every alert, reminder and recovery: `https://HOST/PATH` for "
         "a webhook, or `smtp://USER:${secret:NAME}@HOST?to=ADDRESS` for mail. `${secret:NAME}` can hold a whole URL. "
+        "`apprise:${secret:NAME}` sends to the Apprise URL in that secret. "
         "In a cluster, servers without this key use the destinations of the others.",
+    )
+    routes: Annotated[list[NotificationRoute], StoredIn(AlertSettings, "routes")] = Field(
+        default=[], description="Destinations that receive only some alerts. Every matching route applies."
     )
     heartbeat: Annotated[Text | None, StoredIn(AlertSettings, "heartbeat")] = Field(
         default=None,

@@ -1,0 +1,127 @@
+"""Silences and retired devices: the operators' decisions that outlast a single alert. Pure.
+
+Every node stores a copy, so they also apply while it is offline. `core/alert_controls.py` merges the copies, and
+`system/alerts/replication.py` exchanges them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from fnmatch import translate
+from typing import Annotated, Literal
+from urllib.parse import unquote
+
+from msgspec import Meta, Struct
+
+from headworks.model.alert_rules import split_alarm_id
+from headworks.names import on_node, short, split_node, unit_of
+
+PATTERN_CHARS_MAX = 2500  # the longest percent-encoded ID
+NOTE_CHARS_MAX = 500
+CONTROLS_MAX = 5000  # silences, and likewise retirements
+WILDCARDS_MAX = 100  # silences with wildcards, each of which is compared with every alert
+SILENCE_S_MAX = 90 * 86400.0
+RETIREMENT_S = 30 * 86400.0  # how long a retirement waits for stopped rules and offline nodes
+
+Pattern = Annotated[str, Meta(min_length=1, max_length=PATTERN_CHARS_MAX)]
+Note = Annotated[str, Meta(max_length=NOTE_CHARS_MAX)]
+Time = Annotated[float, Meta(ge=0, le=1e11)]
+SilenceState = Literal["pending", "active", "expired"]
+
+
+class Silence(Struct, frozen=True):
+    """Suppresses the notifications of matching alerts. `node` confines it to the edge node that created it."""
+
+    id: Note
+    pattern: Pattern
+    from_at: Time
+    until_at: Time
+    by: Note = ""
+    note: Note = ""
+    exact: bool = False  # the pattern has no wildcards
+    node: Note = ""
+    ended_at: Time = 0.0  # an ended silence is kept until `until_at`, or an outdated copy would restore it
+    ended_by: Note = ""
+
+    @property
+    def has_wildcards(self) -> bool:
+        return not self.exact and any(mark in self.pattern for mark in "*?[")
+
+    def state_at(self, now: float) -> SilenceState:
+        """Its state at a wall-clock time."""
+        if self.ended_at or now >= self.until_at:
+            return "expired"
+        return "pending" if now < self.from_at else "active"
+
+
+class Retirement(Struct, frozen=True):
+    """A request to forget a device once. `node` confines it to the edge node that created it."""
+
+    id: Note
+    key: Pattern
+    at: Time
+    by: Note = ""
+    note: Note = ""
+    node: Note = ""
+
+
+class AlertControls(Struct, frozen=True):
+    """A node's silences and retirements by ID. `pending`: the retirements that each rule's stage has yet to apply."""
+
+    silences: dict[str, Silence] = {}
+    retirements: dict[str, Retirement] = {}
+    pending: dict[str, tuple[str, ...]] = {}
+
+    def retiring(self, unit: str) -> dict[str, str]:
+        """The keys that a rule's stage must forget, by the ID of the retirement."""
+        return {id: self.retirements[id].key for id in self.pending.get(unit, ())}
+
+
+class AlertControlsChanged(Struct, frozen=True):
+    """New entries from an operator or another node, and the retirements that stages have `applied`."""
+
+    silences: tuple[Silence, ...] = ()
+    retirements: tuple[Retirement, ...] = ()
+    applied: dict[str, tuple[str, ...]] = {}
+
+
+def alert_names(id: str, local_node: str = "") -> set[str]:
+    """The names by which a pattern selects an alert: its ID and its device or unit, each also with `@NODE`."""
+    subject, node = split_node(id)
+    rule, key = split_alarm_id(id)
+    if rule:
+        names = {subject, unquote(subject), key or subject}
+    else:
+        units = [unit_of(part) for part in subject.split(":") if "/" in part and not part.startswith("/")]
+        names = {subject, *units, *map(short, units)}
+    return names | {on_node(name, node or local_node) for name in names}
+
+
+class SilenceIndex:
+    """Finds the silence of an alert without trying each silence of a single device."""
+
+    def __init__(self, silences: Iterable[Silence], local_node: str = "") -> None:
+        self._local_node = local_node
+        self._by_name: dict[str, list[Silence]] = {}
+        self._wildcards: list[tuple[re.Pattern[str], Silence]] = []
+        for silence in silences:
+            self._by_name.setdefault(silence.pattern, []).append(silence)
+            if silence.has_wildcards:
+                self._wildcards.append((re.compile(translate(silence.pattern)), silence))
+
+    def find(self, id: str) -> Silence | None:
+        """The matching silence that ends last."""
+        if not self._by_name:
+            return None
+        names = alert_names(id, self._local_node)
+        matches = [silence for name in names for silence in self._by_name.get(name, ())]
+        matches += [silence for pattern, silence in self._wildcards if any(map(pattern.match, names))]
+        node = split_node(id)[1] or self._local_node
+        in_scope = (silence for silence in matches if silence.node in ("", node))
+        return max(in_scope, key=lambda silence: silence.ended_at or silence.until_at, default=None)
+
+
+def silences_in(state: SilenceState, controls: AlertControls, now: float, local_node: str) -> SilenceIndex:
+    """Index the silences that are in one state."""
+    return SilenceIndex((item for item in controls.silences.values() if item.state_at(now) == state), local_node)
