@@ -37,8 +37,9 @@ def test_panels_inherit_the_topic_and_change_the_digest(tmp_path: Path) -> None:
     ],
 )
 def test_an_invalid_dashboard_is_rejected(tmp_path: Path, dashboards: str, message: str) -> None:
-    with pytest.raises(ConfigError, match=message):
+    with pytest.raises(ConfigError) as raised:
         platform(tmp_path, dashboards)
+    assert message in raised.value.errors[0].message
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,9 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 
 from headworks import names
+from headworks.connectors.table import shown_address
 from headworks.errors import Error
+from headworks.model.conditions import Condition, Kind
 from headworks.model.specs import UnitSpec
 from headworks.model.stages import is_topic, units_of_group
 from headworks.model.triggers import After, Data
@@ -23,7 +25,7 @@ from headworks.model.unit_list import severity
 from headworks.streams.broker.journal_topics import is_reserved
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.request_body import number
+from headworks.system.api.request_body import is_set, number
 from headworks.system.api.streaming.group_readers import is_late, renamed_stage
 from headworks.system.api.streaming.records import rates_of
 from headworks.system.views.snapshot import Snapshot, actual_state
@@ -36,7 +38,7 @@ NODES_MAX = 80  # more would be unreadable; `around` selects a different part
 TOPICS_MAX = 200
 STEPS_MAX = 5
 BROKER_TIMEOUT_S = 1.0
-UNIT, TOPIC = "unit:", "topic:"
+UNIT, TOPIC, SOURCE, TARGET = "unit:", "topic:", "source:", "target:"
 
 
 class Edge(msgspec.Struct, frozen=True):
@@ -69,19 +71,23 @@ class Graph(msgspec.Struct, frozen=True):
     around: str = ""
     states: dict[str, str] = {}  # for each unit in `nodes`, the worst state of its instances
     rates: dict[str, float] = {}  # for each topic in `nodes`, records per second over the last minute
+    conditions: dict[str, Condition] = {}  # for each affected node, its worst condition
     schema: str = "hw.graph.nodes/1"
 
 
-@endpoint("GET", "/v1/graph", query=("around",), numbers=("steps",))
+@endpoint("GET", "/v1/graph", query=("around", "external"), numbers=("steps",))
 async def graph(context: ApiContext, http: Http) -> Graph:
     """Get the graph of units and topics.
 
-    `around` limits the graph to `steps` (default 2) edges from a unit or `topic:NAME`.
+    `around` limits the graph to `steps` (default 2) edges from a unit or `topic:NAME`. `external=1` adds the other
+    sources and targets of stages, as `source:ADDRESS` and `target:ADDRESS`.
     """
     snapshot = await context.snapshot()
     state = snapshot.state
     specs = state.spec.units if state.spec is not None else {}
     edges, rates = list(configured(specs.values())), dict[str, float]()
+    if is_set(http, "external"):
+        edges += _external(specs.values())
     if context.broker.state in ("up", "external"):
         with suppress(Error):  # the topics page reports the error; still show the configured edges
             flows, rates = await asyncio.to_thread(_flows, context.broker, specs)
@@ -99,7 +105,34 @@ async def graph(context: ApiContext, http: Http) -> Graph:
     units = [node.removeprefix(UNIT) for node in shown if node.startswith(UNIT)]
     states = {name: _worst_state(snapshot, name) for name in units}
     rates = {topic: rate for topic, rate in rates.items() if TOPIC + topic in shown}
-    return Graph(sorted(shown), edges, isolated[:NODES_MAX], len(linked), center, states, rates)
+    await context.survey.update()
+    conditions = {node: condition for node, condition in _worst_conditions(context).items() if node in shown}
+    return Graph(sorted(shown), edges, isolated[:NODES_MAX], len(linked), center, states, rates, conditions)
+
+
+def _worst_conditions(context: ApiContext) -> dict[str, Condition]:
+    """By node of the graph. `states` already covers the conditions of the kind `unit`."""
+    worst: dict[str, Condition] = {}
+    conditions = [item for item in context.controller.conditions.all() if item.kind != Kind.UNIT and not item.node]
+    for condition in sorted(conditions, key=lambda item: (item.kind != Kind.STAGE, not item.failed)):
+        if condition.kind == Kind.DEAD_LETTERS:
+            worst.setdefault(TOPIC + condition.id.partition(":")[2], condition)
+        else:
+            for name in condition.affects:
+                worst.setdefault(UNIT + names.unit_of(name), condition)
+    return worst
+
+
+def _external(specs: Iterable[UnitSpec]) -> Iterable[Edge]:
+    """Yield the edges between stages and devices, tables, files or other clusters."""
+    for spec in specs:
+        if spec.stage is not None:
+            for source in map(shown_address, (spec.stage.source, *spec.stage.lookups.values())):
+                if not is_topic(source):
+                    yield Edge(SOURCE + source, UNIT + spec.full_name, "reads")
+            for target in map(shown_address, spec.stage.targets):
+                if not is_topic(target):
+                    yield Edge(UNIT + spec.full_name, TARGET + target, "writes")
 
 
 def _worst_state(snapshot: Snapshot, unit: str) -> str:
