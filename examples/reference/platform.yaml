@@ -73,13 +73,15 @@ pools:                          # concurrency limits shared by tasks
 
 alerts:                         # lasting problems raise alerts
   to: []                        # webhook or mail URLs, such as "${secret:chat}"
+  routes:                       # destinations for some of the alerts
+    - {to: "smtp://localhost?to=lead@example.org", severity: critical, rules: hot, escalate_after: 15m}
   heartbeat:                    # a URL that is requested while the platform can work
   heartbeat_every: 1m
   after: 30s                    # long enough for a planned restart
   failed_after: 0s              # delay for a failed unit, which is not retried
   remind: 2h                    # repeats until the alert is resolved or acknowledged
   rules:                        # alerts on data, for each key
-    hot: {topic: levels, when: celsius > 90, for: 1m, until: celsius < 85}
+    hot: {topic: levels, when: celsius > 90, for: 1m, until: celsius < 85, severity: critical, message: "{key} is at {celsius} °C"}
     silent: {topic: levels, key: "tank-*", by: sensor, silent_for: 10m, forget_after: 30d, node: null}   # `node`: in apps
 
 zone: UTC                       # default time zone for units

@@ -4,6 +4,7 @@
 |---|---|
 | `/platform/head` | the applied configuration without its units; number of the platform start |
 | `/platform/alerts` | all open `Alert`s, by subject |
+| `/platform/alert-controls` | `AlertControls`: silences and retired devices |
 | `/app/<app>/specs/<unit>` | `UnitSpec` |
 | `/app/<app>/armed/<unit>` | `TriggerState` |
 | `/app/<app>/processes/<instance>` | `Instance`: desired state, actual state and runs |
@@ -25,9 +26,10 @@ from typing import Any
 
 import msgspec
 
+from headworks.model.alert_controls import AlertControls
 from headworks.model.alerts import Alert
 from headworks.model.dashboards import DashboardSpec
-from headworks.model.keys import ALERTS_KEY, PLATFORM_KEY, request_in, split_app_key
+from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY, PLATFORM_KEY, request_in, split_app_key
 from headworks.model.releases import Deployment, Release
 from headworks.model.specs import (
     AlertSettings,
@@ -76,6 +78,8 @@ def encode_entry(state: State, key: str) -> bytes | None:
         return msgspec.json.encode(AppliedConfig(state.platform_start, **settings))
     if key == ALERTS_KEY:
         return msgspec.json.encode(state.alerts) if state.alerts else None
+    if key == ALERT_CONTROLS_KEY:
+        return msgspec.json.encode(state.alert_controls) if state.alert_controls != AlertControls() else None
     if request := request_in(key):
         value: Any = state.requests.get(request)
     else:
@@ -106,6 +110,8 @@ def decode_state(entries: Iterable[tuple[str, bytes]]) -> State:
             head = msgspec.json.decode(value, type=AppliedConfig)
         elif key == ALERTS_KEY:
             state.alerts = msgspec.json.decode(value, type=dict[str, Alert])
+        elif key == ALERT_CONTROLS_KEY:
+            state.alert_controls = msgspec.json.decode(value, type=AlertControls)
         elif request_in(key):
             request = msgspec.json.decode(value, type=Request)
             state.requests[request.id] = request

@@ -24,7 +24,7 @@ from headworks.config.loading import Loaded
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.value_parsers import size_text
 from headworks.config.reading.yaml_nodes import ScalarNode, SequenceNode
-from headworks.config.schema.alerts import AlertRule, Alerts
+from headworks.config.schema.alerts import AlertRule, Alerts, NotificationRoute
 from headworks.config.schema.backup import Backup
 from headworks.config.schema.bindings import Bind
 from headworks.config.schema.broker import Broker, BrokerUser, ListenerTls
@@ -363,6 +363,7 @@ def page() -> str:
         ("`engines.streams.tls`", Tls, None), ("`engines.streams.sasl`", Sasl, None),
         ("`broker`", Broker, None), ("`broker.tls`", ListenerTls, None), ("`broker.users.*`", BrokerUser, None),
         ("`health`", MachineHealth, None), ("`alerts`", Alerts, None), ("`alerts.rules.*`", AlertRule, None),
+        ("`alerts.routes`", NotificationRoute, None),
         ("`backup`", Backup, None), ("`outbound`", OutboundConnections, None),
         ("`console`", Console, None), ("`console.proxy`", Proxy, None),
         ("`dashboards.*`", Dashboard, None), ("`dashboards.*.panels`", DashboardPanel, None),
