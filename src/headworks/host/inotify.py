@@ -26,6 +26,7 @@ class Inotify:
     def __init__(self) -> None:
         self.fd: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         self.deleted_in: set[int] = set()  # watches with a deletion in the last `read`; needs `touched`
+        self.touched: set[int] = set()  # watches whose directory had its attributes changed; likewise
         if self.fd < 0:
             self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)  # never readable, and cannot watch
 
@@ -48,6 +49,7 @@ class Inotify:
         """The watch descriptors with events since the last call. -1 means a queue overflow: check everything."""
         changed: set[int] = set()
         self.deleted_in = set()
+        self.touched = set()
         while True:
             try:
                 data = os.read(self.fd, _READ_BYTES)
@@ -59,6 +61,8 @@ class Inotify:
                 offset += _EVENT.size + size
                 if mask & _IN_DELETE:
                     self.deleted_in.add(descriptor)
+                if mask & _IN_ATTRIB and not size:
+                    self.touched.add(descriptor)
                 if not mask & _IN_IGNORED:
                     changed.add(-1 if mask & _IN_Q_OVERFLOW else descriptor)
             if len(data) + _EVENT_BYTES_MAX <= _READ_BYTES:  # a short read: the queue is drained

@@ -17,6 +17,7 @@ from headworks.errors import Error
 from headworks.host.output.files import directory_of, raw_files
 from headworks.host.output.output import Line, Output
 from headworks.host.output.reader import LogQuery, read_logs
+from headworks.host.output.written import is_fully_journaled
 from headworks.model.specs import Logs
 from hwboot.look_queue import STEADY_READS, LookQueue
 from support.waiting import TIMEOUT_S, wait_for
@@ -274,3 +275,22 @@ def test_a_forgotten_instance_loses_its_turn(output: Output, steady: Callable[[b
     output.ended(f"{WEB}#1").result(TIMEOUT_S)
     assert output.forget(WEB).result(TIMEOUT_S)
     assert output._steady.looked_at(WEB) < 0
+
+
+@pytest.mark.parametrize("uses_stderr", [False, True])
+def test_postponed_lines_keep_their_timestamps_and_a_reader_gets_them(output, tmp_path, monkeypatch, uses_stderr):
+    stdio = output.prepare(f"{WEB}#1")
+    write(stdio.stdout, b"first\n")
+    wait_for(lambda: list(read_logs(tmp_path, [WEB])))
+    noted = []
+    monkeypatch.setattr(LookQueue, "postpone", lambda *_: noted.append(True) or True)
+    expected = []
+    for number in range(4):
+        path = stdio.stderr if uses_stderr and number >= 2 else stdio.stdout
+        noted.clear()
+        write(path, b"%d\n" % number)
+        expected.append(pytest.approx(path.stat().st_mtime, abs=0.002))
+        wait_for(lambda: noted)
+        wait_for(lambda path=path: time.time() > path.stat().st_mtime + 0.02)
+    wait_for(lambda: is_fully_journaled(tmp_path, WEB, 0))
+    assert [line.at for line in read_logs(tmp_path, [WEB])][1:] == expected

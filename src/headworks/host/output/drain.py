@@ -15,7 +15,9 @@ from __future__ import annotations
 
 import math
 import os
-from itertools import groupby
+from collections import defaultdict
+from contextlib import suppress
+from itertools import accumulate, groupby
 from operator import attrgetter
 from pathlib import Path
 from typing import NamedTuple
@@ -35,6 +37,7 @@ from headworks.host.output.lines import (
 )
 from headworks.host.output.sparse_files import end_of_gap, punch, read_to_hole
 from headworks.host.output.stream_order import END, Order, Window, arrange, last_change, order_path
+from headworks.host.output.write_times import WriteTimes
 from headworks.model.specs import Logs
 from headworks.streams.log.journal import Journal, Keep
 from headworks.streams.log.journal_reader import JournalReader
@@ -72,6 +75,7 @@ class Drain:
         self.bytes_max = self.unread_max = math.inf  # tighter limits than `logs`, imposed by the disk limit
         self.lines = self.bytes = self.dropped_bytes = self.backlog_bytes = 0
         self.writes_little = True  # the last step was small, so delaying the next one loses no output
+        self.requested_until = 0.0  # monotonic; a reader is waiting for new lines
         self._journal: Journal | None = None
         self._next_offset = 0  # of the journal, as last seen
         self._read: dict[str, int] | None = None  # by name of the raw file
@@ -80,6 +84,19 @@ class Drain:
         self._unfinished: dict[str, tuple[int, float]] = {}  # size of a file that ends mid-line, and since when
         self._orders: dict[str, Order] = {}  # by name of the stdout file
         self._files: tuple[int, list[RawFile]] = (0, [])  # directory mtime and cached listing
+        self._write_times = defaultdict[str, WriteTimes](WriteTimes)  # by name of the raw file
+
+    def note_writes(self) -> None:
+        """Remember the time of new output that a later step will move."""
+        unread = 0
+        with suppress(OSError):  # the step reports it
+            for file in self._files[1]:
+                status = os.stat(file.path)
+                if (size := status.st_size - (self._read or {}).get(file.name, 0)) > 0:
+                    self._write_times[file.name].note(status.st_size, status.st_mtime)
+                    unread += size
+        if unread * SMALL_STEP_DIVISOR > self._unread_max:
+            self.writes_little = False
 
     def step(self, now: float, wanted: bool = False) -> Step:
         """Move a chunk of each raw file. Raises `Unavailable`, with nothing moved, if the journal rejects the write."""
@@ -106,6 +123,7 @@ class Drain:
             for (file, _), status in zip(run, statuses, strict=True):
                 unread = status.st_size - read.get(file.name, 0)
                 backlog += unread
+                self._write_times[file.name].discard(read.get(file.name, 0))
                 if file.name in self._unfinished:
                     waits.append(UNFINISHED_S)
                 elif unread:
@@ -130,6 +148,7 @@ class Drain:
         for raw, status in zip(run, statuses, strict=True):
             if status.st_size < read.get(raw.file.name, 0):  # the program truncated it by reopening /dev/stdout
                 read[raw.file.name] = 0
+                self._write_times.pop(raw.file.name, None)
             if status.st_size > read.get(raw.file.name, 0):
                 fresh.append(raw)
         if len(fresh) == 1:
@@ -201,6 +220,13 @@ class Drain:
             if not piece.values:
                 return []
         self._unfinished.pop(file.name, None)
+        if (times := self._write_times[file.name]) and data[piece.size - 1 : piece.size] == b"\n":
+            ends = accumulate(len(value) + 1 for value in piece.values)
+            timed = [
+                Line(line.run, line.stream, times.written_at(position + end, line.at), value)
+                for value, end in zip(piece.values, ends, strict=True)
+            ]
+            return self._write_timed(timed, {file.name: piece.size}, is_followed)
         offset = self._write(file, line._replace(continued=True) if piece.continued else line, piece)
         self.lines += len(piece.values)
         self.bytes += piece.size
@@ -209,6 +235,16 @@ class Drain:
         lines = [line._replace(data=value, offset=offset + n) for n, value in enumerate(piece.values)]
         lines[-1] = lines[-1]._replace(continued=piece.continued)
         return lines
+
+    def _write_timed(self, lines: list[Line], sizes: dict[str, int], is_followed: bool) -> list[Line]:
+        """Append complete lines that have their own timestamps. `sizes` has their bytes in each file."""
+        assert self._read is not None
+        read = self._read | {name: self._read.get(name, 0) + size for name, size in sizes.items()}
+        offset = self._open().append_packed(pack_mixed(lines, read), durable=False)
+        self._read.update(read)
+        self.lines += len(lines)
+        self.bytes += sum(sizes.values())
+        return [line._replace(offset=offset + n) for n, line in enumerate(lines)] if is_followed else []
 
     def _move_both(self, run: list[Raw], now: float, is_followed: bool) -> tuple[list[Raw], list[Line]]:
         """Move complete lines of stdout and stderr in the order in which they were written.
@@ -231,13 +267,7 @@ class Drain:
         lines = self._timestamp_lines(run, arranged.lines, min(now, max(status.st_mtime for status in statuses)))
         if lines:
             names = [raw.file.name for raw in run]
-            ends = [window.start + size for window, size in zip(windows, arranged.sizes, strict=True)]
-            read = {**self._read, **dict(zip(names, ends, strict=True))}
-            offset = self._open().append_packed(pack_mixed(lines, read), durable=False)
-            self._read.update(read)
-            self.lines += len(lines)
-            self.bytes += sum(arranged.sizes)
-            lines = [line._replace(offset=offset + n) for n, line in enumerate(lines)] if is_followed else []
+            lines = self._write_timed(lines, dict(zip(names, arranged.sizes, strict=True)), is_followed)
         incomplete = []
         for raw, status, window, size in zip(run, statuses, windows, arranged.sizes, strict=True):
             if size == len(window.data) or b"\n" in window.data[size:] or (size and window.more):
@@ -251,8 +281,11 @@ class Drain:
     def _timestamp_lines(self, run: list[Raw], arranged: list[tuple[int, bytes, float]], last_at: float) -> list[Line]:
         """Build lines with non-decreasing timestamps."""
         lines, latest = [], 0.0
+        ends = [(self._read or {}).get(raw.file.name, 0) for raw in run]
+        times = [self._write_times[raw.file.name] for raw in run]
         for stream, data, at in arranged:
-            latest = max(latest, min(at or last_at, last_at))
+            ends[stream] += len(data) + 1
+            latest = max(latest, times[stream].written_at(ends[stream], min(at or last_at, last_at)))
             lines.append(Line(f"{self.instance}#{run[0].file.number}", run[stream].file.stream, latest, data))
         return lines
 
@@ -297,7 +330,7 @@ class Drain:
             order_path(file.path).unlink(missing_ok=True)
             self._orders.pop(file.name, None)
         self._files = (0, [])
-        for known in (self._read or {}, self._punched, self._unfinished):
+        for known in (self._read or {}, self._punched, self._unfinished, self._write_times):
             known.pop(file.name, None)
 
     # --- the journal -----------------------------------------------------------------------------------------------

@@ -193,3 +193,9 @@ def _make_directory(path: str) -> bool:
         os.makedirs(os.path.dirname(path), exist_ok=True)
         return _make_directory(path)  # boot may have created it concurrently
     return True
+
+
+def request_output(directory: Path) -> None:
+    """Ask the system process to move an instance's output to its journal without delay, for the next few seconds."""
+    with suppress(OSError):  # without permission, the lines arrive later
+        os.utime(f"{directory}/stdio")

@@ -23,6 +23,7 @@ from headworks.host.inotify import Inotify
 from headworks.host.output.files import (
     directory_of,
     instances,
+    request_output,
 )
 from headworks.host.output.lines import Line
 from headworks.host.output.reader import LogQuery, fitting_lines, merged_lines
@@ -33,6 +34,8 @@ from headworks.streams.log.segment import base_offsets
 
 POLL_INTERVAL_S = 1.0  # polling interval for instances without a log yet
 LISTING_TIME_FRACTION = 0.05  # the fraction of time spent listing instances
+REQUEST_INTERVAL_S = 3.0
+REQUESTED_MAX = 50  # with more instances, steady writers keep waiting for their turn
 READERS_OPEN = 128  # with more instances, files are closed after each read
 
 
@@ -51,6 +54,7 @@ class Follower:
         self._pruned: set[str] = set()  # files were deleted; polled, as the directory may go too
         self._behind: set[str] = set()  # instances with more lines to read
         self._next_listing_at = 0.0
+        self._requested_at: dict[str, float] = {}
         self._known = list(names)
         self._list()
         self._cursors = {name: LogCursor(directory_of(home, name) / "log") for name in self._known}
@@ -80,6 +84,7 @@ class Follower:
             if name in self._pruned:
                 self._pruned.remove(name)
                 self._cursors[name].rewind_if_replaced()
+            self._request_output(name)
             lines += self._read_new_lines(name)
         return sorted(lines, key=attrgetter("at"))
 
@@ -117,6 +122,12 @@ class Follower:
             self._known = instances(self._home)
             finished = time.monotonic()
             self._next_listing_at = finished + (finished - started) / LISTING_TIME_FRACTION
+
+    def _request_output(self, name: str) -> None:
+        now = time.monotonic()
+        if len(self._known) <= REQUESTED_MAX and now - self._requested_at.get(name, 0.0) >= REQUEST_INTERVAL_S:
+            self._requested_at[name] = now
+            request_output(directory_of(self._home, name))
 
     def _watch(self, name: str) -> None:
         """Watch for new lines. If no watches are left, the instance is polled instead."""

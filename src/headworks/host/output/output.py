@@ -20,7 +20,8 @@ process, also when no system runs. All methods may be called from any thread; on
 Fairness: instances with unread output wait in a queue (round robin), and each turn moves a limited amount. The thread
 works at most half of the time, so a flood of lines blocks neither other instances nor the system loop. Output beyond
 the backlog limit is dropped and counted (`drain.py`). Without a flood, and while no reader waits, it works a fifth of
-the time. Instances with a steady trickle of output are polled in turn (`hwboot/look_queue.py`).
+the time. Instances with a steady trickle of output are polled in turn (`hwboot/look_queue.py`), unless a reader
+requests their lines (`files.request_output`). The wait does not affect timestamps (`write_times.py`).
 """
 
 from __future__ import annotations
@@ -53,7 +54,8 @@ __all__ = ["Line", "Output", "Stdio"]
 
 POLL_INTERVAL_S = 0.02  # polling interval for a busy instance while it is followed
 QUIET_POLL_INTERVAL_S = 0.2  # … and while it is not
-POLLS_PER_S, WAIT_S_MAX = 400, 2.5  # shared by all such instances
+POLLS_PER_S, WAIT_S_MAX = 40, 5.0  # shared by all such instances
+REQUEST_S = 2 * WAIT_S_MAX  # a reader's request exempts an instance from that limit for this long
 BURST_S = 0.01  # after this much continuous work, pause for as long as the work took
 PAUSE_S_MAX = 0.05
 QUIET_PAUSE = 4  # … or this many times as long if nothing is urgent
@@ -284,11 +286,18 @@ class Output:
         now = time.monotonic()
         for number in self._inotify.read():
             for instance in list(self._drains) if number == -1 else [self._watched.get(number, "")]:
-                if instance and not (self._can_wait(instance) and self._steady.postpone(instance, now)):
-                    self._schedule_next(instance, now)
+                if instance:
+                    self._on_change(instance, now, is_requested=number in self._inotify.touched)
 
-    def _can_wait(self, instance: str) -> bool:
-        return instance not in self._followed and self._drains[instance].writes_little
+    def _on_change(self, instance: str, now: float, *, is_requested: bool) -> None:
+        drain = self._drains[instance]
+        if is_requested:
+            drain.requested_until = now + REQUEST_S
+        if drain.writes_little:
+            drain.note_writes()
+        can_wait = drain.writes_little and instance not in self._followed and now >= drain.requested_until
+        if not (can_wait and self._steady.postpone(instance, now)):
+            self._schedule_next(instance, now)
 
     def _schedule_next(self, instance: str, now: float) -> None:
         """Schedule a rate-limited visit to an instance that has new output."""
@@ -320,7 +329,7 @@ class Output:
         try:
             if not os.path.isdir(directory):
                 os.makedirs(directory, mode=0o700, exist_ok=True)
-            watch = self._inotify.watch(directory)
+            watch = self._inotify.watch(directory, touched=True)
             if self._watched.get(watch) == instance:
                 return
             self._watched[watch] = instance

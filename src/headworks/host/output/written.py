@@ -40,7 +40,7 @@ def _raw_sizes(home: Path, instance: str, above: int) -> dict[str, int]:
 
 
 def _are_taken_over(home: Path, instance: str, sizes: dict[str, int]) -> bool:
-    from headworks.host.output.files import directory_of
+    from headworks.host.output.files import directory_of, request_output
     from headworks.host.output.lines import decode_read
     from headworks.streams.log.journal_reader import JournalReader
     from headworks.streams.log.record_batch import unpack
@@ -51,6 +51,9 @@ def _are_taken_over(home: Path, instance: str, sizes: dict[str, int]) -> bool:
     with JournalReader(directory / "log") as reader:
         last = reader.last_batch()
     positions = decode_read(unpack(last.data)[-1]) if last else {}
-    return all(
+    are_journaled = all(
         positions.get(name, 0) >= size or not (directory / "stdio" / name).exists() for name, size in sizes.items()
     )
+    if not are_journaled:
+        request_output(directory)
+    return are_journaled
