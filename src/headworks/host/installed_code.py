@@ -55,6 +55,12 @@ def digest(parts: tuple[str, ...]) -> str:
     return hasher.hexdigest()
 
 
+def file_versions() -> list[tuple[int, int, int]]:
+    """Changes whenever the installed code does, and costs a fraction of `digest`. A reinstallation changes it too."""
+    statuses = map(os.stat, _modules(headworks.__path__[0]))
+    return [(status.st_ino, status.st_size, status.st_mtime_ns) for status in statuses]
+
+
 def _modules(path: str) -> Iterator[str]:
     if path.endswith(CODE):
         yield path

@@ -12,6 +12,8 @@ from headworks.host.processes import arguments, stat, thread_ticks
 from headworks.host.resource_usage import PAGE_BYTES, TICKS_PER_S, Usage
 
 DIRECTORY_VARIABLE = "HEADWORKS_WORKERS"  # the directory with their sockets; only for stages that may share one
+POOL_VARIABLE = "HEADWORKS_WORKER_POOL"  # separates stages that could otherwise share a worker
+RULES_POOL = "rules"
 RESTARTS_VARIABLE = "HEADWORKS_WORKER_RESTARTS"  # `+N` after the run has outlived N workers
 WATCHDOG_VARIABLE = "HEADWORKS_STAGE_WATCHDOG"  # set unless the heartbeats are left to the stage's own program
 WATCHDOG_S = 30.0

@@ -61,10 +61,11 @@ def become_placeholder(directory: str) -> str:
     if _record_worker_exit() >= CRASHES_MAX:
         return f"the shared worker has crashed {CRASHES_MAX} times within {CRASHES_S / 60:.0f} minutes"
     environment = {name: value for name, value in os.environ.items() if name not in RUN_VARIABLES + UNUSED_VARIABLES}
+    name = _worker_name(environment)
     number, failures, reason = 0, 0, "all workers are full"
     while number < WORKERS_MAX and failures < ATTEMPTS_MAX:
         try:
-            with _connect(f"{directory}/{_worker_name(environment)}-{number}", environment) as connection:
+            with _connect(f"{directory}/{name}-{number}", environment) as connection:
                 _hand_over(connection)
             number += 1
         except OSError as error:  # also when the worker exits just now, because its last stage has stopped
@@ -93,7 +94,7 @@ def _worker_name(environment: Mapping[str, str]) -> str:
     So libraries may read the environment, and a stage that starts after an update never runs the previous code.
     """
     directory, code = os.stat("."), (sys.executable, headworks.__path__[0])
-    state = (code, installed_code.digest(installed_code.EVERYTHING), directory.st_dev, directory.st_ino)
+    state = (code, installed_code.file_versions(), directory.st_dev, directory.st_ino)
     return hashlib.blake2b(ascii((state, sorted(environment.items()))).encode(), digest_size=8).hexdigest()
 
 

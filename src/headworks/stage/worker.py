@@ -32,7 +32,7 @@ from contextlib import suppress
 from typing import NoReturn
 
 from headworks.foundation.polling import is_hung_up, ready
-from headworks.host.stage_workers import THREAD_NAME
+from headworks.host.stage_workers import POOL_VARIABLE, RULES_POOL, THREAD_NAME
 from headworks.stage import worker_threads
 from headworks.stage.placeholder import NUMBER, RESTART, START, receive_exactly
 from headworks.stage.pollable_event import PollableEvent
@@ -42,7 +42,7 @@ from headworks.unit import Unit
 from headworks.unit.calls import run_variables
 from headworks.unit.channel import EXIT_FLUSH_S
 
-STAGES_MAX = 40
+STAGES_MAX, RULES_MAX = 40, 200
 OPEN_FILES_MAX = 512  # with more, it accepts no further stage: drivers that use select(2) fail above 1,023
 PASSED_FILES_MAX = 253  # the limit of Linux for one message
 HANG_S = 30  # without a turn of the main loop
@@ -174,9 +174,13 @@ class Worker:
     def _accept(self) -> None:
         with suppress(BlockingIOError):
             connection, _ = self._listener.accept()
-            has_room = sum(stage.has_room for stage in self._stages) < STAGES_MAX
-            has_room = has_room and len(os.listdir("/proc/self/fd")) < OPEN_FILES_MAX
-            self._stages.append(HostedStage(connection, self._changed, has_room=has_room))
+            self._stages.append(HostedStage(connection, self._changed, has_room=self._has_room()))
+
+    def _has_room(self) -> bool:
+        stages, open_files = sum(stage.has_room for stage in self._stages), len(os.listdir("/proc/self/fd"))
+        if os.environ.get(POOL_VARIABLE) == RULES_POOL:  # they share their fetches, and use no drivers
+            return stages < RULES_MAX and open_files < resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2
+        return stages < STAGES_MAX and open_files < OPEN_FILES_MAX
 
     def _remove(self, stage: HostedStage) -> None:
         if stage.is_stuck:

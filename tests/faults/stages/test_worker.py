@@ -93,6 +93,9 @@ def test_logs_and_memory_belong_to_each_stage(pair: Site) -> None:
 
 def test_a_killed_stage_cannot_keep_running_in_the_worker(pair: Site) -> None:
     """The worker is suspended, so only the kernel can end it."""
+    pair.write(PAIR + f'  hook: {{from: "webhook:/", to: raw, listen: {{http: "tcp://127.0.0.1:{free_port()}"}}}}\n')
+    pair.hw("apply").good()
+    live = worker(pair, "hook")
     first, left, right = worker(pair, "right"), pair.units()["left"]["pid"], pair.units()["right"]["pid"]
     assert worker(pair, "left") == first
     os.kill(first, signal.SIGSTOP)
@@ -104,6 +107,7 @@ def test_a_killed_stage_cannot_keep_running_in_the_worker(pair: Site) -> None:
             os.kill(first, signal.SIGKILL)
     assert_copied_once(pair, "left", "right")
     assert pair.units()["right"]["pid"] == right and pair.units()["left"]["pid"] != left
+    assert worker(pair, "hook") == live
 
 
 @pytest.mark.nightly
@@ -187,11 +191,12 @@ def test_only_stages_with_the_same_process_settings_share_a_worker() -> None:
 """)
         assert not any(worker_of(here.units()[name]["pid"]) for name in separate)
         shared = worker(here, "left")
-        assert worker(here, "hook") == shared != worker(here, "private")
+        live = worker(here, "hook")
+        assert len({shared, live, worker(here, "private")}) == 3
         assert "PGPASSWORD" not in psutil.Process(shared).environ()
         assert_copied_once(here, "left", "private", *separate)
-        os.kill(shared, signal.SIGKILL)
-        wait_for(lambda: not alive(shared))
+        os.kill(live, signal.SIGKILL)
+        wait_for(lambda: not alive(live))
         with socket.create_connection(("127.0.0.1", port), TIMEOUT_S) as connection:
             connection.sendall(b"POST / HTTP/1.1\r\nHost: test\r\nContent-Length: 2\r\n\r\n{}")
             assert connection.recv(100).startswith(b"HTTP/1.1 200")

@@ -53,7 +53,7 @@ from headworks.names import instance_of, unit_of
 from headworks.system.boot.messages import PLATFORM_PREFIX
 from headworks.system.context import SystemContext
 from headworks.system.processes.own_process import process_kind
-from headworks.system.runs.hooks.standard import shares_worker
+from headworks.system.runs.hooks.stage_worker import shares_worker
 
 FIRST_CHECK_S, EVERY_S = 5.0, 20.0
 UNITS_PER_S = 100  # thousands of units are scanned less often

@@ -12,6 +12,7 @@ from headworks.system.runs.hooks.cgroup import CgroupHook
 from headworks.system.runs.hooks.container import ContainerHook
 from headworks.system.runs.hooks.interface import RunHook
 from headworks.system.runs.hooks.server_version import ServerVersionHook
+from headworks.system.runs.hooks.stage_worker import StageWorkerHook
 from headworks.system.runs.hooks.storage import StorageHook
 from headworks.system.runs.listeners import Listeners
 from headworks.system.runs.log_subscriptions import LogSubscriptions
@@ -35,7 +36,7 @@ def run_hooks(
         ServerVersionHook(),
         standard.RedactionHook(),
         CgroupHook(home),
-        standard.StageWorkerHook(),
+        StageWorkerHook(),
         standard.ListenerHook(listeners, connection),
         standard.LeaseHook(permits),
         standard.InputHook(home, logs, clock),

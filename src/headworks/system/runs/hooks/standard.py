@@ -8,7 +8,6 @@ from pathlib import Path
 from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.host.service_data import check_programs
-from headworks.host.stage_workers import DIRECTORY_VARIABLE, WATCHDOG_S, WATCHDOG_VARIABLE
 from headworks.model.leases import StartPermit
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Run, State, request_chain
@@ -52,17 +51,6 @@ class RedactionHook(RunHook):
 
     def prepare(self, run: PendingRun) -> None:
         spawn_request.note_private(run.installation, run.unit, run.launch)
-
-
-class StageWorkerHook(RunHook):
-    """Gives a stage a watchdog, and lets it join a worker. The digest omits both, so an update restarts no stage."""
-
-    def prepare(self, run: PendingRun) -> None:
-        if run.unit.stage is not None and not run.unit.watchdog_s:
-            run.request.watchdog_s = WATCHDOG_S
-            run.request.env[WATCHDOG_VARIABLE] = "1"
-        if shares_worker(run.unit):
-            run.request.env[DIRECTORY_VARIABLE] = f"{run.installation.home}/{Layout.STAGE_WORKERS}"
 
 
 class InputHook(RunHook):
@@ -135,16 +123,6 @@ class LeaseHook(RunHook):
     async def cleanup(self, runs: Sequence[str]) -> None:
         for run in runs:
             self._permits.pop(run, None)
-
-
-def shares_worker(unit: UnitSpec) -> bool:
-    """Whether the unit is a stage that runs only built-in code and has no setting that applies to a whole process."""
-    if unit.stage is None or unit.own_process or unit.stage.program or unit.stage.plugin or unit.stage.instances > 1:
-        return False
-    has_identity = unit.user or unit.group or unit.umask is not None or unit.tty or unit.stdin != "null"
-    has_limits = unit.needs_cgroup or unit.limits or unit.nice or unit.cpus or unit.watchdog_s
-    has_signals = unit.stop.signal.upper().removeprefix("SIG") not in ("TERM", "INT") or unit.reload_signal
-    return not (has_identity or has_limits or has_signals)
 
 
 def request_variables(state: State, unit: UnitSpec, run: Run) -> dict[str, str]:

@@ -1,0 +1,72 @@
+"""Decides which stages share a worker process.
+
+A stage that does not stop takes its worker with it (`stage/worker.py`). That only delays most stages, but a live source
+misses readings. Live sources therefore never share a worker with a stage whose query or target can block.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from functools import lru_cache
+
+from headworks.connectors.declaration import UNRESOLVED
+from headworks.connectors.table import SOURCES, parse_address
+from headworks.home import Layout
+from headworks.host.stage_workers import DIRECTORY_VARIABLE, POOL_VARIABLE, RULES_POOL, WATCHDOG_S, WATCHDOG_VARIABLE
+from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.model.stages import StageSpec
+from headworks.system.runs.hooks.interface import PendingRun, RunHook
+
+LIVE_POOL, QUERY_POOL = "live", "query"
+QUERY_POOLS_MAX = 8  # each costs an interpreter; the last one takes all remaining stages
+_UNBOUNDED_SQL = re.compile(r"\b(union|regexp)|\$\{", re.IGNORECASE)  # recursion, backtracking, or a query in a file
+
+
+class StageWorkerHook(RunHook):
+    """Gives a stage a watchdog, and lets it join a worker. The digest omits both, so an update restarts no stage."""
+
+    def prepare(self, run: PendingRun) -> None:
+        if run.unit.stage is None:
+            return
+        if not run.unit.watchdog_s:
+            run.request.watchdog_s = WATCHDOG_S
+            run.request.env[WATCHDOG_VARIABLE] = "1"
+        if shares_worker(run.unit):
+            run.request.env[DIRECTORY_VARIABLE] = f"{run.installation.home}/{Layout.STAGE_WORKERS}"
+            run.request.env[POOL_VARIABLE] = worker_pool(run.unit.stage, run.platform)
+
+
+def shares_worker(unit: UnitSpec) -> bool:
+    """Whether the unit is a stage that runs only built-in code and has no setting that applies to a whole process."""
+    if unit.stage is None or unit.own_process or unit.stage.program or unit.stage.plugin or unit.stage.instances > 1:
+        return False
+    has_identity = unit.user or unit.group or unit.umask is not None or unit.tty or unit.stdin != "null"
+    has_limits = unit.needs_cgroup or unit.limits or unit.nice or unit.cpus or unit.watchdog_s
+    has_signals = unit.stop.signal.upper().removeprefix("SIG") not in ("TERM", "INT") or unit.reload_signal
+    return not (has_identity or has_limits or has_signals)
+
+
+def worker_pool(stage: StageSpec, platform: PlatformSpec) -> str:
+    """Only stages of the same pool share a worker."""
+    pool = _preferred_pool(stage)
+    if not pool.startswith(QUERY_POOL):
+        return pool
+    pools = {_preferred_pool(unit.stage) for unit in platform.units.values() if unit.stage is not None}
+    separate = sorted(name for name in pools if name.startswith(QUERY_POOL))[: QUERY_POOLS_MAX - 1]
+    return pool if pool in separate else QUERY_POOL
+
+
+def _preferred_pool(stage: StageSpec) -> str:
+    if stage.rule is not None:
+        return RULES_POOL
+    if SOURCES[_kind(stage.source)].replayable:
+        return ""
+    if not (stage.lookups or _UNBOUNDED_SQL.search(stage.sql)):
+        return LIVE_POOL
+    return f"{QUERY_POOL}-{hashlib.blake2b(ascii(stage.sql).encode(), digest_size=4).hexdigest()}"
+
+
+@lru_cache(maxsize=4096)
+def _kind(address: str) -> str:
+    return parse_address(re.sub(r"\$\{[^}]*\}", UNRESOLVED, address)).kind

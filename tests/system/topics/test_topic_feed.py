@@ -1,0 +1,79 @@
+"""Rules share their fetches from a real broker, and each still gets every record once."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from random import Random
+
+import pytest
+
+from headworks.errors import Error
+from headworks.stage.rules import topic_feed
+from headworks.stage.rules.topic_feed import TopicFeed
+from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record
+from support.broker_server import running
+from support.waiting import TIMEOUT_S, wait_for
+
+
+@pytest.fixture
+def topic(tmp_path, monkeypatch):
+    """A feed, and a function that appends records to a partition."""
+    monkeypatch.setattr(topic_feed, "PAUSE_S_MAX", 0.01)
+    monkeypatch.setattr(topic_feed, "PATIENCE_S", 0.05)
+    with running(tmp_path) as broker, connect(broker.address, TIMEOUT_S) as client:
+        client.create_topic("readings", 2, {})
+        producer, feed = client.producer(), TopicFeed("readings", lambda: connect(broker.address, TIMEOUT_S))
+        yield feed, lambda count, partition=0: producer.append("readings", [Record(b"k", b"{}")] * count, partition)
+        for reader in range(8):
+            feed.leave(reader)
+
+
+def test_a_reader_that_falls_behind_delays_nobody_and_rejoins(topic):
+    feed, append = topic
+
+    def read(reader, offset):
+        return wait_for(lambda: feed.read(reader, {0: offset}, 0.1))[0][0]
+
+    append(10)
+    assert read(0, 0) is read(1, 0)
+    for offset in range(10, 60, 10):
+        append(10)
+        assert read(0, offset)[0].offset == offset
+    assert [record.offset for record in read(1, 10)] == list(range(10, 60))
+    append(10)
+    records = read(1, 60)
+    assert read(0, 60) is records
+    assert feed.decoded(records[:5]) is feed.decoded(records[:5])
+
+
+def test_an_error_reaches_each_reader(topic):
+    feed, _ = topic
+    for reader in (0, 1, 0):
+        with pytest.raises(Error):
+            feed.read(reader, {0: 99}, TIMEOUT_S)
+
+
+def test_concurrent_readers_get_each_record_once(topic):
+    feed, append = topic
+    total = 12_000
+
+    def read_all(reader):
+        random, start = Random(reader), reader * 777
+        offsets, seen = {0: start, 1: 0}, {0: [], 1: []}
+        while min(offsets.values()) < total:
+            wanted = {partition: offsets[partition] for partition in random.choice([(0, 1), (0, 1), (0,), (1,)])}
+            for partition, (records, following) in feed.read(reader, wanted, 0.01).items():
+                seen[partition] += [record.offset for record in records]
+                offsets[partition] = following
+            if random.random() < 0.05:
+                feed.leave(reader)
+        return seen == {0: list(range(start, total)), 1: list(range(total))}
+
+    append(total // 2)
+    with ThreadPoolExecutor(8) as pool:
+        results = pool.map(read_all, range(8))
+        for _ in range(total // 100):
+            append(50)
+            append(100, 1)
+        assert all(results)

@@ -1,0 +1,37 @@
+"""A live source shares no worker with a stage that can block in a table or a lookup."""
+
+from __future__ import annotations
+
+from headworks.config import load
+from headworks.config.building.host_checks import Checks
+from headworks.system.runs.hooks.stage_worker import QUERY_POOLS_MAX, worker_pool
+
+
+def pools_of(directory, stages):
+    head = (
+        "version: 1\nplatform: test\ntopics: {raw: {}}\nalerts: {rules: {hot: {topic: raw, when: c > 90}}}\nstages:\n"
+    )
+    (directory / "platform.yaml").write_text(head + stages)
+    spec = load(directory, checks=Checks()).spec
+    return {unit.name: worker_pool(unit.stage, spec) for unit in spec.units.values()}
+
+
+def test_live_sources_and_rules_are_kept_apart(tmp_path):
+    stages = """
+  a: {from: "mqtt://127.0.0.1/a", to: raw}
+  b: {from: "mqtt://127.0.0.1/b", to: other, sql: select c from records}
+  matched: {from: "mqtt://127.0.0.1/c", to: raw, sql: "select c from records where c regexp 'a+'"}
+  joined: {from: "mqtt://127.0.0.1/d", to: raw, lookups: {l: other}, sql: select c from records join l using (key)}
+  store: {from: raw, to: "sqlite:a.db?table=raw"}
+"""
+    pools = pools_of(tmp_path, stages)
+    assert pools.pop("a") == pools["b"]
+    assert len(set(pools.values())) == len(pools) == 5
+
+
+def test_the_number_of_workers_is_bounded(tmp_path):
+    stages = "".join(
+        f'  s{n}: {{from: "mqtt://127.0.0.1/{n}", to: raw, sql: select {n} union select c from records}}\n'
+        for n in range(30)
+    )
+    assert len(set(pools_of(tmp_path, stages).values()) - {"rules"}) == QUERY_POOLS_MAX
