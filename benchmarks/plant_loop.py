@@ -50,13 +50,13 @@ def meters(log: BinaryIO, port: int, count: int) -> None:
         time.sleep(max(0.0, deadline - time.monotonic()))
 
 
-def subscribe(port: int, inbox: list[Any]) -> Any:
+def subscribe(port: int, inbox: list[Any], receive_max: int = 1000) -> Any:
     from paho.mqtt.client import CallbackAPIVersion, Client, MQTTv5, PacketTypes, Properties
 
     client = Client(CallbackAPIVersion.VERSION2, "loop", protocol=MQTTv5, manual_ack=True)
     client.on_message = lambda _client, _data, message: inbox.append(message)
     properties = Properties(PacketTypes.CONNECT)
-    properties.ReceiveMaximum, properties.SessionExpiryInterval = 1000, 3600
+    properties.ReceiveMaximum, properties.SessionExpiryInterval = receive_max, 3600
     client.connect("127.0.0.1", port, clean_start=False, properties=properties)
     client.subscribe("plant/#", qos=1)
     return client

@@ -4,7 +4,7 @@
 
 Each round measures both: records written and read in batches (100 B and 1 KB), requests with one record each over many
 connections, and the latency from one client to another. Headworks syncs before it responds, and Kafka by default does
-not; in the row `synced` both do (`flush.messages=1`).
+not; in the rows marked `both sync`, it does too (`flush.messages=1`).
 
 Kafka runs with the JVM options of its start script. Both servers keep running across rounds, and the warm-up rounds are
 discarded, so that the JIT compiler has done its work. Start time and idle memory come from separate starts. Figures are
@@ -182,9 +182,9 @@ def unbatched(broker: Broker, records: int) -> float:
     return rounds * CONNECTIONS / took
 
 
-def delay(broker: Broker, _records: int) -> float:
+def delay(broker: Broker, _records: int, **configs: str) -> float:
     """Median ms from `produce` to the consumer."""
-    topic = create(address := broker.address)
+    topic = create(address := broker.address, **configs)
     producer = Producer({"bootstrap.servers": address, "linger.ms": 0, "acks": "all"})
     consumer = Consumer({"bootstrap.servers": address, "group.id": "bench", "fetch.wait.max.ms": 1000})
     consumer.assign([TopicPartition(topic, 0, 0)])
@@ -204,12 +204,13 @@ def delay(broker: Broker, _records: int) -> float:
 MEASURES = (
     Measure("write, 100 B", "MB/s", True, written(100)),
     Measure("write, 1 KB", "MB/s", True, written(1000)),
-    Measure("write, 1 KB, synced", "MB/s", True, written(1000, flush_messages="1")),
+    Measure("write, 1 KB, both sync", "MB/s", True, written(1000, flush_messages="1")),
     Measure("read, 1 KB", "MB/s", True, read),
     Measure("read without decoding", "s/GB", False, fetched(lambda _: time.perf_counter())),
     Measure("… CPU time of the broker", "s/GB", False, fetched(broker_cpu_s)),
     Measure(f"single records, {CONNECTIONS} connections", "1/s", True, unbatched),
-    Measure("end-to-end latency", "ms", False, delay),
+    Measure("end-to-end latency, only Headworks syncs", "ms", False, delay),
+    Measure("end-to-end latency, both sync", "ms", False, partial(delay, flush_messages="1")),
 )
 START, MEMORY = "start", "idle memory"
 

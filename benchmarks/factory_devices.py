@@ -1,0 +1,139 @@
+"""The simulated devices of `factory.py`. Each kind runs in a process, and accounts for the values that it has sent.
+
+Values are random walks with two decimals. They are 0 outside the counted period, and one device spikes every second.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import logging
+import multiprocessing
+import socket
+import struct
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from functools import partial
+from random import Random
+
+METERS, REGISTERS, TAGS, LINES, SENSORS = 300, 10, 5000, 20, 2000
+SPIKE_CENTS = 9050  # violates one rule
+SLICES = 10  # of a second, over which the changes are spread
+NAMESPACE = "urn:factory"
+
+
+def meter_host(number: int) -> str:
+    return f"127.0.{1 + number // 200}.{1 + number % 200}"
+
+
+def tag_name(number: int) -> str:
+    return f"line{number % LINES}_tag{number}"
+
+
+class Simulator:
+    """The values of one kind of device. The parent process shares the public attributes."""
+
+    def __init__(self, devices: int) -> None:
+        self.ready, self.spikes = multiprocessing.Event(), multiprocessing.SimpleQueue()
+        self.rate, self.count, self.cents = (multiprocessing.RawValue("q") for _ in range(3))
+        self._random = Random(0)
+        self._values = [self._random.randrange(2000, 6000) for _ in range(devices)]
+        self._next_spike, self._spike_at = 0, 0.0
+
+    def read(self, device: int, key: str) -> int:
+        """The next value in hundredths. It differs from the previous one."""
+        if not self.rate.value:
+            return 0
+        value = self._values[device] + self._random.choice((-3, -2, -1, 1, 2, 3))
+        self._values[device] = value
+        if device == self._next_spike and (now := time.time()) > self._spike_at:
+            self._next_spike, self._spike_at = (device + 37) % len(self._values), now + 0.9
+            self.spikes.put((key, now))
+            value = SPIKE_CENTS
+        self.count.value += 1
+        self.cents.value += value
+        return value
+
+
+async def _slices(simulator: Simulator, devices: int) -> AsyncIterator[range]:
+    simulator.ready.set()
+    due_at = time.monotonic()
+    for number in itertools.cycle(range(SLICES)):
+        due_at = max(due_at + 1 / SLICES, time.monotonic() - 1)
+        await asyncio.sleep(max(0.001, due_at - time.monotonic()))
+        for _ in range(simulator.rate.value):
+            yield range(number, devices, SLICES)
+
+
+class _Meter(asyncio.Protocol):
+    """Responds to each request with all registers. Only the first is accounted for."""
+
+    def __init__(self, simulator: Simulator, number: int) -> None:
+        self._read = partial(simulator.read, number, f"meter{number}")
+
+    def connection_made(self, transport: asyncio.Transport) -> None:
+        self._transport = transport
+
+    def data_received(self, request: bytes) -> None:
+        first = self._read()
+        values = struct.pack(f">{REGISTERS}H", *(first // (index + 1) for index in range(REGISTERS)))
+        self._transport.write(request[:4] + struct.pack(">HBBB", len(values) + 3, *request[6:8], len(values)) + values)
+
+
+async def meters(simulator: Simulator, port: int) -> None:
+    for number in range(METERS):
+        await asyncio.get_running_loop().create_server(partial(_Meter, simulator, number), meter_host(number), port)
+    simulator.ready.set()
+    await asyncio.Event().wait()
+
+
+async def plc(simulator: Simulator, port: int) -> None:
+    from asyncua import Server, ua
+
+    logging.disable(logging.WARNING)
+    server = Server()
+    await server.init()
+    server.set_endpoint(f"opc.tcp://127.0.0.1:{port}")
+    namespace = await server.register_namespace(NAMESPACE)
+    folders = [await server.nodes.objects.add_folder(namespace, f"folder{number}") for number in range(100)]
+    nodes = [ua.NodeId(tag_name(number), namespace) for number in range(TAGS)]
+    for number, node in enumerate(nodes):
+        await folders[number % len(folders)].add_variable(node, node.Identifier, 0.0)
+    ua.DataValue.__deepcopy__ = ua.Variant.__deepcopy__ = lambda self, _: self  # half of the server's CPU time
+    async with server:
+        async for numbers in _slices(simulator, TAGS):
+            now = datetime.now(UTC)
+            for number in numbers:
+                value = ua.Variant(simulator.read(number, nodes[number].Identifier) / 100, ua.VariantType.Double)
+                await server.write_attribute_value(nodes[number], ua.DataValue(value, SourceTimestamp=now))
+
+
+async def sensors(simulator: Simulator, port: int) -> None:
+    """Publishes with QoS 1. A client library would be too slow to overload the subscriber."""
+    with socket.create_connection(("127.0.0.1", port)) as connection, connection.makefile("rb") as responses:
+        connection.sendall(b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x00\x00\x01s")
+        responses.read(4)
+        async for numbers in _slices(simulator, SENSORS):
+            packets = []
+            for number in numbers:
+                topic = f"plant/s{number:04}"
+                body = struct.pack(f">H{len(topic)}sH", len(topic), topic.encode(), number + 1)
+                body += b'{"celsius":%.2f}' % (simulator.read(number, topic) / 100)
+                packets.append(bytes((0x32, len(body))) + body)
+            connection.sendall(b"".join(packets))
+            responses.read(4 * len(packets))
+
+
+@contextmanager
+def simulated(serve: Callable[[Simulator, int], Awaitable[None]], devices: int, port: int) -> Iterator[Simulator]:
+    simulator = Simulator(devices)
+    process = multiprocessing.get_context("fork").Process(target=lambda: asyncio.run(serve(simulator, port)))
+    process.start()
+    try:
+        assert simulator.ready.wait(120), f"the simulator {serve.__name__} has not started"
+        yield simulator
+    finally:
+        process.kill()
+        process.join()
