@@ -34,6 +34,7 @@ from headworks.config.secrets import read_password, read_secret
 from headworks.errors import Refused
 from headworks.home import apps_directory
 from headworks.model.containers import Container
+from headworks.model.proxy import CONSOLE_RELAY_COMMAND
 from headworks.model.specs import EnvFile, Probe, Ready, UnitSpec
 from headworks.model.stages import StageSpec, quote_password
 from headworks.names import number_of
@@ -131,7 +132,7 @@ def expand_unit(spec: UnitSpec, facts: RunFacts, find: Finder | None = None) -> 
     expander.has_read_secret = False
     directory = os.path.normpath(os.path.join(expander.app_dir or "/", expander.text(spec.directory)))
     argv = with_arguments(tuple(expander.text(part) for part in spec.command), facts.arguments)
-    if spec.stage is not None:  # use the interpreter that has Headworks, not any `python` in PATH
+    if spec.stage is not None or spec.command == CONSOLE_RELAY_COMMAND:  # another `python` may lack Headworks
         argv = (f"{facts.stage_dir or facts.interpreter_dir}/{argv[0]}", *argv[1:])
     stop_command = tuple(expander.text(part) for part in spec.stop.command)
     container = spec.container and expander.container(spec.container)

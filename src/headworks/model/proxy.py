@@ -13,6 +13,7 @@ PORT_VARIABLE = "$PORT"  # replaced in the commands and checks of a run
 PRIVATE_PORTS = range(61000, 65536)  # above the ephemeral ports of Linux
 BODY_BYTES_MAX = 100 * 1024 * 1024
 ACCOUNT_SECRET = "acme-account.key"
+CONSOLE_RELAY, CONSOLE_RELAY_COMMAND = "console-https", ("python", "-m", "headworks.console.relay")
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 NO_SERVER_ERROR = 0  # as `Probe.status`: accept any status below 500
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import socket
 import ssl
@@ -14,7 +15,7 @@ from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 
 import pytest
@@ -288,3 +289,27 @@ def test_the_proxy_of_0_2_0_loses_no_request_during_a_self_update(here: Site, tm
         assert here.units()["web"]["pid"] == pid and edge.read_text() == old_configuration
     wait_for(lambda: edge.read_text() != old_configuration, "the edge to be updated once it is idle")
     assert get(port) == "v1"
+
+
+def test_the_console_is_served_over_https(here: Site) -> None:
+    port, pem = free_port(), here.home / "secrets/localhost.pem"
+    pem.parent.mkdir(parents=True, mode=0o700)
+    pem.write_text(self_signed("localhost", -1, 60))
+    https = f"{{name: localhost, listen: {port}, path: /ops, tls: true}}"
+    here.up(f"console: {{listen: '127.0.0.1:{free_port()}', https: {https}}}\n")
+    origin, context = f"https://localhost:{port}", ssl.create_default_context(cafile=pem)
+    link = next(word for word in here.hw("console").good().out.split() if word.startswith(f"{origin}/ops/"))
+
+    def request(method, path, body=None, **headers):
+        with closing(HTTPSConnection("localhost", port, context=context, timeout=60)) as connection:
+            connection.request(
+                method, f"/ops/{path}", body, {"Origin": origin, "Content-Type": "application/json"} | headers
+            )
+            with connection.getresponse() as response:
+                return response.status, response.getheader("Set-Cookie")
+
+    assert request("GET", "api/v1/units")[0] in (401, 403)
+    status, cookie = request("POST", "session", json.dumps({"secret": re.split("[=/#]", link)[-1]}))
+    assert status == 200 and "Secure" in cookie
+    upgrade = {"Upgrade": "websocket", "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "A" * 22 + "=="}
+    assert request("GET", "live", Cookie=cookie.partition(";")[0], Connection="Upgrade", **upgrade)[0] == 101

@@ -8,6 +8,8 @@ from pydantic import BeforeValidator, Field
 
 from headworks.config.reading.yaml_nodes import TypedText
 from headworks.config.schema.field_types import Constant
+from headworks.config.schema.history import Added
+from headworks.config.schema.proxy import HttpProxy
 from headworks.config.schema.section import Section, one_or_many
 
 
@@ -29,6 +31,10 @@ class Proxy(Section):
     )
 
 
+def _as_named(value: Any) -> Any:
+    return value if value is None or isinstance(value, dict) else {"name": value}
+
+
 class Console(Section):
     """The web console. `console: true` starts it with the platform, and an address is shorthand for `{listen: …}`.
     Without this key, `hw console` starts it on demand.
@@ -37,6 +43,13 @@ class Console(Section):
     listen: Constant = Field(
         default="",
         description="`HOST:PORT` to listen on. Default: 127.0.0.1 and a free port, chosen once.",
+    )
+    https: Annotated[
+        HttpProxy | None, BeforeValidator(_as_named, json_schema_input_type=Constant | HttpProxy | None), Added("0.4.0")
+    ] = Field(
+        default=None,
+        description="Serve the console over HTTPS under this host name, with an automatic certificate. Also accepts "
+        "the keys of a service's `proxy`.",
     )
     url: Constant = Field(
         default="",
