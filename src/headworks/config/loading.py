@@ -28,6 +28,7 @@ from headworks.config.building.calendars import build_calendars
 from headworks.config.building.cluster import build_streams
 from headworks.config.building.cluster_store import build_store
 from headworks.config.building.console import build_console
+from headworks.config.building.console_https import with_console_relay, with_relay_url
 from headworks.config.building.cross_checks import Pair, check_pools, check_units
 from headworks.config.building.dashboards import build_dashboards
 from headworks.config.building.data import DEFAULT_DATA_DIR, check_data, data_dir_of
@@ -213,6 +214,8 @@ class Loading:
         engines: dict[str, str] = {}
         for name in [MAIN, *(app for app in self.sources.apps if app != MAIN)]:
             app = self._app(name, self.sources.apps[name])
+            if name == MAIN and "console" in app.tree.entries:
+                app = self._app(name, with_console_relay(app.tree, self.report))
             if name == MAIN and "backup" in app.tree.entries:
                 from headworks.config.recipes.backup_task import with_backup_task
 
@@ -264,7 +267,8 @@ class Loading:
             name=self.platform, units=units, engines=engines, vars=self._variables(), root=root, topics=self.topics
         )
         spec = msgspec.structs.replace(spec, shared_topics=self.shared_topics, health=self.health, alerts=self.alerts)
-        spec = msgspec.structs.replace(spec, console=self.console, disk_limit_bytes=self.disk_limit, zone=self.zone)
+        console = with_relay_url(self.console, spec.units)
+        spec = msgspec.structs.replace(spec, console=console, disk_limit_bytes=self.disk_limit, zone=self.zone)
         spec = msgspec.structs.replace(spec, apps_directory=self.apps_directory, broker=self.broker, pools=self.pools)
         spec = msgspec.structs.replace(spec, outbound=self.outbound, dashboards=self.dashboards)
         spec = msgspec.structs.replace(spec, digest=config_digest(spec))
