@@ -17,6 +17,7 @@ from headworks.model.alert_controls import (
 from headworks.model.keys import ALERT_CONTROLS_KEY
 from headworks.model.state import Now
 
+CLOCK_CHECK_S = 60.0  # the wall clock may be set while a timer runs
 EXPIRED_S = 3600.0  # an expired silence is kept this long, to date the alerts that it releases
 
 
@@ -58,9 +59,9 @@ def unknown_part(controls: AlertControls, event: AlertControlsChanged, now: floa
 
 
 def next_change_s(controls: AlertControls, now: float) -> float | None:
-    """Seconds until a silence begins or expires."""
+    """Seconds until a silence may begin or expire."""
     times = (at for item in controls.silences.values() if not item.ended_at for at in (item.from_at, item.until_at))
-    return min((at - now for at in times if at > now), default=None)
+    return min((min(at - now, CLOCK_CHECK_S) for at in times if at > now), default=None)
 
 
 def _is_kept(entry: Silence | Retirement, now: float) -> bool:

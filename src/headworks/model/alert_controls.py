@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from fnmatch import translate
+from fnmatch import fnmatchcase, translate
 from typing import Annotated, Literal
 from urllib.parse import unquote
 
@@ -96,6 +96,11 @@ def alert_names(id: str, local_node: str = "") -> set[str]:
         units = [unit_of(part) for part in subject.split(":") if "/" in part and not part.startswith("/")]
         names = {subject, *units, *map(short, units)}
     return names | {on_node(name, node or local_node) for name in names}
+
+
+def matches_alert(pattern: str, id: str, local_node: str = "") -> bool:
+    """Whether a pattern selects an alert, literally or as a glob."""
+    return any(name == pattern or fnmatchcase(name, pattern) for name in alert_names(id, local_node))
 
 
 class SilenceIndex:

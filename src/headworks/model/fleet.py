@@ -12,6 +12,7 @@ from headworks.model.fault_tolerance import SingleCopy
 
 CHECK_INS = "/checkin"
 CONDITIONS_MAX = 20  # in one check-in; the last one counts any others
+OMITTED_CONDITIONS = "conditions:more"  # the ID of that last one
 COPIES_MAX = 20  # in one check-in
 RESPONSE_S = 20.0  # a rollout skips an edge node that is silent for this long
 
@@ -25,6 +26,7 @@ class CheckIn(Struct, frozen=True, omit_defaults=True):
     conditions: Annotated[tuple[Condition, ...], Meta(max_length=CONDITIONS_MAX)] = ()
     notifies: Annotated[tuple[str, ...], Meta(max_length=100)] = ()  # the IDs of its destinations for alerts
     single_copy: Annotated[tuple[SingleCopy, ...], Meta(max_length=COPIES_MAX)] = ()
+    alerts_digest: Annotated[str, Meta(max_length=100)] = ""  # of its offer in `core/cluster/alert_exchange.py`
 
 
 def is_canary(labels: Mapping[str, str]) -> bool:

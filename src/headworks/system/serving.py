@@ -53,12 +53,15 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
     distribution = SecretDistribution(context)
     replicas = ReplicaCatalog(context, distribution)
     context.nodes.member_turn = partial(await_restart_turn, replicas)
+    survey = ConditionSurvey(context, health, damage, secrets)
+    notifier = Notifier(context, secrets)
     return ApiContext(
         **asdict(context),
         damage=damage,
         health=health,
-        survey=ConditionSurvey(context, health, damage, secrets),
-        notifier=Notifier(context, secrets),
+        survey=survey,
+        notifier=notifier,
+        alerts=AlertWatch(context, survey, notifier),
         secrets=secrets,
         disk=disk,
         distribution=distribution,
@@ -70,7 +73,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
 
 def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
     """Connect the observers and start their background tasks."""
-    alerts = AlertWatch(context.controller, context.survey, context.notifier)
+    alerts = context.alerts
     heartbeat = Heartbeat(Path(context.home), context.controller, context.survey.can_work)
     context.controller.on_commit.append(heartbeat.on_commit)
     context.broker.process.on_up.append(context.survey.request)
@@ -78,6 +81,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
 
     def members_changed() -> None:
         alerts.wake()
+        alerts.replication.wake.set()
         context.distribution.wake.set()
         context.replicas.wake.set()
         context.notifier.cluster.wake.set()
@@ -103,6 +107,7 @@ def start_observers(context: ApiContext, closing: AsyncExitStack) -> None:
         heartbeat.run(),
         ProcessWatch(context).follow(),
         alerts.run(),
+        alerts.replication.follow(),
         VolumeExpiry(context.installation.home, context.controller).run(),
         LimitMonitor(context.home, context.controller, context.clock).follow(),
     ):

@@ -1,9 +1,11 @@
-"""`hw alert`: lists and acknowledges alerts, tests `alerts.to`, and sends the events that trigger a task."""
+"""`hw alert`: lists, acknowledges and silences alerts, tests `alerts.to`, and sends the events that trigger a task."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from typing import Any, TypeVar
+from urllib.parse import quote
 
 import click
 
@@ -11,10 +13,20 @@ from headworks.cli.context import CliContext
 from headworks.cli.options import home_option, known_names, output_options
 from headworks.cli.text import Display
 from headworks.client import ANY_BYTES, Client
-from headworks.client.responses import Alerts, AlertShape, NotificationTest
-from headworks.errors import Error
+from headworks.client.responses import (
+    Acknowledged,
+    AlertHistory,
+    Alerts,
+    AlertShape,
+    NotificationTest,
+    RetiredDevice,
+    Silences,
+    StoredSilence,
+)
+from headworks.errors import Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import strip_controls
+from headworks.foundation.http_client import with_query
 from headworks.foundation.outbound import DIRECT, Outbound
 from headworks.notifications.message import Alert, Record
 
@@ -43,7 +55,7 @@ def _delivery_options(function: Function) -> Function:
 
 @click.group()
 def alert() -> None:
-    """List, acknowledge and send alerts.
+    """List, acknowledge, silence and send alerts.
 
     To be notified, set `alerts.to` in platform.yaml. For other events, use `mail` or `webhook` as the command of a task
     that they trigger. These send one message that covers all triggering events, and exit with status 1 if delivery
@@ -52,9 +64,10 @@ def alert() -> None:
 
 
 @alert.command()
+@click.option("--all", "is_all", is_flag=True, help="Include all nodes and every key of a flood, most urgent first.")
 @output_options
 @click.pass_obj
-def ls(cli: CliContext) -> None:
+def ls(cli: CliContext, is_all: bool) -> None:
     """List open alerts.
 
     A problem becomes an alert after the delay in `alerts: {after: …}`, or immediately if a unit has failed and will not
@@ -63,7 +76,7 @@ def ls(cli: CliContext) -> None:
     from headworks.cli.alert_list import view
 
     cli.show(
-        cli.client().fetch(Alerts, "GET", "/v1/alerts"),
+        cli.client().fetch(Alerts, "GET", "/v1/alerts?all=1" if is_all else "/v1/alerts"),
         view,
         lambda response: [entry["about"] for entry in response["alerts"]],
     )
@@ -79,15 +92,122 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
     """Acknowledge an alert.
 
     NAME is a unit or the ID of a condition, as listed by `hw alert ls`. Reminders stop, and other users see who
-    acknowledged the alert.
+    acknowledged the alert. A pattern with `*`, such as 'rule:hot:*', acknowledges every matching alert.
     """
-    from urllib.parse import quote
-
     from headworks.cli.alert_list import lines_of
 
     body = {"note": note, "release": release}
+    if "*" in name:
+        _acknowledge_matching(cli, name, body)
+        return
     response = cli.client().fetch(AlertShape, "POST", f"/v1/alerts/{quote(name, errors=ANY_BYTES)}", body)
     cli.show(response, lines_of, lambda entry: [entry["about"]])
+
+
+def _acknowledge_matching(cli: CliContext, pattern: str, body: dict[str, Any]) -> None:
+    from headworks.cli.alert_list import acknowledged_view
+    from headworks.model.alert_controls import matches_alert
+
+    listed = cli.client().fetch(Alerts, "GET", "/v1/alerts?all=1")["alerts"]
+    if not (ids := [entry["about"] for entry in listed if matches_alert(pattern, entry["about"])]):
+        raise NotFound(f"cannot find an alert for {pattern}", hint="list alerts with `hw alert ls`", code="no_alert")
+    response = cli.client().fetch(Acknowledged, "POST", "/v1/acknowledgements", {**body, "alerts": ids})
+    cli.show(response, acknowledged_view, lambda response: [entry["about"] for entry in response["alerts"]])
+
+
+@alert.command()
+@click.argument("pattern")
+@click.option("--for", "duration", required=True, metavar="DURATION", help="How long it lasts, such as `2h`.")
+@click.option("--from", "start", metavar="TIME", help="When it begins, such as `22:00` (default: now).")
+@click.option("--note", default="", metavar="TEXT", help="A note shown to other users.")
+@output_options
+@click.pass_obj
+def silence(cli: CliContext, pattern: str, duration: str, start: str | None, note: str) -> None:
+    """Suppress notifications for a limited time.
+
+    PATTERN matches a device ('pump-*'), a unit or the ID of an alert ('rule:hot:*'), on all nodes. Silenced alerts stay
+    listed, and are sent again if they are still open at the end.
+    """
+    from headworks.cli.alert_list import silence_view
+    from headworks.operations.times import ahead, seconds_of
+
+    if (duration_s := seconds_of(duration)) is None:
+        raise Refused(f"cannot use {duration!r} as a duration", hint="write `30m`, `2h` or `7d`")
+    from_at = ahead(start, time.time()) if start else None
+    body = {"pattern": pattern, "duration_s": duration_s, "from_at": from_at, "note": note}
+    response = cli.client().fetch(StoredSilence, "POST", "/v1/silences", body)
+    cli.show(response, silence_view, lambda response: [response["silence"]["id"]])
+
+
+@alert.command()
+@output_options
+@click.pass_obj
+def silences(cli: CliContext) -> None:
+    """List active and planned silences."""
+    from headworks.cli.alert_list import silences_view
+
+    response = cli.client().fetch(Silences, "GET", "/v1/silences")
+    cli.show(response, silences_view, lambda response: [entry["id"] for entry in response["silences"]])
+
+
+@alert.command()
+@click.argument("name")
+@output_options
+@click.pass_obj
+def unsilence(cli: CliContext, name: str) -> None:
+    """End or cancel a silence.
+
+    NAME is its ID or pattern, as listed by `hw alert silences`.
+    """
+    from headworks.cli.alert_list import silence_view
+
+    listed = cli.client().fetch(Silences, "GET", "/v1/silences")["silences"]
+    ids = [entry["id"] for entry in listed if name in (entry["id"], entry["pattern"])]
+    if not ids:
+        raise NotFound(f"cannot find the silence {name!r}", hint="run `hw alert silences`", code="no_silence")
+    if len(ids) > 1:
+        raise Refused(f"cannot choose among the silences of {name!r}", hint=f"name one of: {', '.join(ids)}")
+    cli.show(
+        cli.client().fetch(StoredSilence, "POST", f"/v1/silences/{ids[0]}", {"by": ""}), silence_view, lambda _: ids
+    )
+
+
+@alert.command()
+@click.argument("pattern", default="")
+@click.option("--since", default="7d", show_default=True, metavar="TIME", help="Such as `12h` or `yesterday 18:00`.")
+@click.option(
+    "--limit", type=click.IntRange(0, 10_000), default=50, show_default=True, metavar="N", help="List at most N alerts."
+)
+@output_options
+@click.pass_obj
+def history(cli: CliContext, pattern: str, since: str, limit: int) -> None:
+    """List past alerts, and rank the most frequent ones.
+
+    PATTERN selects devices, units or IDs, as for `hw alert silence`.
+    """
+    from headworks.cli.alert_list import history_view
+    from headworks.operations.times import instant
+
+    query = {"pattern": pattern, "since": max(0.0, instant(since, time.time())), "limit": limit}
+    response = cli.client().fetch(AlertHistory, "GET", with_query("/v1/alerts/history", query))
+    cli.show(response, history_view, lambda response: [entry["about"] for entry in response["episodes"]])
+
+
+@alert.command()
+@click.argument("key")
+@click.option("--note", default="", metavar="TEXT", help="A note for the history.")
+@output_options
+@click.pass_obj
+def retire(cli: CliContext, key: str, note: str) -> None:
+    """Remove a device from all rules and from the live values.
+
+    KEY is the key of its records, or the value of a rule's `by`. Its alerts are resolved, and its data stays in topics
+    and tables. The device returns with its next record.
+    """
+    from headworks.cli.alert_list import retired_view
+
+    response = cli.client().fetch(RetiredDevice, "POST", "/v1/retirements", {"key": key, "note": note})
+    cli.show(response, retired_view, lambda response: [response["key"]])
 
 
 @alert.command()

@@ -8,6 +8,7 @@ from headworks import names
 from headworks.config.known_secrets import KnownSecrets
 from headworks.system.cleanup.disk_cleaner import DiskCleaner
 from headworks.system.context import SystemContext
+from headworks.system.health.alerts import AlertWatch
 from headworks.system.health.monitor import HealthMonitor
 from headworks.system.health.survey import ConditionSurvey
 from headworks.system.journals.damage_scan import DamageScan
@@ -26,6 +27,7 @@ class ApiContext(SystemContext, frozen=True):
     health: HealthMonitor
     survey: ConditionSurvey
     notifier: Notifier
+    alerts: AlertWatch
     secrets: KnownSecrets
     disk: DiskCleaner
     distribution: SecretDistribution

@@ -9,17 +9,25 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
+from math import inf
 
 from msgspec.structs import replace
 
+from headworks.core.alert_controls import next_change_s
 from headworks.core.alerts import Findings, Memory, judge, next_check_s
+from headworks.core.health.consequences import consequences
+from headworks.model.alert_controls import AlertControlsChanged, silences_in
+from headworks.model.alert_rules import AlarmDetail, split_alarm_id
 from headworks.model.alerts import Alert, AlertsSeen, Problem
 from headworks.model.conditions import Condition
-from headworks.model.keys import ALERTS_KEY, PLATFORM_KEY
+from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY, PLATFORM_KEY
 from headworks.model.state import State
+from headworks.system.alerts.floods import AlarmDetails, members_of
+from headworks.system.alerts.replication import AlertReplication
+from headworks.system.context import SystemContext
+from headworks.system.health.sources.rules import is_idle
 from headworks.system.health.sources.units import is_final
 from headworks.system.health.survey import ConditionSurvey
-from headworks.system.loop.controller import Controller
 from headworks.system.notifications.notifier import Notifier
 
 DEBOUNCE_S = 1.0  # changes within this time are examined together
@@ -30,8 +38,11 @@ BUSY_FRACTION = 0.1  # of the event loop's time, at most
 class AlertWatch:
     """Raises, repeats and resolves alerts while the platform runs."""
 
-    def __init__(self, controller: Controller, survey: ConditionSurvey, notifier: Notifier) -> None:
-        self._controller, self._survey, self._notifier = controller, survey, notifier
+    def __init__(self, context: SystemContext, survey: ConditionSurvey, notifier: Notifier) -> None:
+        self._controller, self._survey, self._notifier = context.controller, survey, notifier
+        self._unit_data = context.unit_data
+        self.replication = AlertReplication(context)
+        self.details: AlarmDetails = {}
         self._memory = Memory()
         self._changed, self._urgent = asyncio.Event(), asyncio.Event()
         self._uncommitted: dict[str, tuple[int, Alert | None]] = {}  # with the turn that commits each change
@@ -42,12 +53,22 @@ class AlertWatch:
         instances = filter(None, map(state.instances.get, names))
         if any(is_final(instance) and instance.unit not in state.alerts for instance in instances):
             self._urgent.set()
-        if names or not keys or ALERTS_KEY in keys or PLATFORM_KEY in keys:
+        if names or not keys or keys & {ALERTS_KEY, ALERT_CONTROLS_KEY, PLATFORM_KEY}:
             self._changed.set()
 
     def wake(self) -> None:
         """Check again, because the members or the conditions have changed."""
         self._changed.set()
+
+    def record_details(self, unit: str, alarms: dict[str, AlarmDetail]) -> None:
+        """Store the report of a rule's stage."""
+        if alarms.keys() != self.details.get(unit, {}).keys():
+            self.wake()
+        self.details[unit] = alarms
+
+    def is_recovering(self, id: str) -> bool:
+        """Whether an alert's problem has ended, so that it will be resolved after `alerts.after`."""
+        return id in self._memory.well
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -70,25 +91,60 @@ class AlertWatch:
         if state.shutting_down or (spec is None and not self._notifier.has_destinations):
             return None
         conditions = {condition.id: condition for condition in self._controller.conditions.all()}
+        problems, alerts = self._problems(state, conditions), self._open_alerts()
+        controls, node = state.alert_controls, self.replication.node
+        retired_at = {item.key: item.at for item in sorted(controls.retirements.values(), key=lambda item: item.at)}
 
-        def resolution(id: str, text: str) -> str:
-            return "" if id in conditions else self._survey.resolution(state, id, text)
+        def is_retired(alert: Alert) -> bool:
+            return retired_at.get(split_alarm_id(alert.problem.about)[1], -inf) >= alert.since_at
 
-        alerts = self._open_alerts()
-        problems = [_problem(condition) for condition in conditions.values() if not condition.pending]
-        known = dict.fromkeys(self._memory.wrong, "") | {id: alert.problem.text for id, alert in alerts.items()}
-        resolved = {id: reason for id, text in known.items() if (reason := resolution(id, text))}
-        if (seen := judge(alerts, Findings(problems, resolved), self._memory, settings, now)) is not None:
+        def resolution(id: str, alert: Alert | None) -> str:
+            if id in conditions or id in problems:
+                return ""
+            if alert is not None and is_retired(alert):
+                return f"retired: {alert.problem.text}"
+            return self._survey.resolution(state, id, alert.problem.text if alert else "")
+
+        resolved = {id: reason for id in {**self._memory.wrong, **alerts} if (reason := resolution(id, alerts.get(id)))}
+        self._memory.well |= {id: -inf for id in resolved if id in alerts and is_retired(alerts[id])}  # no delay
+        active, expired = (
+            silences_in("active", controls, now.wall, node),
+            silences_in("expired", controls, now.wall, node),
+        )
+        findings = Findings(problems.values(), resolved, active, expired)
+        if (seen := judge(alerts, findings, self._memory, settings, now)) is not None:
             self._report(replace(seen, at=now.wall), alerts)
             alerts = self._open_alerts()
-        self._notifier.update(alerts, lambda alert: resolution(alert.problem.about, alert.problem.text))
-        delays = next_check_s(alerts, self._memory, settings, now), self._survey.next_update_s()
+        self._release_rules(state)
+        delays = (
+            self._notifier.update(alerts, lambda alert: resolution(alert.problem.about, alert)),
+            next_check_s(alerts, self._memory, settings, now),
+            next_change_s(controls, now.wall),
+            self._survey.next_update_s(),
+        )
         return min((delay_s for delay_s in delays if delay_s is not None), default=None)
+
+    def _problems(self, state: State, conditions: dict[str, Condition]) -> dict[str, Problem]:
+        secondary = consequences(state, conditions.values())
+        problems = {id: _problem(item) for id, item in conditions.items() if not item.pending and id not in secondary}
+        for group in list(problems.values()):
+            for member in members_of(group, state, self.details, self.replication.floods):
+                problems.setdefault(member.about, member)
+        return problems
+
+    def _release_rules(self, state: State) -> None:
+        """Drop the reports of removed rules, and the pending retirements of rules that know no device."""
+        self.details = {unit: alarms for unit, alarms in self.details.items() if unit in state.instances}
+        if pending := state.alert_controls.pending:
+            targets = self._unit_data.stage_targets()
+            if applied := {unit: ids for unit, ids in pending.items() if is_idle(targets, unit)}:
+                self._controller.report(AlertControlsChanged(applied=applied))
 
     def _report(self, seen: AlertsSeen, alerts: dict[str, Alert]) -> None:
         changes: dict[str, Alert | None] = dict.fromkeys(seen.solved)
         changes |= {alert.problem.about: alert for alert in seen.raised}
         changes |= {problem.about: alerts[problem.about].repeated(problem, seen.at) for problem in seen.repeated}
+        changes |= {item.problem.about: alerts[item.problem.about].changed(item, seen.at) for item in seen.changed}
         self._uncommitted |= {id: (self._controller.next_turn, alert) for id, alert in changes.items()}
         self._controller.report(seen)
 
@@ -112,6 +168,8 @@ def _problem(condition: Condition) -> Problem:
         condition.command,
         shared=condition.cluster_wide or bool(condition.node),
         recurred_at=condition.recurred_at,
+        severity=condition.severity or ("critical" if condition.failed else "warning"),
+        kind=condition.kind,
     )
 
 

@@ -158,6 +158,9 @@ class Controller:
         if self._boot_seen and self.turns:
             self.first_turn_done.set()
         self.turns, self.turns_done = self.turns + 1, self._turns_taken
+        for future in self._uncommitted_waiters:  # they may wait for `turns_done`, also after a turn without changes
+            if not future.done() and self._waiters[future](self.state):
+                future.set_result(None)
         if not self._arrived.is_set():
             wait_s = None if until is None else max(0.0, until - self.now().steady)
             try:

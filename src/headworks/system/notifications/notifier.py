@@ -109,6 +109,7 @@ class Notifier:
         """Queue the notices for the open alerts. `resolution` explains why an alert is no longer among them."""
         self._configure()
         node = self._standby_node
+        alerts = {id: alert for id, alert in alerts.items() if not alert.is_quiet}
 
         def local_resolution(alert: Alert) -> str:
             return resolution(notifications.as_local(alert, node) if node else alert)

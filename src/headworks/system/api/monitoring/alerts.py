@@ -1,49 +1,60 @@
 """Endpoints for listing and acknowledging open alerts.
 
-`core/alerts.py` decides when a problem becomes an alert.
+A server queries the other nodes here instead of through `forwarding/all_nodes.py`, which would take a device's key such
+as `shop/pump` for the name of a unit. `core/alerts.py` decides when a problem becomes an alert.
 """
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Annotated, TypeVar
+
 import msgspec
+from msgspec.structs import replace
 
 from headworks import names
+from headworks.core.alerts import complete_groups
 from headworks.errors import Error, NotFound, Refused
+from headworks.model.alert_controls import NOTE_CHARS_MAX, silences_in
+from headworks.model.alert_rules import AlarmDetail, rule_unit
 from headworks.model.alerts import Alert, AlertAcknowledged
+from headworks.model.merged_response import Unreachable, with_node_suffix
 from headworks.model.state import State
-from headworks.names import short, unit_of
+from headworks.names import on_node, short, split_node, unit_of
+from headworks.system.alerts.shapes import (
+    AlarmReading,
+    AlertCounts,
+    AlertShape,
+    count_alerts,
+    shape,
+    silence_shape,
+    urgency,
+)
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.forwarding.other_nodes import query_nodes
 from headworks.system.api.history.logs import run_output
-from headworks.system.api.request_body import body_of, caller_of
-from headworks.system.api.supervision.requests import committed, sanitize_text
+from headworks.system.api.request_body import body_of, caller_of, calling_node, is_set, number
+from headworks.system.api.supervision.requests import sanitize_text
+from headworks.system.health.sources.nodes import is_unknown
+from headworks.system.health.sources.rules import is_evaluating
+from headworks.system.nodes.peers import Question, decode_response
 
-NOTE_CHARS_MAX = 500
+__all__ = ["AlertShape", "alert_for"]
+
 EXPLAINED_MAX = 10  # alerts that include their last output
-
-
-class AlertShape(msgspec.Struct, frozen=True):
-    """An alert. `about` is a unit, or a machine component as in `hw health`. `taken_by` is who acknowledged it.
-
-    `output` is the last lines of the run that caused it, and is set only for the newest ten in the list of alerts.
-    """
-
-    about: str
-    text: str
-    since_at: float
-    raised_at: float
-    failed: bool
-    waiting: int
-    taken_by: str = ""
-    taken_at: float | None = None
-    note: str = ""
-    output: list[str] | msgspec.UnsetType = msgspec.UNSET
+LISTED_MAX = 100_000
+Shape = TypeVar("Shape")
 
 
 class Alerts(msgspec.Struct, frozen=True):
-    """Response of GET /v1/alerts, oldest first."""
+    """Response of GET /v1/alerts: oldest first, or most urgent first with `all`. `counts` ignores the filters."""
 
     alerts: list[AlertShape]
+    counts: AlertCounts | msgspec.UnsetType = msgspec.UNSET
+    unreachable: list[Unreachable] | msgspec.UnsetType = msgspec.UNSET
     schema: str = "hw.alerts/1"
 
 
@@ -58,37 +69,128 @@ class Acknowledgement(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     by: str = ""
 
 
-@endpoint("GET", "/v1/alerts")
+class Acknowledgements(Acknowledgement, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/acknowledgements."""
+
+    alerts: Annotated[list[str], msgspec.Meta(max_length=LISTED_MAX)] = []
+
+
+class Acknowledged(msgspec.Struct, frozen=True):
+    """Response of POST /v1/acknowledgements. The `missing` alerts are resolved, or known only to an offline node."""
+
+    alerts: list[AlertShape]
+    missing: list[str]
+    schema: str = "hw.acknowledgements/1"
+
+
+@endpoint("GET", "/v1/alerts", query=("all", "about"), numbers=("limit",), nodes=True)
 async def alerts(context: ApiContext, http: Http) -> Alerts:
-    """List open alerts."""
-    open_alerts = sorted(context.controller.state.alerts.values(), key=lambda alert: alert.since_at)
-    shapes = [shape(alert) for alert in open_alerts]
-    for number, alert in list(enumerate(open_alerts))[-EXPLAINED_MAX:]:
-        if alert.problem.run:
-            output = await run_output(http, context.home, alert.problem.run)
-            shapes[number] = msgspec.structs.replace(shapes[number], output=output)
-    return Alerts(shapes)
+    """List open alerts.
+
+    `all` includes the other nodes, and each key of a flood instead of the alert that they share.
+    """
+    stored, is_all = context.controller.state.alerts, is_set(http, "all")
+    limit = int(number(http, "limit", LISTED_MAX, LISTED_MAX))
+    hidden = set(complete_groups(stored)) if is_all else {id for id, alert in stored.items() if alert.problem.group}
+    if calling_node(http):
+        hidden |= {id for id, alert in stored.items() if alert.problem.shared}
+    selected = sorted((alert for id, alert in stored.items() if id not in hidden), key=lambda alert: alert.since_at)
+    shapes = _current_shapes(context, selected)
+    for index in [index for index, alert in enumerate(selected) if alert.problem.run and limit][-EXPLAINED_MAX:]:
+        shapes[index] = replace(shapes[index], output=await run_output(http, context.home, selected[index].problem.run))
+    if calling_node(http):
+        return await redacted(context, Alerts(shapes))
+    response = await _with_other_nodes(context, shapes) if is_all else Alerts(shapes)
+    subject = _local_id(context, http.query_params.get("about", ""))
+    return replace(response, alerts=[alert for alert in response.alerts if subject in ("", alert.about)][:limit])
+
+
+async def _with_other_nodes(context: ApiContext, own: list[AlertShape]) -> Alerts:
+    """A node's response replaces this server's copies of its alerts, except those that it has not raised yet."""
+    queries = {node: [("all", 1)] for node in context.nodes.peers.managed}
+    responses = await query_nodes(context, "/v1/alerts", queries, Alerts)
+    remote = [_of_node(alert, node) for node, response in responses.found.items() for alert in response.alerts]
+    kept = [alert for alert in own if alert.node not in responses.found or alert.state == "active"]
+    merged = sorted({alert.about: alert for alert in (*kept, *remote)}.values(), key=urgency)
+    return Alerts(merged, count_alerts(merged), unreachable_nodes(context, responses.missing))
 
 
 @endpoint("POST", "/v1/alerts/{about:path}", body=Acknowledgement)
 async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
     """Acknowledge an alert, which stops its reminders."""
     body = await body_of(http, Acknowledgement)
-    if len(body.note) > NOTE_CHARS_MAX:
-        raise Refused(
-            f"cannot save a note of {len(body.note)} characters", hint=f"use at most {NOTE_CHARS_MAX} characters"
-        )
-    subject = _resolve_subject(context.controller.state, http.path_params["about"])
-    by, note = sanitize_text(body.by) or await caller_of(http), sanitize_text(body.note, NOTE_CHARS_MAX)
-
-    def is_done(state: State) -> bool:
-        alert = state.alerts.get(subject)  # it may have been resolved meanwhile
-        return alert is None or (alert.taken_by, alert.note) == (("", "") if body.release else (by, note))
-
-    state = await committed(context, AlertAcknowledged(subject, by, note, body.release), is_done)
-    if subject not in state.alerts:
+    by, note = await author_and_note(http, body.by, body.note)
+    subject = _local_id(context, http.path_params["about"])
+    name, node = split_node(subject)
+    if node not in context.nodes.peers.managed:
+        subject = _resolve_subject(context.controller.state, subject)
+    elif ":" not in name and "/" not in name:
+        subject = names.DEFAULT_APP + subject
+    if not (acknowledged := await _acknowledge(context, Acknowledgements(note, body.release, by, [subject]))).alerts:
         raise _not_found(subject)
-    return shape(state.alerts[subject])
+    return acknowledged.alerts[0]
+
+
+@endpoint("POST", "/v1/acknowledgements", body=Acknowledgements, nodes=True)
+async def acknowledge_many(context: ApiContext, http: Http) -> Acknowledged:
+    """Acknowledge several alerts by their IDs."""
+    body = await body_of(http, Acknowledgements)
+    by, note = await author_and_note(http, body.by, body.note)
+    ids = list(dict.fromkeys(_local_id(context, id) for id in body.alerts))
+    response = await _acknowledge(context, Acknowledgements(note, body.release, by, ids))
+    return await redacted(context, response) if calling_node(http) else response
+
+
+async def _acknowledge(context: ApiContext, request: Acknowledgements) -> Acknowledged:
+    """Update this node's alerts, copies included, and the originals. An offline node gets it from the copy later."""
+    selected = set(request.alerts)
+    await context.alerts.replication.commit(
+        AlertAcknowledged(id, request.by, request.note, request.release)
+        for id, alert in context.controller.state.alerts.items()
+        if id in selected or (alert.problem.group and alert.problem.group in selected)
+    )
+    stored = filter(None, map(context.controller.state.alerts.get, request.alerts))
+    shapes = {alert.about: alert for alert in (*_current_shapes(context, stored), *await _forward(context, request))}
+    return Acknowledged(list(shapes.values()), [id for id in request.alerts if id not in shapes])
+
+
+async def _forward(context: ApiContext, request: Acknowledgements) -> list[AlertShape]:
+    by_node = dict[str, list[str]]()
+    for subject, node in map(split_node, request.alerts):
+        by_node.setdefault(node, []).append(subject)
+    requests = {
+        node: Question("POST", "/v1/acknowledgements", msgspec.json.encode(replace(request, alerts=by_node[node])))
+        for node in by_node.keys() & context.nodes.peers.managed
+    }
+    shapes = list[AlertShape]()
+    for node, response in (await context.nodes.peers.ask_all(requests)).items():
+        with suppress(Error):
+            shapes += [_of_node(alert, node) for alert in decode_response(node, response, Acknowledged).alerts]
+    return shapes
+
+
+async def author_and_note(http: Http, by: str, note: str) -> tuple[str, str]:
+    """Validate the fields that every action of an operator has."""
+    if len(note) > NOTE_CHARS_MAX:
+        raise Refused(f"cannot save a note of {len(note)} characters", hint=f"use at most {NOTE_CHARS_MAX} characters")
+    return sanitize_text(by) or await caller_of(http), sanitize_text(note, NOTE_CHARS_MAX)
+
+
+async def redacted(context: ApiContext, response: Shape) -> Shape:
+    """Remove this node's secrets from a response to another node."""
+
+    def redact() -> Shape:
+        redactor = context.secrets.redactor()
+        if not redactor.has_known(msgspec.json.encode(response).decode()):
+            return response
+        return msgspec.convert(redactor.cleaned(msgspec.to_builtins(response)), type(response))
+
+    return await asyncio.to_thread(redact)
+
+
+def unreachable_nodes(context: ApiContext, errors: Mapping[str, Error]) -> list[Unreachable]:
+    """Describe the nodes that have not responded."""
+    return [Unreachable(node, error.message, context.nodes.peers.is_edge(node)) for node, error in errors.items()]
 
 
 def alert_for(state: State, name: str) -> AlertShape | None:
@@ -97,20 +199,49 @@ def alert_for(state: State, name: str) -> AlertShape | None:
     return shape(alert) if alert is not None else None
 
 
-def shape(alert: Alert) -> AlertShape:
-    """Convert an alert to its API representation."""
-    problem = alert.problem
-    return AlertShape(
-        problem.about,
-        problem.text,
-        round(alert.since_at, 3),
-        round(alert.raised_at, 3),
-        problem.failed,
-        problem.waiting,
-        alert.taken_by,
-        round(alert.taken_at, 3) or None,
-        alert.note,
-    )
+def _current_shapes(context: ApiContext, stored: Iterable[Alert]) -> list[AlertShape]:
+    """Add what is not stored: the silence, the state and the current value."""
+    state, now = context.controller.state, context.clock.now().wall
+    silences = silences_in("active", state.alert_controls, now, context.alerts.replication.node)
+    shapes, targets = [shape(alert) for alert in stored], context.unit_data.stage_targets()
+    readings = _readings(context, shapes)
+    for index, alert in enumerate(shapes):
+        is_stopped = alert.about in readings and not is_evaluating(targets, rule_unit(alert.rule))
+        status = "recovering" if context.alerts.is_recovering(alert.about) else "active"
+        silence = silences.find(alert.about)
+        shapes[index] = replace(
+            alert,
+            state="stale" if is_stopped or is_unknown(context.nodes, alert.about) else status,
+            silence=silence_shape(silence, now) if silence else None,
+            reading=readings.get(alert.about),
+        )
+    return shapes
+
+
+def _readings(context: ApiContext, shapes: Sequence[AlertShape]) -> dict[str, AlarmReading]:
+    readings = {}
+    for name in {alert.rule for alert in shapes if alert.rule}:
+        unit = context.controller.state.unit(rule_unit(name))
+        if unit is None or unit.stage is None or (rule := unit.stage.rule) is None:
+            continue
+        details, threshold = context.alerts.details.get(unit.full_name, {}), rule.threshold
+        for alert in shapes:
+            if alert.rule == name and not alert.node:
+                detail = details.get(alert.key, AlarmDetail(""))
+                key = detail.record_key or (None if rule.by else alert.key or None)
+                readings[alert.about] = AlarmReading(
+                    unit.stage.source, key, rule.by, *threshold, detail.value, detail.at
+                )
+    return readings
+
+
+def _of_node(alert: AlertShape, node: str) -> AlertShape:
+    text, command = with_node_suffix(alert.text, node, ""), f"hw status --node {node}"
+    return replace(alert, about=on_node(alert.about, node), text=text, command=command, node=node)
+
+
+def _local_id(context: ApiContext, id: str) -> str:
+    return id.removesuffix(f"@{context.alerts.replication.node}")
 
 
 def _resolve_subject(state: State, name: str) -> str:

@@ -4,15 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from urllib.parse import quote
 
-from headworks.model.alert_rules import ALARMS_MAX, EVIDENCE_S, Alarms, rule_unit
+from headworks.model.alert_rules import (
+    ALARMS_MAX,
+    EVIDENCE_S,
+    RULE,
+    Alarms,
+    alarm_id,
+    others_id,
+    rule_unit,
+    split_alarm_id,
+)
 from headworks.model.conditions import Condition, Kind
 from headworks.model.stages import TargetState
 from headworks.model.state import State, Status
+from headworks.names import short
 from headworks.system.health.sources.stages import StageTargets
 
-RULE = "rule"  # the prefix of IDs: `rule:hot:pump-1`
+__all__ = ["RULE"]
+
 EVIDENCE_S_MAX = 2 * EVIDENCE_S
 
 
@@ -23,12 +33,44 @@ def rule_conditions(state: State, targets: StageTargets) -> Iterator[Condition]:
         if stage is None or not (stage.rule and stage.rule.notifies) or (alarms := _alarms(targets, instance)) is None:
             continue
         name, command = stage.rule.name, f"hw topic tail {stage.target_topics[0]}"
-        condition = partial(Condition, command=command, affects=(instance,), final=True, kind=Kind.RULE)
+        condition = partial(
+            Condition, command=command, affects=(instance,), final=True, kind=Kind.RULE, severity=stage.rule.severity
+        )
         for alarm in alarms.listed[:ALARMS_MAX]:
-            yield condition(f"{RULE}:{name}:{quote(alarm.key)}".removesuffix(":"), f"rule {name}: {alarm.text}")
+            yield condition(alarm_id(name, alarm.key), f"rule {name}: {alarm.text}")
         if alarms.more:
             text = f"rule {name}: further keys violate it, currently {alarms.more:,}"
-            yield condition(f"{RULE}:{name}:+", text, recurred_at=alarms.newest_at)
+            yield condition(others_id(name), text, recurred_at=alarms.newest_at)
+    yield from _last_known_alarms(state, targets)
+
+
+def _last_known_alarms(state: State, targets: StageTargets) -> Iterator[Condition]:
+    """The open alerts of rules that are stopped, or have not reported yet."""
+    for id, alert in state.alerts.items():
+        problem = alert.problem
+        if problem.group or problem.shared:
+            continue
+        rule, key = split_alarm_id(id)
+        unit = rule_unit(rule)
+        if not rule or unit not in state.instances or _alarms(targets, unit) is not None:
+            continue
+        if key not in state.alert_controls.retiring(unit).values():
+            yield Condition(
+                id, problem.text, "this is the last known state, because the rule is not running",
+                f"hw why {short(unit)}", (unit,), final=True, kind=Kind.RULE, since_at=alert.since_at,
+                severity=problem.severity,
+            )  # fmt: skip
+
+
+def is_evaluating(targets: StageTargets, unit: str) -> bool:
+    """Whether a rule's stage runs and is not blocked."""
+    return any(report.alarms is not None and not report.problem for report in targets.get(unit, ()))
+
+
+def is_idle(targets: StageTargets, unit: str) -> bool:
+    """Whether a rule's stage has reported that it has no state for any key."""
+    alarms = _alarms(targets, unit)
+    return alarms is not None and alarms.is_idle
 
 
 def are_evaluated(state: State, targets: StageTargets, monotonic: float) -> bool:

@@ -15,13 +15,15 @@ from math import inf
 from msgspec.structs import replace
 
 import headworks
+from headworks.core.cluster.alert_exchange import offer, offer_digest
 from headworks.core.cluster.fleet import is_awaited
 from headworks.core.cluster.view import Cluster
+from headworks.core.health.consequences import consequences
 from headworks.errors import Error
 from headworks.model.assignments import NodeReport
 from headworks.model.conditions import Condition, Kind
 from headworks.model.fault_tolerance import unit_copies
-from headworks.model.fleet import CHECK_INS, CONDITIONS_MAX, COPIES_MAX, RESPONSE_S, CheckIn
+from headworks.model.fleet import CHECK_INS, CONDITIONS_MAX, COPIES_MAX, OMITTED_CONDITIONS, RESPONSE_S, CheckIn
 from headworks.model.notifications import destination_ids
 from headworks.model.placement import Node
 from headworks.model.stages import TargetState
@@ -90,11 +92,12 @@ class CheckIns:
         while True:
             state = self._node.controller.state
             backlog, age_s = _backlog(state, stage_targets()), time.monotonic() - sent_at
-            conditions = _own_conditions(self._node.controller.conditions.all())
+            conditions = _own_conditions(state, self._node.controller.conditions.all())
             notifies = tuple(destination_ids(state.spec.alerts)) if state.spec is not None else ()
             units = state.spec.units.values() if state.spec is not None else ()
             copies = tuple(sorted(set(unit_copies(units, self._node.name)))[:COPIES_MAX])
-            summary = ({condition.id for condition in conditions}, notifies, copies)
+            digest = offer_digest(offer(state, self._node.name))
+            summary = ({condition.id for condition in conditions}, notifies, copies, digest)
             interval_s = IDLE_S if backlog == sent_backlog else 0.0 if sent_backlog is None else CHANGED_S
             interval_s = interval_s if summary == sent_summary else min(interval_s, CONDITIONS_S)
             self._skew.update(self._node.members)
@@ -102,7 +105,7 @@ class CheckIns:
             if is_due or self._is_awaited():
                 with suppress(Error):  # the heartbeat reports store outages
                     check_in = CheckIn(
-                        round(time.time(), 3), headworks.__version__, backlog, conditions, notifies, copies
+                        round(time.time(), 3), headworks.__version__, backlog, conditions, notifies, copies, digest
                     )
                     await self._node.store.put(f"{CHECK_INS}/{self._node.name}", encode(check_in))
                     sent_at, sent_backlog, sent_summary = time.monotonic(), backlog, summary
@@ -118,16 +121,18 @@ class CheckIns:
         return is_awaited(cluster, name)
 
 
-def _own_conditions(conditions: list[Condition]) -> tuple[Condition, ...]:
+def _own_conditions(state: State, conditions: list[Condition]) -> tuple[Condition, ...]:
     """The conditions that servers cannot see for themselves, without details, because the link may be metered."""
+    secondary = consequences(state, conditions)
     local_conditions = [
         replace(condition, details=(), affects=condition.affects[:1])
         for condition in conditions
         if not (condition.pending or condition.cluster_wide or condition.node or condition.kind == Kind.CLUSTER_STORE)
+        and condition.id not in secondary
     ]
     if len(local_conditions) > CONDITIONS_MAX:
         omitted = f"{len(local_conditions) - CONDITIONS_MAX + 1} further conditions are not listed"
-        local_conditions[CONDITIONS_MAX - 1 :] = [Condition("conditions:more", omitted, kind=Kind.NODE)]
+        local_conditions[CONDITIONS_MAX - 1 :] = [Condition(OMITTED_CONDITIONS, omitted, kind=Kind.NODE)]
     return tuple(local_conditions)
 
 

@@ -1,0 +1,34 @@
+"""Finds the blocked stages whose cause has a condition of its own, so that one cause raises one alert. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from headworks.core.health.process_failures import CRASHES, HUNG
+from headworks.model.conditions import Condition, Kind
+from headworks.model.state import State
+
+COMMON_CAUSES = frozenset({"topics:broker", "topics:cluster", f"{HUNG}:broker", "store:writes"})
+
+
+def consequences(state: State, conditions: Collection[Condition]) -> set[str]:
+    """The IDs of the conditions that must not raise an alert. An alert that is already open is unaffected.
+
+    A cause counts until its alert is resolved, which gives the stages time to reconnect.
+    """
+    causes = {condition.id for condition in conditions if not condition.pending} | state.alerts.keys()
+    return {
+        condition.id
+        for condition in conditions
+        if condition.kind == Kind.STAGE and not condition.node and condition.id not in state.alerts
+        if not causes.isdisjoint(_possible_causes(state, condition))
+    }
+
+
+def _possible_causes(state: State, condition: Condition) -> set[str]:
+    causes = set(COMMON_CAUSES)
+    for unit in filter(None, map(state.unit, condition.affects)):
+        services = {*unit.depends_on, *(binding.client.service for binding in unit.bindings)}
+        causes |= {prefix + service for service in services for prefix in ("", f"{HUNG}:", f"{CRASHES}:")}
+        causes |= {f"node:{binding.node}" for binding in unit.bindings}
+    return causes

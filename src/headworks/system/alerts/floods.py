@@ -1,0 +1,37 @@
+"""The problems that a shared condition stands for: the further keys of a rule, and those omitted from a check-in.
+
+They become alerts but not conditions, so `hw status` and the metrics stay short during a flood.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from headworks.model.alert_rules import AlarmDetail, alarm_id, others_id, rule_unit, split_alarm_id
+from headworks.model.alerts import Problem
+from headworks.model.fleet import OMITTED_CONDITIONS
+from headworks.model.state import State
+from headworks.names import split_node
+
+AlarmDetails = dict[str, dict[str, AlarmDetail]]  # the latest report of each rule's stage
+
+
+def members_of(
+    group: Problem, state: State, details: AlarmDetails, floods: Mapping[str, list[Problem]]
+) -> Iterator[Problem]:
+    """The problems behind a condition, if it is shared. Until their source has reported, the stored ones stay open."""
+    subject, node = split_node(group.about)
+    rule = split_alarm_id(group.about)[0]
+    stored = (alert.problem for alert in state.alerts.values() if alert.problem.group == group.about)
+    if subject == OMITTED_CONDITIONS:
+        yield from floods.get(node, stored)
+    elif group.about == others_id(rule):
+        member = replace(group, group=group.about, recurred_at=0.0)
+        reported = [
+            replace(member, about=alarm_id(rule, key), text=f"rule {rule}: {detail.text}")
+            for key, detail in details.get(rule_unit(rule), {}).items()
+        ]
+        retiring = {alarm_id(rule, key) for key in state.alert_controls.retiring(rule_unit(rule)).values()}
+        yield from (problem for problem in reported or stored if problem.about not in retiring)

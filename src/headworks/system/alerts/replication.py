@@ -1,0 +1,133 @@
+"""Keeps silences, retirements and acknowledgements the same on all nodes.
+
+A server contacts a node whenever its own offer has changed, or the digest in that node's check-in has. The requests are
+direct, so operators can still silence the alert about a failed cluster store. With nothing to share there is no
+traffic. The decisions are in `core/cluster/alert_exchange.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks.core.cluster import alert_exchange
+from headworks.core.cluster.alert_exchange import AlertExchange
+from headworks.errors import Error, Unavailable
+from headworks.model.alert_controls import AlertControlsChanged
+from headworks.model.alerts import AlertAcknowledged, Problem
+from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY
+from headworks.model.merged_response import Unreachable
+from headworks.model.state import State
+from headworks.names import split_node
+from headworks.system.context import SystemContext
+from headworks.system.loop.tasks import repeat
+from headworks.system.nodes.peers import Question, decode_response
+
+PATH = "/v1/nodes/alerts"
+RETRY_S = 5.0
+COMMIT_S_MAX = 20.0
+
+
+class AlertReplication:
+    """Commits the operators' decisions, and shares them. `floods` holds the latest floods of other nodes."""
+
+    def __init__(self, context: SystemContext) -> None:
+        self._context = context
+        self.wake = asyncio.Event()
+        self.floods: dict[str, list[Problem]] = {}
+        self._exchanged: dict[str, object] = {}  # by node: the situation at the last exchange
+        self._lock = asyncio.Lock()
+
+    @property
+    def node(self) -> str:
+        """The name of this node; empty outside a cluster."""
+        identity = self._context.nodes.identity
+        return "" if identity is None else identity.name
+
+    async def commit(self, events: Iterable[AlertControlsChanged | AlertAcknowledged]) -> None:
+        """Store the events in one turn of the loop. Raises Unavailable."""
+        controller = self._context.controller
+        changes = [event for event in events if event != AlertControlsChanged()]
+        if not changes:
+            return
+        for event in changes:
+            for retirement in event.retirements if isinstance(event, AlertControlsChanged) else ():
+                await self._context.unit_data.forget_device(retirement.key)
+        for event in changes[:-1]:
+            controller.report(event)
+        turn = controller.next_turn
+        try:
+            await controller.ask(changes[-1], lambda _: controller.turns_done >= turn, COMMIT_S_MAX)
+        except TimeoutError:
+            text = "cannot persist the request: the write timed out (the disk may be full)"
+            raise Unavailable(text, hint="the request may still be accepted", code="not_committed") from None
+
+    async def follow(self) -> None:
+        """Run until cancelled."""
+        controller = self._context.controller
+        await controller.first_turn_done.wait()
+        controller.on_commit.append(self._on_commit)
+        controller.conditions.on_change.append(self.wake.set)  # which includes each check-in
+        await repeat(self._turn, self.wake)
+
+    def _on_commit(self, state: State, keys: set[str]) -> None:
+        if ALERTS_KEY in keys or ALERT_CONTROLS_KEY in keys:
+            self.wake.set()
+
+    async def _turn(self) -> float | None:
+        return RETRY_S if await self.synchronize() else None
+
+    async def synchronize(self) -> list[Unreachable]:
+        """Exchange with the nodes that may differ from this one, and return those that have not responded."""
+        peers = self._context.nodes.peers
+        if not peers.managed:
+            return []
+        async with self._lock:
+            due = self._due_exchanges()
+            requests = {node: Question("POST", PATH, msgspec.json.encode(offer)) for node, (offer, _) in due.items()}
+            unreachable = []
+            for node, response in (await peers.ask_all(requests)).items():
+                try:
+                    await self._receive(node, decode_response(node, response, AlertExchange))
+                except Error as error:
+                    unreachable.append(Unreachable(node, error.message, peers.is_edge(node)))
+                    if isinstance(error, Unavailable):  # otherwise it has an older version
+                        continue
+                self._exchanged[node] = due[node][1]
+            return unreachable
+
+    def _due_exchanges(self) -> dict[str, tuple[AlertExchange, object]]:
+        nodes, state = self._context.nodes, self._context.controller.state
+        check_ins = nodes.apps.check_ins.mirror.values if nodes.apps is not None else {}
+        own = replace(alert_exchange.offer(state, self.node), flood=())
+        copies = dict[str, set[str]]()  # a new copy of an alert needs its acknowledgement
+        for id, alert in state.alerts.items():
+            if alert.problem.shared:
+                copies.setdefault(split_node(id)[1], set()).add(id)
+        due = dict[str, tuple[AlertExchange, object]]()
+        for node in nodes.peers.managed:
+            offer = alert_exchange.confined(own, node, is_incoming=False) if nodes.peers.is_edge(node) else own
+            check_in = check_ins.get(node)
+            digest, version = (check_in.alerts_digest, check_in.version) if check_in else ("", "")
+            situation = (offer, digest, version, copies.get(node), copies.get(""))
+            if (digest or offer != AlertExchange() or self.floods.get(node)) and situation != self._exchanged.get(node):
+                due[node] = offer, situation
+        return due
+
+    async def _receive(self, node: str, response: AlertExchange) -> None:
+        if self._context.nodes.peers.is_edge(node):
+            response = alert_exchange.confined(response, node, is_incoming=True)
+        await self.merge(response, node)
+        if (flood := alert_exchange.flood_of(response, node)) != self.floods.get(node):
+            self.floods[node] = flood
+            self._context.controller.conditions.notify()
+
+    async def merge(self, exchange: AlertExchange, sender: str) -> None:
+        """Store the new part of another node's offer."""
+        state = self._context.controller.state
+        controls = alert_exchange.accepted_controls(state, exchange, self._context.clock.now().wall)
+        acknowledgements = alert_exchange.accepted_acknowledgements(state.alerts, exchange, self.node, sender)
+        await self.commit([controls, *acknowledgements])

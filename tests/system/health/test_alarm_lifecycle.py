@@ -1,0 +1,72 @@
+"""A flood of alarms on a real platform: listing, acknowledging, silencing, retiring, and the history."""
+
+from __future__ import annotations
+
+import os
+import signal
+
+from headworks.client import Client
+from support.cli import Site, site
+from support.receivers import http_server
+from support.stages import produce
+from support.waiting import wait_for
+
+CONFIG = """
+topics: {readings: {}}
+alerts:
+  after: 0s
+  to: URL/
+  rules:
+    hot: {topic: readings, by: device, when: celsius > 90, severity: critical, message: "{key} is at {celsius:.1f} °C"}
+"""
+
+
+def alarms(here: Site) -> dict[str, dict]:
+    return {item["key"]: item for item in Client(here.home).call("GET", "/v1/alerts?all=1")["alerts"] if item["rule"]}
+
+
+def send(here: Site, readings: dict[str, float]) -> None:
+    bootstrap = wait_for(lambda: Client(here.home).platform()["bootstrap"], "the broker")
+    produce(bootstrap, "readings", [{"key": "hall", "device": key, "celsius": value} for key, value in readings.items()])
+
+
+def test_each_alarm_of_a_flood_has_its_own_lifecycle():
+    with http_server() as chat, site() as here:
+        here.up(CONFIG.replace("URL", chat.url))
+        here.hw("alert", "silence", "p0001", "--for", "1h", "--note", "maintenance").good()
+        send(here, {f"p{number:04}": 95 if number < 1000 else 20 for number in range(10_000)})
+        wait_for(lambda: len(alarms(here)) == 1000, "every alarm")
+        shared = [item["about"] for item in here.hw("alert", "ls", "--json").json["alerts"] if item["rule"]]
+        assert len(shared) == 21 and "rule:hot:+" in shared
+        assert alarms(here)["p0500"]["text"] == "rule hot: p0500 is at 95.0 °C"
+
+        send(here, {"p0500": 97.5, "late": 99})
+        here.hw("alert", "ack", "rule:hot:p0500", "--note", "on my way").good()
+        here.hw("alert", "retire", "p0600").good()
+        wait_for(lambda: alarms(here)["p0500"]["reading"]["value"] == 97.5, "the current value")
+        wait_for(lambda: "late" in alarms(here) and "p0600" not in alarms(here), "the new and the retired device")
+
+        here.hw("stop", "alert-hot").good()
+        os.kill(here.pid("system"), signal.SIGKILL)
+        wait_for(lambda: here.hw("health").code != 69, "the next system process")
+        assert "p0002 is at 95.0" in here.hw("status", "--json").out
+        listed = alarms(here)
+        assert len(listed) == 1000 and {item["state"] for item in listed.values()} == {"stale"}
+        assert {key: item["note"] for key, item in listed.items() if item["taken_by"]} == {"p0500": "on my way"}
+        assert [key for key, item in listed.items() if item["silence"]] == ["p0001"]
+
+        here.hw("alert", "retire", "p0002").good()
+        wait_for(lambda: ("AlertSolved", "rule:hot:p0002") in chat.alerts(), "the retirement from a stopped rule")
+        here.hw("start", "alert-hot").good()
+        wait_for(lambda: ("AlertRaised", "rule:hot:p0020") in chat.alerts(), "the next key among the first 20")
+        assert not {"p0002", "p0600"} & alarms(here).keys()
+        assert ("AlertRaised", "rule:hot:p0001") not in chat.alerts()
+        here.hw("alert", "unsilence", "p0001").good()
+        wait_for(lambda: ("AlertRaised", "rule:hot:p0001") in chat.alerts(), "the end of the silence")
+
+        send(here, {"p0600": 99})
+        wait_for(lambda: "p0600" in alarms(here), "the return of a retired device")
+        history = here.hw("alert", "history", "p0*", "--json").json
+        assert history["total"] == 1001 and (history["ranking"][0]["key"], history["ranking"][0]["count"]) == ("p0600", 2)
+        here.hw("alert", "ack", "rule:hot:*").good()
+        assert all(item["taken_by"] for item in alarms(here).values())
