@@ -21,11 +21,12 @@ import msgspec
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.durations import span
-from headworks.model.alert_rules import ALARMS_MAX, FIRING, Alarm, Alarms, RuleSpec
+from headworks.model.alert_rules import ALARMS_MAX, DETAILED_MAX, FIRING, Alarm, AlarmDetail, Alarms, RuleSpec
 from headworks.model.predicate import parse
 from headworks.model.record_counts import Outcome
 from headworks.stage.notices import LASTS_S, Notices
 from headworks.stage.positions.claims import digest
+from headworks.stage.rules.alarm_text import alarm_detail, render_message, with_subject
 from headworks.stage.rules.decoded_batch import SUBJECT_PREFIX, DecodedBatch, shortened, subject_of
 from headworks.stage.rules.verdicts import (
     DECISIVE,
@@ -100,18 +101,37 @@ class AlertRule:
         self._key_matches = dict[bytes, bool]()  # cached results of `_matches_key`, by shortened key
         self._matched_at = 0.0
         self.alarms: Alarms | None = None
+        self._detailed = list[tuple[bytes, Subject]]()  # the oldest alarms, as of the last check
+        self._latest = dict[bytes, Record]()  # of the keys in alarm
         self.restore()
 
     @property
     def warning(self) -> str:
         return "; ".join(filter(None, (self._sql.warning, self._key_warning, str(self._notices))))
 
+    @property
+    def alarm_keys(self) -> set[bytes]:
+        return {key for key, _ in self._detailed}
+
+    def alarm_details(self) -> dict[str, AlarmDetail]:
+        """The alarms with their current values, including those that `alarms` only counts."""
+        field = self._spec.threshold[0]
+        alarms = ((self._alarm(key, subject), self._latest.get(key)) for key, subject in self._detailed)
+        return {alarm.key: alarm_detail(alarm.text, field, latest) for alarm, latest in alarms}
+
+    def retire(self, names: set[str]) -> list[Record]:
+        """Forget devices, given by their keys or as alarms display them."""
+        subjects = [key for key in self.store.entries if key.startswith(_KEY)] if names else []
+        keys = {_KEY + name.encode() for name in names}
+        keys.update(key for key in subjects if _text(key[1:], KEY_CHARS_MAX) in names)
+        return [transition for key in sorted(keys) for transition in self._forget(key)]
+
     def restore(self) -> None:
         """Continue from the contents of the store."""
         stored = self.store.entries.get(_TOPIC)
         self.timers = msgspec.msgpack.decode(stored, type=Timers) if stored else Timers(Subject())
         self._saved_at = self.timers.now
-        self.timers.has_matched |= self._has_subjects()  # version 0.3.0 did not store it
+        self.timers.has_matched |= self.has_subjects()  # version 0.3.0 did not store it
         stored = self.store.entries.get(_TIMES)
         self._newest_ms = msgspec.msgpack.decode(stored, type=NewestTimes).by_key if stored else {}
         self._times_due_at = 0.0
@@ -224,6 +244,8 @@ class AlertRule:
             return "late"
         if verdict.violates != 1 and subject is None:
             return []
+        if has_verdict and (key in self._latest or len(self._latest) < 2 * DETAILED_MAX):
+            self._latest[key] = record
         return self._apply_verdict(key, subject or Subject(self.timers.now), record, verdict)
 
     def _advance_time(self, key: bytes, subject: Subject | None, time_ms: int) -> bool:
@@ -259,7 +281,7 @@ class AlertRule:
         elif verdict.violates is not None:
             if verdict.violates and subject.since_at is None:
                 subject.since_at, subject.since_ms = now, record.timestamp_ms
-                subject.sample = f"{self._spec.when[:200]}: {_text(record.value or b'', SAMPLE_BYTES_MAX)}"
+                subject.sample = self._sample(key, record)
             held_ms = record.timestamp_ms - subject.since_ms + verdict.violates  # a value holds until the next one
             if subject.since_at is not None and held_ms > self._spec.for_s * 1000:
                 transitions.append(self._toggle(key, subject))
@@ -268,6 +290,11 @@ class AlertRule:
                 subject.since_at = None
         self._put(key, subject)
         return transitions
+
+    def _sample(self, key: bytes, record: Record) -> str:
+        if self._spec.message:
+            return render_message(self._spec.message, _text(key[1:], KEY_CHARS_MAX) or self._topic, record)
+        return f"{self._spec.when[:200]}: {_text(record.value or b'', SAMPLE_BYTES_MAX)}"
 
     def _record_arrival(self, key: bytes, subject: Subject | None) -> list[Record]:
         timers, transitions = self.timers, []
@@ -313,7 +340,10 @@ class AlertRule:
                 self._put(key, subject)
         self._save_times()
         self._save_timers()
-        oldest = heapq.nsmallest(ALARMS_MAX, listed, key=lambda pair: (pair[1].fired_at, pair[0]))
+        self._detailed = heapq.nsmallest(DETAILED_MAX, listed, key=lambda pair: (pair[1].fired_at, pair[0]))
+        kept = self.alarm_keys if len(self._latest) > DETAILED_MAX else self.store.entries
+        self._latest = {key: record for key, record in self._latest.items() if key in kept}
+        oldest = self._detailed[:ALARMS_MAX]
         newest_at = max((subject.fired_at for _, subject in listed), default=0.0)
         self.alarms = Alarms([self._alarm(*pair) for pair in oldest], len(listed) - len(oldest), newest_at)
         return transitions
@@ -332,11 +362,12 @@ class AlertRule:
         elif subject != msgspec.msgpack.decode(self.store.entries[key], type=Timers).topic:
             self._save_timers(is_urgent=True)
 
-    def _has_subjects(self) -> bool:
+    def has_subjects(self) -> bool:
+        """Whether the rule has state for any key."""
         return any(key.startswith(_KEY) for key in self.store.entries)
 
     def _save_timers(self, *, is_urgent: bool = False) -> None:
-        is_running = not self.timers.topic.is_firing if self._spec.silent_s else self._has_subjects()
+        is_running = not self.timers.topic.is_firing if self._spec.silent_s else self.has_subjects()
         is_due = is_running and self.timers.now - self._saved_at > self._slack_s
         if is_urgent or is_due or self.store.has_changes or _TOPIC not in self.store.entries:
             self.store.put(_TOPIC, _encode(self.timers))
@@ -351,6 +382,9 @@ class AlertRule:
 
     def _alarm(self, key: bytes, subject: Subject) -> Alarm:
         spec, name = self._spec, "" if key == _TOPIC else _text(key[1:], KEY_CHARS_MAX)
+        if spec.message and key != _TOPIC:
+            message = subject.sample if spec.when else render_message(spec.message, name or self._topic, None)
+            return Alarm(name, with_subject(spec.message, name or self._topic, message))
         if spec.when:
             return Alarm(name, f"{name or self._topic} has {subject.sample}")
         if key == _TOPIC:

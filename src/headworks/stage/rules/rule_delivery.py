@@ -10,10 +10,13 @@ from collections.abc import Mapping, Sequence
 from math import inf
 from typing import cast
 
+from msgspec.structs import replace
+
 from headworks.errors import Conflict, Refused
 from headworks.model.alert_rules import EVIDENCE_S, Alarms
 from headworks.stage.interface import Batch, Ends, Position
 from headworks.stage.route import Route
+from headworks.stage.rules.alarm_reports import AlarmReports
 from headworks.stage.rules.alert_rule import BATCH_RECORDS_MIN, AlertRule
 from headworks.stage.rules.rule_source import RuleSource
 from headworks.stage.transforms.stateful import StatefulDelivery
@@ -36,10 +39,13 @@ class RuleDelivery(StatefulDelivery):
         super().__init__(name, ends._replace(may_idle=False), rule, route=route, store=rule.store)
         self._rule, self._ticked_at, self._check_at = rule, 0.0, 0.0
         self._awaited: tuple[dict[int, int], float, float] | None = None  # the end offsets and clocks of one moment
+        self._reports = AlarmReports(rule)
+        self._alarms: Alarms | None = None
+        self._has_read_backlog = False
 
     @property
     def alarms(self) -> Alarms | None:
-        return self._rule.alarms
+        return self._alarms
 
     def _resume(self, known: Mapping[int, Position]) -> None:
         super()._resume(known or self._skip_history())
@@ -87,7 +93,19 @@ class RuleDelivery(StatefulDelivery):
         if has_caught_up := all(self._positions[number].offset >= end for number, end in ends.items()):
             self._awaited = None
         began_at = time.thread_time()
-        transitions = self._rule.check_timers(*clocks if has_caught_up else (-inf, -inf))
+        transitions = self._rule.retire(set(self._reports.retiring.values()))
+        transitions += self._rule.check_timers(*clocks if has_caught_up else (-inf, -inf))
         self._check_at = now + max(CHECK_S, (time.thread_time() - began_at) / TIME_FRACTION)
         if self._store.has_changes:
             self._write_output(transitions, self._positions)
+        if has_caught_up:  # until then, older records may bring a retired key back
+            self._has_read_backlog = True
+            self._reports.confirm_retired()
+        self._publish_alarms()
+
+    def _publish_alarms(self) -> None:
+        """The details go first. If they reveal a new retirement, the alarms wait until it has been applied."""
+        applied = self._reports.retiring
+        self._reports.send()
+        if self._rule.alarms is not None and self._reports.retiring.keys() <= applied.keys():
+            self._alarms = replace(self._rule.alarms, is_idle=self._has_read_backlog and not self._rule.has_subjects())
