@@ -7,6 +7,7 @@ from collections.abc import Collection
 from urllib.parse import unquote
 
 from headworks.connectors.declaration import Connector, Option, OptionCheck, Problem, Scheme, interval, split_path
+from headworks.connectors.retention import check_retention
 from headworks.connectors.servers import file_name, server_problem
 from headworks.model.stages import Address
 
@@ -66,6 +67,7 @@ OPTIONS: dict[str, OptionCheck] = {
     "region": Option(_region, "Region for request signing", "`us-east-1`"),
     "every": Option(interval, "Interval between commits. A commit also follows 200,000 records or 64 MiB", "`1h`"),
     "partition": Option(_partition, "`date` writes to `date=YYYY-MM-DD/`, by the UTC date of each record's timestamp"),
+    "retention": Option(check_retention, "Delete files whose newest record is older than this"),
     "ca": Option(file_name, "PEM file with an additional trusted CA"),
     "session_token": Option(_session_token, "The token of a temporary key"),
     "credentials": Option(_credentials, "`aws` replaces `KEY:SECRET@` with the credential chain"),

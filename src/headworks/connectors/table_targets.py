@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from headworks.connectors.databases import POSTGRESQL, SQLITE, TABLES
 from headworks.connectors.declaration import Connector, Problem, any_text, choice
+from headworks.connectors.retention import check_retention
 from headworks.model.stages import Address
 
 FROM_SOURCE = "*"  # in `table` and `upsert`: as in the captured source
@@ -50,6 +51,9 @@ def _validate(address: Address) -> Problem | None:
     options = address.options
     if TABLES in options:
         return Problem(f"`{TABLES}` is an option of change capture", "write `table=*` in the target")
+    is_replica = is_table_pattern(address.name) or options.get("upsert") == FROM_SOURCE or "from_table" in options
+    if is_replica and "retention" in options:
+        return Problem("a replica cannot have a `retention`", "delete the rows in the source instead")
     if is_table_pattern(address.name):
         if options.get("upsert", FROM_SOURCE) != FROM_SOURCE or "from_table" in options:
             return Problem("`table=*` replicates every table with its own key", "remove `upsert` and `from_table`")
@@ -60,7 +64,12 @@ def _validate(address: Address) -> Problem | None:
     return None
 
 
-_OPTIONS = {"upsert": _check_upsert, "truncate": choice("truncate", "true", "false"), "from_table": any_text}
+_OPTIONS = {
+    "upsert": _check_upsert,
+    "truncate": choice("truncate", "true", "false"),
+    "from_table": any_text,
+    "retention": check_retention,
+}
 TARGETS = (
     Connector(
         POSTGRESQL,

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
-from contextlib import chdir
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -14,24 +13,30 @@ from headworks.connectors.table import TARGETS, connectors_of
 from headworks.errors import NotFound, Refused
 from headworks.extras import install_command, is_installed
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stages import Address, StageSpec, group_of
+from headworks.model.stages import Address, StageSpec, group_of, without_topic_options
 from headworks.names import short, split_app
-from headworks.stage.positions.claims import TAG
+from headworks.streams.client.interface import KafkaClient
+
+if TYPE_CHECKING:  # these need an extra
+    from headworks.operations.archive_snapshot import ArchiveSnapshot
+    from headworks.stage.archives.parquet import Head
+    from headworks.stage.archives.storage import Storage
 
 FILE_KINDS = ("parquet", "s3")
-
-
-class ArchiveFile(NamedTuple):
-    """`content` is a local file, or a downloaded object."""
-
-    writer: str
-    name: str
-    content: Path | bytes
 
 
 def archive_stages(platform: PlatformSpec, kind: str = "") -> dict[str, UnitSpec]:
     """The stages with a target of this kind, or of any in `FILE_KINDS`, by short name."""
     return {short(key): unit for key, unit in platform.units.items() if unit.stage and _targets(unit.stage, kind)}
+
+
+def archive_of_topic(home: Path, platform: PlatformSpec, topic: str) -> ParquetArchive | None:
+    """The archive to which a stage copies the topic unchanged. A directory is preferred to a bucket."""
+    for kind in FILE_KINDS:
+        for _, unit in sorted(archive_stages(platform, kind).items()):
+            if unit.stage and without_topic_options(unit.stage.source) == topic and not unit.stage.changes_records:
+                return ParquetArchive(home, platform, unit, kind)
+    return None
 
 
 class ParquetArchive:
@@ -49,41 +54,51 @@ class ParquetArchive:
         if not is_installed(extra := self._target.kind):
             message = f"cannot read {self._target.shown}: the extra `{extra}` is not installed"
             raise Refused(message, hint=install_command(extra))
-        from headworks.stage.archives.parquet import RECOMPUTED, file_prefix
+        from headworks.stage.archives.parquet import file_prefix
 
-        prefix = re.escape(file_prefix(group_of(stage.position_name(*split_app(unit.full_name)), self._target)))
-        writer = f"{TAG.pattern}|{re.escape(RECOMPUTED)}"
-        self._pattern = re.compile(rf"(?P<date>date=[\d-]+/)?{prefix}(?P<writer>{writer})?-\d+\.parquet")
+        self._prefix = file_prefix(group_of(stage.position_name(*split_app(unit.full_name)), self._target))
         self.warning = f"{name} has several Parquet targets; reading {self._target.shown}" if targets[1:] else ""
 
-    def files(self, period: range, *, newest_first: bool = False) -> Iterator[ArchiveFile]:
-        """At least one file, and all that may have records of the period. Objects are downloaded on demand."""
-        step = -1 if newest_first else 1
-        if self._target.kind != "s3":
-            root = Path(self._directory, self._target.place).resolve(strict=True)
-            names = [str(path.relative_to(root)) for path in (*root.iterdir(), *root.glob("date=*/*"))]
-            yield from (
-                ArchiveFile(match["writer"], match[0], root / match[0])
-                for match in self._match_stage_files(names)[::step]
-            )
-            return
+    @contextmanager
+    def snapshot(self, period: range) -> Iterator[ArchiveSnapshot]:
+        """At least one file. Local files are neither merged nor deleted within the block."""
+        from headworks.operations.archive_snapshot import ArchiveSnapshot
+
+        storage, _ = self._open()
+        with storage.reading():
+            if not (snapshot := ArchiveSnapshot(storage, period)).files:
+                hint = "the stage writes a file after each `every` interval (default: 1h), and when it stops"
+                raise NotFound(f"cannot read {self._name}: {self._target.shown} has no files of this stage", hint=hint)
+            yield snapshot
+
+    @contextmanager
+    def history(self, period: range, cluster: KafkaClient, topic: str) -> Iterator[ArchiveSnapshot]:
+        """Like `snapshot`, for continuing in the archive's topic. There may be no files yet."""
+        from headworks.operations.archive_snapshot import ArchiveSnapshot
+
+        storage, head_of = self._open()
+        with storage.reading():
+            snapshot = ArchiveSnapshot(storage, period)
+            snapshot.end_at_commit(cluster, topic, head_of)
+            yield snapshot
+
+    def _open(self) -> tuple[Storage, Callable[[str], Head]]:
+        """The storage, and a function that reads the latest commit of a writer."""
+        target, prefix = self._target, self._prefix
+        if target.kind != "s3":
+            from headworks.stage.archives.parquet import ParquetTarget
+            from headworks.stage.archives.storage import DirectoryStorage
+
+            root = Path(self._directory, target.place).resolve(strict=True)
+            return DirectoryStorage(root, prefix), lambda writer: ParquetTarget(str(root), prefix + writer).head()
         from headworks.stage.archives.bucket import Bucket
-        from headworks.stage.archives.parquet_s3 import date_directory
+        from headworks.stage.archives.parquet_s3 import S3Target
+        from headworks.stage.archives.s3_storage import BucketStorage
 
-        bucket, first, last = Bucket(self._target), date_directory(period[0]), date_directory(period[-1])
-        with chdir(self._directory):  # the address may name a relative certificate file
-            matches = self._match_stage_files(bucket.names())
-        selected = [match for match in matches if first <= (match["date"] or first) <= last]
-        for match in selected[::step] or matches[-1:]:
-            with chdir(self._directory):
-                content = bucket.download(match[0])
-            yield ArchiveFile(match["writer"], match[0], content)
-
-    def _match_stage_files(self, names: list[str]) -> list[re.Match[str]]:
-        if matches := [match for name in sorted(names) if (match := self._pattern.fullmatch(name))]:
-            return matches
-        hint = "the stage writes a file after each `every` interval (default: 1h), and when it stops"
-        raise NotFound(f"cannot read {self._name}: {self._target.shown} has no files of this stage", hint=hint)
+        if "ca" in target.options:
+            target = target._replace(options=target.options | {"ca": str(Path(self._directory, target.options["ca"]))})
+        bucket = Bucket(target)
+        return BucketStorage(bucket, prefix), lambda writer: S3Target(bucket, prefix + writer).head()
 
 
 def _targets(stage: StageSpec, kind: str) -> list[Address]:

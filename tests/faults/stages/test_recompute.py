@@ -19,6 +19,9 @@ from headworks.model.stages import StageSpec
 from headworks.operations.recompute.chain import Chain, Member, Order, Superseded
 from headworks.operations.recompute.plan import plan_of
 from headworks.operations.recompute.processes import with_spools
+from headworks.stage.archives.maintenance import Maintenance
+from headworks.stage.archives.storage import DirectoryStorage
+from headworks.stage.databases import table_retention
 from headworks.stage.recompute import archive_range, steps, table_range
 from headworks.stage.recompute.messages import Archive
 from headworks.stage.recompute.ranges import TimeRange
@@ -26,6 +29,7 @@ from headworks.streams.client.connect import connect
 from headworks.streams.client.dead_letters import redriven
 from headworks.streams.log.record_batch import Record
 from support.postgresql import postgresql
+from support.routes import route
 from support.stages import catch_up, consume, stages_by_hand
 from support.waiting import wait_for
 
@@ -49,8 +53,8 @@ class Pipeline:
         self.before = {}  # by step: a function that runs before it
         client.create_topic(self.source, 1, {})
 
-    def send(self, *numbers, topic=None, partition=None):
-        records = [Record(b"k", json.dumps({"n": n}).encode(), (), at(n)) for n in numbers]
+    def send(self, *numbers, topic=None, partition=None, key=b"k"):
+        records = [Record(key, json.dumps({"n": n}).encode(), (), at(n)) for n in numbers]
         self.client.producer().append(topic or self.source, records, partition)
 
     def stage(self, target, sql=SAME, name="first", source=None, **settings):
@@ -74,6 +78,10 @@ class Pipeline:
 
     def expire(self):
         self.client.delete_records([(self.source, 0)])
+
+    def maintain(self, name, directory, options="merge=daily"):
+        target = route(target=f"parquet:{directory}?{options}", group=f"main.{name}{self.id}.to.x")
+        Maintenance(target, DirectoryStorage(Path(directory), name + self.id), 1).run_once()
 
     @contextmanager
     def chain(self, start=None, end=None, *, force=False, archive=False, superseded=None):
@@ -519,3 +527,45 @@ def test_archived_records_keep_their_values_and_types(line):
     line.expire()
     assert counts(line.recompute(archive=True)) == [(1, 1)]
     assert file_rows() == expected
+
+
+def test_a_range_of_a_merged_day_is_replaced(line):
+    edited(line, FILES)
+    line.deliver(5)
+    line.maintain("first", "files")
+    assert counts(line.recompute(2, 4)) == [(2, 2)] and rows(FILES) == [1, 20, 30, 4, 50]
+    line.recompute()
+    line.deliver(6)
+    line.maintain("first", "files")  # the emptied file
+    assert rows(FILES) == [10, 20, 30, 40, 50, 60] and len(list(Path("files").glob("*.parquet"))) == 2
+
+
+def test_merged_days_are_read_in_time_order_until_they_expire(line):
+    line.send(-9000, 1, 3)
+    line.send(2, key=b"a")
+    line.stage("parquet:archive/", "", "archive")
+    line.stage(TABLE)
+    line.deliver(4)
+    line.expire()
+    line.stage(TABLE, TENFOLD)
+    line.before["compute"] = lambda: line.maintain("archive", "archive")
+    line.recompute(archive=True)
+    assert execute(TABLE, "select n from results order by rowid") == [(-90_000,), (10,), (20,), (30,), (40,)]
+    line.maintain("archive", "archive", "retention=5d")
+    line.stage(TABLE)
+    with pytest.raises(Refused):
+        line.recompute(-9000, archive=True)
+    line.recompute(archive=True)
+    assert rows(TABLE) == [-90_000, 1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("target", ["postgresql"], indirect=True)
+def test_a_table_is_indexed_and_recomputed_rows_expire_again(line, target, monkeypatch):
+    monkeypatch.setattr(table_retention, "INTERVAL_S", 0)
+    line.send(-9000, 1)
+    line.stage(target)
+    assert "brin" in execute(target, "select indexdef from pg_indexes where tablename = 'results'")[0][0]
+    line.stage(f"{target}&retention=5d", TENFOLD)
+    line.step_until(target, [1])
+    line.recompute()
+    line.step_until(target, [10])

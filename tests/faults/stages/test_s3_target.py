@@ -6,6 +6,7 @@ import http.client
 import itertools
 import os
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import partial
@@ -17,8 +18,9 @@ from obstore.store import S3Store
 
 from headworks.connectors.table import parse_address
 from headworks.errors import Conflict, Refused, Unavailable
+from headworks.stage.archives import file_index, s3_storage
 from headworks.stage.archives.bucket import Bucket
-from headworks.stage.archives.parquet_s3 import DAY_MS
+from headworks.stage.archives.file_names import DAY_MS
 from headworks.stage.interface import Position
 from headworks.streams.log.record_batch import Record
 from support import seaweedfs
@@ -181,3 +183,26 @@ def test_an_invalid_address_is_rejected_without_its_secret(address: str) -> None
     with pytest.raises((ValueError, Refused)) as caught:
         target_at(f"parquet:s3://{address}endpoint=http://127.0.0.1:{free_port()}")
     assert "hidden" not in str(caught.value)
+
+
+def test_retention_reads_each_footer_once_and_keeps_the_position(endpoint: str, proxy: Any, monkeypatch: Any) -> None:
+    monkeypatch.setattr(file_index, "UNSAVED_MAX", 0)
+    monkeypatch.setattr(s3_storage, "TAIL_BYTES", 100)
+    address = f"parquet:s3://{seaweedfs.LOGIN}@lake/expiring?endpoint={proxy.url}"
+    with closing(target_at(address, "main.copy.to.lake")) as target:
+        target.open("raw", [0])
+        for number, age_days in enumerate((9, 1, 9)):
+            record = Record(None, b'{"n":%d}' % number, (), int(time.time() * 1000) - age_days * DAY_MS)
+            target.write([record], {0: Position(number + 1)})
+            target.flush()
+        ranges = list[str | None]()
+
+        def observe(request: Forwarder) -> None:
+            if request.command == "GET" and request.path.endswith(".parquet"):
+                ranges.append(request.headers["Range"])
+
+        proxy.refuse = observe
+        for _ in range(2):
+            target_at(f"{address}&retention=5d", "main.copy.to.lake").maintenance.run_once()
+        assert len(ranges) == 4 and all(ranges) and seaweedfs.numbers(endpoint, "expiring") == [1, 2]
+        assert target.head().positions == {0: Position(3)}

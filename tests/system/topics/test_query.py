@@ -28,6 +28,7 @@ topics: {raw: {partitions: 2}, plant.odd: {}, empty: {}, few: {}, plain: {}, quo
 stages:
   lake: {from: raw, to: "service:server/plant/?every=1s&partition=date"}
   archive: {from: raw, to: "parquet:it's[1]/?every=1s"}
+  remote: {from: plain, to: "service:server/plain/?every=1s"}
   few: {from: few, to: "parquet:few/"}
 """
 COUNT, DAY_MS = 40_000, 86_400_000
@@ -57,7 +58,7 @@ def rows(here: Site, sql: str, *options: str) -> list[tuple[Any, ...]]:
     return [tuple(row.values()) for row in here.hw("query", sql, "--json", *options).good().json["rows"]]
 
 
-@pytest.mark.parametrize("table", ["raw", "archive", "lake"])
+@pytest.mark.parametrize("table", ["raw", "archive", "lake", "history.raw"])
 def test_topics_and_targets_give_the_same_exact_result(here: Site, table: str) -> None:
     wait_for(lambda: str(COUNT + 1) in here.hw("query", f"select count(*) from {table}").out, "all records")
     assert rows(here, f"select sum(v), max(n), max(late) from {table}") == [(COUNT + 1.5, 2**53 + 1, "007")]
@@ -133,3 +134,11 @@ def test_a_failure_prints_no_rows(here: Site, arguments: list[str], expected: st
 
 def test_extensions_are_not_downloaded(here: Site) -> None:
     assert rows(here, "select value from duckdb_settings() where name like 'auto%known_extensions'") == [("false",)] * 2
+
+
+def test_history_continues_after_a_bucket(here: Site) -> None:
+    here.hw("topic", "produce", "plain", "--key", "h", "1").good()
+    wait_for(lambda: rows(here, "select value from remote where key = 'h'"), "the file")
+    here.hw("stop", "remote").good()
+    here.hw("topic", "produce", "plain", "--key", "h", "2").good()
+    assert rows(here, "select value from history.plain where key = 'h'") == [(1,), (2,)]

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from headworks.home import Layout
-from headworks.operations.topics.chunks import CHUNK_OFFSETS, chunks_of
+from headworks.operations.topics.chunks import CHUNK_OFFSETS, chunks_in, offset_ranges
 from headworks.streams.address import read
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import START, KafkaClient
@@ -154,7 +154,7 @@ def test_an_external_cluster_gives_the_same_chunks_each_time(here: Site, client:
         records = [Record(None, value) for value in values[partition * BATCH :][:BATCH]]
         client.producer().append("external", records, partition)
     with connect(f"kafka://{read(here.home)}") as cluster:
-        first, second = (list(chunks_of(cluster, "external", 0)) for _ in range(2))
+        first, second = (list(chunks_in(cluster, offset_ranges(cluster, "external", 0))) for _ in range(2))
     assert [record.value for chunk in first for record in chunk.records()] == values
     digests = [chunk.digest for chunk in first]
     assert digests == [chunk.digest for chunk in second] and len({*digests}) == 3

@@ -28,6 +28,7 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
     """Run a SQL query over topics and Parquet targets.
 
     SQL is one SELECT statement in DuckDB's dialect. A table is a topic, or the name of a stage with a Parquet target.
+    `history.TOPIC` is a topic together with its archive.
 
     \b
     Examples:

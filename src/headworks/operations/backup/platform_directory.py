@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from headworks.config.reading.applied_from import applied_from
+from headworks.connectors.parquet import is_archive_scratch
 from headworks.home import Layout
 from headworks.model.offsite import offsite_settings
 from headworks.model.state import State
@@ -61,7 +62,7 @@ class _Listing:
         while pending:
             name = pending.pop()
             path = os.path.join(self._root, name)
-            if path in self._foreign or self._exclusions.skips(f"./{name}"):
+            if path in self._foreign or self._exclusions.skips(f"./{name}") or is_archive_scratch(self._root, name):
                 continue
             try:
                 status = os.lstat(path)

@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 
+from headworks.connectors.parquet import is_archive_scratch
 from headworks.home import Layout
 from headworks.host.containers.file_agent import OWNERS
 from headworks.host.containers.owned_files import OwnedFiles
@@ -77,7 +78,7 @@ class UserFiles:
         pending = [root]
         while pending:
             name = pending.pop()
-            if self._exclusions.skips(name):
+            if self._exclusions.skips(name) or is_archive_scratch(self._home, name):
                 continue
             try:
                 status = self._status(name)

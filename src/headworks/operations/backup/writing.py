@@ -15,7 +15,7 @@ import math
 import stat
 import time
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -29,6 +29,7 @@ from headworks.client.responses import Values
 from headworks.config.reading.applied_from import applied_from
 from headworks.core.apply_config import with_derived
 from headworks.errors import Error
+from headworks.foundation.file_locks import backup_locks, locked
 from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
 from headworks.model.codec import decode_state
@@ -73,7 +74,9 @@ def write_backup(home: Path, archive: Archive, exclude: Sequence[str] = ()) -> W
     """Fill and finish an archive."""
     report = Report()
     exclusions = Exclusions(report, exclude)
-    with closing(Servers(home, stored_state(home), archive, exclusions, report)) as servers:
+    with ExitStack() as locks, closing(Servers(home, stored_state(home), archive, exclusions, report)) as servers:
+        for path in backup_locks(home):
+            locks.enter_context(locked(path, shared=True))
         servers.prepare(lambda: archive.describe(describe(home, Instant(time.time()))))
         with instant_of(home, servers) as instant:
             state, description = _state_in(instant.store, report), describe(home, instant)

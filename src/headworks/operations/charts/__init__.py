@@ -3,6 +3,7 @@
 __main__.py       the process that the console starts (`console/charts.py`)
 request.py        the parameters of a chart
 topic_scan.py     reads a topic; `archive_scan.py` reads Parquet files
-extraction.py     turns records into sorted series
+extraction.py     turns records into sorted series; `arrow_extraction.py` is its fast path
+cache.py          keeps these series for the next request
 downsampling.py   reduces the series to the minimum and maximum of each interval
 """

@@ -21,12 +21,18 @@ from headworks.config.known_secrets import KnownSecrets
 from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.model.device_values import parse_zone
 from headworks.operations.applied_spec import applied_spec
+from headworks.operations.archives import ParquetArchive, archive_of_topic, archive_stages
+from headworks.operations.charts.cache import ExtractCache
 from headworks.operations.charts.downsampling import Downsampler
+from headworks.operations.charts.extraction import Extract
 from headworks.operations.charts.request import ChartRequest
 from headworks.operations.charts.topic_scan import TopicScanner
+from headworks.operations.topics.chunks import offset_ranges
+from headworks.operations.topics.connection import connected
 
 SLICE_S, ABANDONED_S = 1.0, 20.0
 SCANS_MAX = 8
+ATTEMPTS_MAX = 5  # of a scan whose files are merged meanwhile
 Response = dict[str, Any]
 
 
@@ -36,7 +42,7 @@ class Charts:
     def __init__(self, home: Path, zone: str) -> None:
         self._client, self._zone = Client(home).at_once(), parse_zone(zone)
         self._secrets = KnownSecrets(home, lambda: stored_units(home))
-        self._topics = TopicScanner(self._client, self._zone)
+        self._cache = ExtractCache()
         self._scans: dict[ChartRequest, tuple[Iterator[Response], float]] = {}
 
     def respond(self, line: bytes) -> Response:
@@ -58,31 +64,67 @@ class Charts:
 
     def _scan(self, request: ChartRequest) -> Iterator[Response]:
         """Without a source, list the archives."""
-        period, redactor, warning = request.period(time.time()), self._secrets.redactor(), ""
+        period = request.period(time.time())
         if not period or not request.visible:
             raise Refused("cannot draw the chart: the time range is empty", hint="choose a start before the end")
+        if not (request.topic or request.archive):
+            yield {"archives": sorted(archive_stages(applied_spec(self._client)))}
+            return
+        try:
+            yield from self._draw(request, period, self._archive(request))
+        except (Error, OSError) as error:
+            if not (request.topic and request.history):
+                raise
+            for response in self._draw(request, period, None):  # a broken archive must not hide the current values
+                yield response | {"warning": f"the chart shows only the topic, without its archive: {error}"}
+
+    def _archive(self, request: ChartRequest) -> ParquetArchive | None:
+        home, is_filtered = self._client.home, request.selection.where or request.partition is not None
         if request.topic:
-            extracts = self._topics.scan(request, period, redactor)
-        else:
-            from headworks.operations.archives import ParquetArchive, archive_stages
+            is_spanning = request.history and not is_filtered
+            return archive_of_topic(home, applied_spec(self._client), request.topic) if is_spanning else None
+        stages = archive_stages(platform := applied_spec(self._client))
+        if request.archive not in stages:
+            raise NotFound(f"cannot find a stage {request.archive[:200]} with a Parquet target on this node")
+        if is_filtered:
+            raise Refused("cannot filter an archive by expression or partition", hint="use `hw query`")
+        return ParquetArchive(home, platform, stages[request.archive])
 
-            stages = archive_stages(platform := applied_spec(self._client))
-            if not request.archive:
-                yield {"archives": sorted(stages)}
-                return
-            if request.archive not in stages:
-                raise NotFound(f"cannot find a stage {request.archive[:200]} with a Parquet target on this node")
-            if request.selection.where or request.partition is not None:
-                raise Refused("cannot filter an archive by expression or partition", hint="use `hw query`")
-            archive = ParquetArchive(self._client.home, platform, stages[request.archive])  # checks the extra
-            from headworks.operations.charts.archive_scan import scan
+    def _draw(self, request: ChartRequest, period: range, archive: ParquetArchive | None) -> Iterator[Response]:
+        """A scan may be abandoned, so it holds no lock on the archive, and starts again if a file vanishes."""
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            downsampler = Downsampler(request.visible)
+            try:
+                for extract in self._extracts(request, period, archive):
+                    downsampler.add(extract)
+                    yield {"pending": downsampler.count}
+                break
+            except FileNotFoundError:
+                if attempt == ATTEMPTS_MAX:
+                    raise
+        yield downsampler.result() | {"warning": archive.warning if archive else ""}
 
-            extracts, warning = scan(archive, request.selection, period, self._zone, redactor), archive.warning
-        downsampler = Downsampler(request.visible)
-        for extract in extracts:
-            downsampler.add(extract)
-            yield {"pending": downsampler.count}
-        yield downsampler.result() | {"warning": warning}
+    def _extracts(self, request: ChartRequest, period: range, archive: ParquetArchive | None) -> Iterator[Extract]:
+        settings = request.selection, self._zone, self._secrets.redactor(), self._cache
+        if archive is None:
+            with connected(self._client) as (cluster, _):
+                ranges = offset_ranges(cluster, request.topic, period.start, only=request.partition)
+                yield from TopicScanner(*settings).scan(cluster, ranges, period)
+            return
+        from headworks.operations.charts.archive_scan import ArchiveScanner  # `ParquetArchive` has checked the extra
+
+        if not request.topic:
+            with archive.snapshot(period) as snapshot:
+                archived = ArchiveScanner(*settings).scan(snapshot, period)
+            yield from archived
+            return
+        with connected(self._client) as (cluster, _):
+            with archive.history(period, cluster, request.topic) as snapshot:
+                archived = ArchiveScanner(*settings).scan(snapshot, period)
+            yield from (Extract({}) for _ in snapshot.fill_index())
+            for ranges in snapshot.topic_ranges(cluster, request.topic):  # first, before retention deletes them
+                yield from TopicScanner(*settings).scan(cluster, ranges, period)
+        yield from archived
 
 
 def main() -> None:

@@ -1,11 +1,12 @@
-"""Reads the points of a Parquet archive: only the selected columns, of the row groups that overlap the period."""
+"""Reads the points of a Parquet archive: only the selected columns, of the row groups with the period and keys."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from datetime import tzinfo
 from fnmatch import fnmatchcase
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any
 
 import msgspec
@@ -13,52 +14,111 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from headworks.errors import Corrupt
 from headworks.foundation.redact import Redactor
-from headworks.operations.archives import ParquetArchive
+from headworks.operations.archive_snapshot import ArchiveSnapshot
+from headworks.operations.charts.arrow_extraction import extract_numbers
+from headworks.operations.charts.cache import ExtractCache
 from headworks.operations.charts.extraction import MISSING, QUALITY, Extract, column_at, extract
 from headworks.operations.charts.request import RECORD_TIME, Selection
 from headworks.operations.charts.topic_scan import GROUP_RECORDS, SAMPLES, decode_document
+from headworks.stage.archives.external_sort import regrouped
+from headworks.stage.archives.file_index import group_bounds, may_have_keys, unreadable
+from headworks.stage.archives.storage import StoredFile
 
+EXTRACT_BYTES = 4 << 20  # of the rows that are converted at once
+MATCHED_KEYS_MAX = 100_000  # whose result is remembered
 _encode = msgspec.json.Encoder(decimal_format="number").encode
 
 
-def scan(
-    archive: ParquetArchive, selection: Selection, period: range, zone: tzinfo, redactor: Redactor
-) -> Iterator[Extract]:
-    """The newest file supplies the samples. Without fields, no other is read."""
-    paths = (*selection.fields, selection.time, selection.by, QUALITY)
-    for index, (_, name, content) in enumerate(archive.files(period, newest_first=True)):
-        try:
-            with pq.ParquetFile(pa.BufferReader(content) if isinstance(content, bytes) else content) as file:
-                yield Extract({}, samples=() if index else _samples(file, redactor))
-                if not selection.fields:
-                    return
-                columns = {
-                    "key",
-                    "time",
-                    *filter(None, (_column_for_path(file.schema_arrow.names, path) for path in paths)),
-                }
-                groups = [group for group in range(file.num_row_groups) if _overlaps(file, group, period)]
-                for batch in file.iter_batches(GROUP_RECORDS, groups, columns, use_threads=False) if groups else ():
-                    rows = _filter_batch(batch, selection.key, period, redactor)
-                    yield extract(partial(_column, rows, redactor), selection, zone)
-        except (pa.ArrowException, OSError) as error:
-            raise Corrupt(f"cannot read {name}: {error}", hint="restore the file, or move it away") from error
+class ArchiveScanner:
+    """Serves one request. Raises FileNotFoundError if a file has been merged or deleted meanwhile."""
+
+    def __init__(self, selection: Selection, zone: tzinfo, redactor: Redactor, cache: ExtractCache) -> None:
+        self._selection, self._zone, self._redactor, self._cache = selection, zone, redactor, cache
+        self._matches = lru_cache(MATCHED_KEYS_MAX)(lambda key: fnmatchcase(redactor.known(key), selection.key))
+        self._prefixes = selection.key_prefixes
+        self._keys = pa.array(selection.exact_keys, pa.string())
+        is_exact = selection.exact_keys == (selection.key,) and self._matches(selection.key)
+        self._skips_pattern = is_exact or not selection.key
+
+    def scan(self, archive: ArchiveSnapshot, period: range) -> Iterator[Extract]:
+        """The newest file supplies the samples. Without fields, no other is read."""
+        candidates = archive.candidates()
+        for newest in candidates[-1:]:
+            with _opened(archive, newest) as reader:
+                yield Extract({}, samples=_samples(reader, self._redactor))
+        if not self._selection.fields:
+            return
+        yield from (Extract({}) for _ in archive.fill_index())
+        for file in candidates:
+            if archive.is_needed(file, self._prefixes):
+                yield from self._extracts(archive, file, period)
+
+    def _extracts(self, archive: ArchiveSnapshot, file: StoredFile, period: range) -> Iterator[Extract]:
+        """Only original files are cached: they are small, and a key's rows are spread over all of them."""
+        key, extracts = (file, self._selection), list[Extract]()
+        if (cached := self._cache.get(key, period)) is not None:
+            yield from cached
+            return
+        with _opened(archive, file) as reader:
+            for rows in regrouped(self._rows(reader, period), EXTRACT_BYTES):
+                for part in self._extract(rows):
+                    if not file.name.day:
+                        extracts.append(part)
+                    yield part
+        if not file.name.day:
+            summary = archive.index.summary(file)
+            self._cache.put(key, period, (summary.oldest_ms, summary.newest_ms), extracts)
+        yield Extract({})
+
+    def _rows(self, reader: pq.ParquetFile, period: range) -> Iterator[pa.Table]:
+        selection, footer = self._selection, reader.metadata
+        paths, names = (*selection.fields, selection.time, selection.by, QUALITY), reader.schema_arrow.names
+        columns = list({"key", "time", *filter(None, (_column_for_path(names, path) for path in paths))})
+        bounds = zip(group_bounds(footer, "time"), group_bounds(footer, "key"), strict=True)
+        for group, (times, keys) in enumerate(bounds):
+            is_outside = times and (times[1] < period.start or times[0] >= period.stop)
+            if is_outside or not may_have_keys(keys, self._prefixes):
+                continue
+            rows = self._with_keys(reader.read_row_group(group, columns, use_threads=False))
+            if not (times and times[0] in period and times[1] in period):
+                times_ms = rows["time"].cast(pa.int64())
+                rows = rows.filter(pc.and_(pc.greater_equal(times_ms, period.start), pc.less(times_ms, period.stop)))
+            yield rows
+
+    def _with_keys(self, rows: pa.Table) -> pa.Table:
+        if len(self._keys) == 1:
+            rows = rows.filter(pc.equal(rows["key"], self._keys[0]))
+        elif len(self._keys):
+            rows = rows.filter(pc.is_in(rows["key"], self._keys))
+        elif self._prefixes[0]:
+            rows = rows.filter(pc.starts_with(rows["key"], self._prefixes[0]))
+        if self._skips_pattern:
+            return rows
+        keys = list(filter(self._matches, rows["key"].unique().drop_null().to_pylist()))
+        return rows.filter(pc.is_in(rows["key"], pa.array(keys, pa.string())))
+
+    def _extract(self, rows: pa.Table) -> Iterator[Extract]:
+        rows = rows.combine_chunks()
+        if (part := extract_numbers(rows, self._selection, self._redactor)) is not None:
+            yield part
+            return
+        for batch in rows.to_batches(GROUP_RECORDS):
+            yield extract(partial(_column, batch, self._redactor), self._selection, self._zone)
 
 
-def _overlaps(file: pq.ParquetFile, group: int, period: range) -> bool:
-    times = file.metadata.row_group(group).column(file.schema.names.index("time")).statistics
-    return not (times and times.has_min_max and (times.max_raw < period.start or times.min_raw >= period.stop))
-
-
-def _filter_batch(batch: pa.RecordBatch, pattern: str, period: range, redactor: Redactor) -> pa.RecordBatch:
-    times = batch["time"].cast(pa.int64())
-    batch = batch.filter(pc.and_(pc.greater_equal(times, period.start), pc.less(times, period.stop)))
-    if not pattern:
-        return batch
-    keys = [key for key in batch["key"].unique().drop_null().to_pylist() if fnmatchcase(redactor.known(key), pattern)]
-    return batch.filter(pc.is_in(batch["key"], pa.array(keys, pa.string())))
+@contextmanager
+def _opened(archive: ArchiveSnapshot, file: StoredFile) -> Iterator[pq.ParquetFile]:
+    content = archive.storage.content(file)
+    try:
+        with pq.ParquetFile(
+            pa.BufferReader(content) if isinstance(content, bytes) else content, pre_buffer=False
+        ) as reader:
+            yield reader
+    except FileNotFoundError:
+        raise
+    except (pa.ArrowException, OSError) as error:
+        raise unreadable(file.name.text, error) from error
 
 
 def _column_for_path(columns: Sequence[str], path: str) -> str | None:

@@ -26,6 +26,7 @@ class Downsampler:
     def __init__(self, visible: range) -> None:
         self._visible, self._width_ms = visible, 1
         self._series: dict[str, dict[str, Buckets]] = {}
+        self._latest: dict[str, dict[str, tuple[float, float]]] = {}  # the time in seconds, and the value
         self._counts: dict[str, int] = {}
         self._first_ms, self._last_ms = inf, -inf
         self._skipped, self._has_more_series = 0, False
@@ -55,9 +56,12 @@ class Downsampler:
             self._widen(next(width for width in WIDTHS_MS if width * BUCKETS_MAX > self._last_ms - self._first_ms))
         for name, field, points in parts:
             self._fill(self._series.setdefault(name, {}).setdefault(field, {}), points)
+            latest, time_s = self._latest.setdefault(name, {}), points.times_ms[-1] / 1000
+            if field not in latest or time_s >= latest[field][0]:
+                latest[field] = time_s, points.values[-1]
         self._has_more_series |= extract.has_more_series or len(self._series) > SERIES_MAX
         for name in sorted(self._series)[SERIES_MAX:]:
-            del self._series[name], self._counts[name]
+            del self._latest[name], self._series[name], self._counts[name]
 
     def _widen(self, width_ms: int) -> None:
         if width_ms == self._width_ms:
@@ -81,7 +85,12 @@ class Downsampler:
     def result(self) -> dict[str, Any]:
         """Each bucket is [time, minimum, maximum]. Without a number, both are infinite and become null in JSON."""
         series = [
-            {"name": name, "field": field, "buckets": [(at / 1000, *buckets[at]) for at in sorted(buckets)]}
+            {
+                "name": name,
+                "field": field,
+                "buckets": [(at / 1000, *buckets[at]) for at in sorted(buckets)],
+                "last": self._latest[name][field],
+            }
             for name, fields in sorted(self._series.items())
             for field, buckets in fields.items()
         ]

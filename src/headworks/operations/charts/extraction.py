@@ -14,11 +14,10 @@ from operator import itemgetter
 from typing import Any, NamedTuple
 
 from headworks.model.device_values import UNSET_BEFORE_MS, number_or_text, seconds_of
-from headworks.operations.charts.request import RECORD_TIME, SERIES_MAX, TIME_S_MAX, Selection
+from headworks.operations.charts.request import NAME_CHARS_MAX, RECORD_TIME, SERIES_MAX, TIME_S_MAX, Selection
 
 MISSING = object()  # unlike null, a missing field does not interrupt a line
 QUALITY = "value.quality"
-NAME_CHARS_MAX = 200
 EPOCH_S_MIN = 10**8  # smaller numbers are unlikely to be timestamps
 _DAY_FIRST = re.compile(r"^(\d\d?)\.(\d\d?)\.(\d{4})")
 _ONE_DIGIT = re.compile(r"(?<=[- T])\d(?=[- T:]|$)")
@@ -47,6 +46,8 @@ def column_at(documents: Sequence[Any], path: str) -> Sequence[Any]:
     if "." not in path:
         with suppress(AttributeError):
             return [document.get(path, MISSING) for document in documents]
+    if path == "value":  # as in rules and archives, it also names a bare payload
+        return [document.get(path, MISSING) if type(document) is dict else document for document in documents]
     return [_lookup(document, path) for document in documents]
 
 
@@ -84,6 +85,8 @@ def extract(column: Callable[[str], Sequence[Any]], selection: Selection, zone: 
             pairs = zip(values, qualities, strict=True)
             fields[field] = [None if quality == "bad" and value is not MISSING else value for value, quality in pairs]
     groups = _groups([None] * len(times) if selection.by == "none" else column(selection.by), usable)
+    if selection.names:
+        groups = {name: groups[name] for name in selection.names if name in groups}
     series = defaultdict[str, dict[str, Points]](dict)
     for name in sorted(groups)[:SERIES_MAX]:
         group = sorted(groups[name], key=times.__getitem__)

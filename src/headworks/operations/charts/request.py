@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from math import ceil, floor
 from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from headworks.foundation.redact import MARK
+
+NAME_CHARS_MAX = 200
 FIELDS_MAX, SERIES_MAX = 8, 64
 TIME_S_MAX = 10**10
 RECORD_TIME = "timestamp"
@@ -21,6 +25,21 @@ class Selection(Struct, frozen=True, forbid_unknown_fields=True):
     by: str = "key"  # or "none"
     key: str = ""
     where: str = ""
+    names: Annotated[tuple[str, ...], Meta(max_length=SERIES_MAX)] = ()  # only the series with these names
+
+    @property
+    def exact_keys(self) -> tuple[str, ...]:
+        """The only keys that can match, if they are known. A redacted, escaped or shortened name hides its key."""
+        keys = self.names if self.by == "key" else ()
+        if self.key and not re.search(r"[*?\[]", self.key):
+            keys = (self.key,)
+        is_hidden = any(MARK in key or "\\x" in key or key.startswith("{'base64'") for key in keys)
+        return keys if not is_hidden and all(0 < len(key) < NAME_CHARS_MAX for key in keys) else ()
+
+    @property
+    def key_prefixes(self) -> tuple[str, ...]:
+        """Every matching key starts with one of these."""
+        return self.exact_keys or (re.split(rf"[*?\[{MARK[0]}]", self.key)[0],)
 
 
 class ChartRequest(Struct, frozen=True, forbid_unknown_fields=True):
@@ -28,6 +47,7 @@ class ChartRequest(Struct, frozen=True, forbid_unknown_fields=True):
 
     topic: str = ""
     archive: str = ""  # a stage
+    history: bool = False  # also read the archive of the topic, if it has one
     partition: int | None = None
     selection: Selection = Selection()
     last_s: Seconds | None = None

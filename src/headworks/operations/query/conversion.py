@@ -71,6 +71,11 @@ class _ObservedColumns(Columns):
         self.numeric, self.unparsed, self.placeholders = set(inferred.numeric), 0, dict(inferred.placeholders)
         self._latest: list[dict[str, Any]] = []
 
+    @classmethod
+    def of(cls, schema: pa.Schema) -> _ObservedColumns:
+        columns = Columns(schema)
+        return cls(_Inferred(columns._columns, columns._spellings))
+
     @property
     def inferred(self) -> _Inferred:
         return _Inferred(self._columns, self._spellings, sorted(self.numeric), self.placeholders)
@@ -131,21 +136,28 @@ class TopicConversion:
     def _schema(self) -> TopicSchema | None:
         return self._reader.spec.schema if self._reader.spec else None
 
-    def add_chunk(self, chunk: Chunk, period: range) -> None:
-        """Add the records of a chunk that are in the period."""
+    def continue_from(self, schema: pa.Schema) -> None:
+        """Start with the columns of the topic's archive, so that the records get the types that it will give them."""
+        self._inferred = _ObservedColumns.of(schema).inferred
+
+    def add_chunk(self, chunk: Chunk, period: range, keys: Sequence[str] = ()) -> None:
+        """Add the records of a chunk that are in the period. Those without one of `keys` may be omitted."""
         if period != ALL_TIME:  # the overlap is the same for all periods that contain the chunk
             times = self._times(chunk)
             if not (period := range(max(period.start, times.start), min(period.stop, times.stop))):
                 return
             period = ALL_TIME if period == times else period
         schema = self._schema
-        key = _key(chunk.digest, period.start, period.stop - 1, self._name, schema, self._inferred)
+        key = _key(chunk.digest, period.start, period.stop - 1, self._name, schema, self._inferred, keys)
         is_pure = not self._avro and not (schema and _VOLATILE.search(" ".join(schema.convert.values())))
         if is_pure and (cached := self._cache.get(key)):
             self._add(msgspec.msgpack.decode(cached, type=_Converted))
             return
         since, until = period.start, period.stop
-        converted = self._convert(_groups(record for record in chunk.records() if since <= record.timestamp_ms < until))
+        records = (record for record in chunk.records() if since <= record.timestamp_ms < until)
+        if encoded := {key.encode() for key in keys}:  # a binary key has another text
+            records = (record for record in records if record.key in encoded or not (record.key or b"").isascii())
+        converted = self._convert(_groups(records))
         if is_pure and self._schema == schema:  # the reader follows changes of the schema
             self._cache.put(key, msgspec.msgpack.encode(converted))
         self._add(converted)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from copy import deepcopy
 from itertools import chain
 from typing import Any, NamedTuple
@@ -14,10 +14,11 @@ import duckdb
 
 from headworks.errors import Error, Refused
 from headworks.model.device_values import example
-from headworks.operations.query.scan import ALL_TIME, expressions, narrowed, select_of
+from headworks.operations.query.scan import ALL_TIME, expressions, narrowed, needed_keys, select_of
 from headworks.operations.query.tables import TableCatalog, column_types
 
 FETCH_ROWS = 2048
+TIME_MS_MAX = 9 * 10**15  # DuckDB counts microseconds in 64 bits
 NESTED = ("list", "array", "struct", "map")
 _ORDERING = dict.fromkeys(("min", "max", "median"), 0) | dict.fromkeys(("arg_min", "arg_max", "min_by", "max_by"), 1)
 _SETTINGS = ("autoinstall_known_extensions", "autoload_known_extensions")
@@ -42,7 +43,8 @@ def run(sql: str, catalog: TableCatalog, memory: str, consume: Callable[[Result]
         with _result(sql, catalog, memory, may_narrow=True) as result:
             consume(result)
     except Refused as error:
-        if catalog.scan == requested or not isinstance(error.__cause__, duckdb.Error):
+        is_narrowed = catalog.scan != requested or catalog.has_skipped_keys
+        if not is_narrowed or not isinstance(error.__cause__, duckdb.Error):
             raise
         catalog.scan, catalog.warnings = requested, []
         with _result(sql, catalog, memory, may_narrow=False) as result:
@@ -57,12 +59,13 @@ def _result(sql: str, catalog: TableCatalog, memory: str, *, may_narrow: bool) -
         raise Refused("cannot run the query: it is not valid UTF-8", hint="check the encoding of your terminal")
     config: dict[str, Any] = {"memory_limit": memory, "temp_directory": str(catalog.scratch / "spill")}
     try:
-        with duckdb.connect(config=config | dict.fromkeys(_SETTINGS, False)) as database:
+        with closing(catalog), duckdb.connect(config=config | dict.fromkeys(_SETTINGS, False)) as database:
             database.execute("set TimeZone = 'UTC'; set enable_progress_bar = 0; set python_enable_replacements = 0")
             database.begin()
             tree = _parse(database, sql)
             if may_narrow:
                 catalog.scan = narrowed(database, tree, catalog.scan)
+            catalog.keys = needed_keys(database, tree) if may_narrow else ()
             tables = dict.fromkeys(_table_names(tree, frozenset()))
             catalog.used = _used_names(sql, tree, [name for _, name in tables])
             views = [_create_view(database, catalog, schema, name) for schema, name in tables]
@@ -122,20 +125,29 @@ def _create_view(database: duckdb.DuckDBPyConnection, catalog: TableCatalog, sch
     }
     for column in sorted(mixed):
         catalog.warn_mixed(name, column)
-    selects, period = [], catalog.scan.period
+    selects, where = [], _where(catalog.scan.period)
     for paths, relation in zip(writers, relations, strict=True):
         columns = ", ".join(
             f"{_quoted(column)}{'::varchar' * (column.lower() in mixed)} as {_quoted(column)}"
             for column in relation.columns
         )
         files = ", ".join(_quoted(str(path), "'") for path in paths)
-        where = "" if period == ALL_TIME else f"where epoch_ms(time) between {period[0]} and {period[-1]}"
         selects.append(f"select {columns} from read_parquet([{files}], union_by_name=1, hive_partitioning=0) {where}")
     if schema:
         database.execute(f"create schema if not exists {_quoted(schema)}")
     view = f"{_quoted(schema or 'main')}.{_quoted(name)}"
     database.execute(f"create view {view} as {' union all by name '.join(selects)}")
     return view
+
+
+def _where(period: range) -> str:
+    """DuckDB skips row groups only if the column itself is compared with a constant."""
+    bounds = [
+        f"time {operator} make_timestamptz({max(-TIME_MS_MAX, min(time_ms, TIME_MS_MAX)) * 1000})"
+        for operator, time_ms in ((">=", period.start), ("<", period.stop))
+        if time_ms not in (ALL_TIME.start, ALL_TIME.stop)
+    ]
+    return f"where {' and '.join(bounds)}" if bounds else ""
 
 
 def _used_names(sql: str, tree: Any, tables: list[str]) -> set[str] | None:

@@ -1,4 +1,4 @@
-"""Derives from a statement which records it can need: a time range from WHERE, or a row count from LIMIT.
+"""Derives from a statement which records it can need: a time range and keys from WHERE, or a count from LIMIT.
 
 Only a SELECT from one table, without joins or subqueries, is narrowed. Anything that is not recognized is read in full.
 """
@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import duckdb
 
 ALL_TIME = range(-(2**63), 2**63)  # in milliseconds
+KEYS_MAX = 64
 _LOWER = ("COMPARE_GREATERTHAN", "COMPARE_GREATERTHANOREQUALTO", "COMPARE_EQUAL")
 _UPPER = ("COMPARE_LESSTHAN", "COMPARE_LESSTHANOREQUALTO", "COMPARE_EQUAL")
 _UNITS = ("years", "months", "weeks", "days", "hours", "minutes", "seconds", "milliseconds", "timestamp")
@@ -29,13 +30,7 @@ class Scan(NamedTuple):
 
 def narrowed(database: duckdb.DuckDBPyConnection, tree: Any, scan: Scan) -> Scan:
     """Call this in the transaction that runs the statement, so that `now()` has the same value."""
-    select = tree["statements"][0]["node"]
-    table = select.get("from_table") or {}
-    if select["type"] != "SELECT_NODE" or table.get("type") != "BASE_TABLE" or select["cte_map"]["map"]:
-        return scan
-    if select["sample"] or table["sample"] or table["column_name_alias"]:
-        return scan
-    if any(node["class"] == "SUBQUERY" for node in expressions(select)):
+    if (select := _simple_select(tree)) is None:
         return scan
     if not select["where_clause"]:
         return scan._replace(rows=_rows(database, select))
@@ -44,6 +39,33 @@ def narrowed(database: duckdb.DuckDBPyConnection, tree: Any, scan: Scan) -> Scan
         if (time_ms := _evaluate(database, bound, "epoch_ms(bound::timestamptz)")) is not None:
             start, stop = (max(start, time_ms - 1), stop) if is_lower else (start, min(stop, time_ms + 2))
     return Scan(range(start, stop)) if start < stop else scan
+
+
+def _simple_select(tree: Any) -> Any:
+    select = tree["statements"][0]["node"]
+    table = select.get("from_table") or {}
+    if select["type"] != "SELECT_NODE" or table.get("type") != "BASE_TABLE" or select["cte_map"]["map"]:
+        return None
+    if select["sample"] or table["sample"] or table["column_name_alias"]:
+        return None
+    return None if any(node["class"] == "SUBQUERY" for node in expressions(select)) else select
+
+
+def needed_keys(database: duckdb.DuckDBPyConnection, tree: Any) -> tuple[str, ...]:
+    """The strings in a condition `key = …` or `key in (…)` that every matching row satisfies; else empty."""
+    select = _simple_select(tree)
+    conditions = [select["where_clause"]] if select and select["where_clause"] else []
+    for condition in conditions:
+        if condition["type"] == "CONJUNCTION_AND":
+            conditions += condition["children"]
+        elif condition["type"] in ("COMPARE_EQUAL", "COMPARE_IN"):
+            column, *values = condition.get("children") or (condition["left"], condition["right"])
+            is_constant = len(values) <= KEYS_MAX and all(value["class"] == "CONSTANT" for value in values)
+            if is_constant and _is_column(column, "key"):
+                keys = tuple(database.execute(select_of(database, value)).fetchall()[0][0] for value in values)
+                if all(type(key) is str for key in keys):
+                    return keys
+    return ()
 
 
 def _rows(database: duckdb.DuckDBPyConnection, select: Any) -> int | None:
@@ -77,7 +99,11 @@ def _time_bounds(condition: Any) -> Iterator[tuple[bool, Any]]:
 
 
 def _is_time(node: Any) -> bool:
-    return [name.lower() for name in node.get("column_names", ())] == ["time"]
+    return _is_column(node, "time")
+
+
+def _is_column(node: Any, column: str) -> bool:
+    return [name.lower() for name in node.get("column_names", ())] == [column]
 
 
 def _evaluate(database: duckdb.DuckDBPyConnection, expression: Any, conversion: str) -> int | None:

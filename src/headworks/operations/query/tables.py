@@ -5,7 +5,8 @@ from __future__ import annotations
 import tempfile
 from collections import defaultdict
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
+from itertools import chain
 from pathlib import Path
 
 import pyarrow as pa
@@ -15,17 +16,19 @@ from headworks.client import Client
 from headworks.errors import Corrupt, NotFound
 from headworks.foundation.sizes import pluralize
 from headworks.operations.applied_spec import applied_spec
-from headworks.operations.archives import FILE_KINDS, ParquetArchive, archive_stages
+from headworks.operations.archive_snapshot import ArchiveSnapshot
+from headworks.operations.archives import FILE_KINDS, ParquetArchive, archive_of_topic, archive_stages
 from headworks.operations.listener import Reporter
 from headworks.operations.query.cache import QueryCache
 from headworks.operations.query.conversion import TopicConversion
 from headworks.operations.query.scan import Scan
 from headworks.operations.topics.as_read import TopicReader
-from headworks.operations.topics.chunks import chunks_of
+from headworks.operations.topics.chunks import chunks_in, offset_ranges
 from headworks.operations.topics.connection import connected
 from headworks.operations.topics.records import newest_records
 from headworks.streams.client.interface import KafkaClient
 
+HISTORY = "history"  # the schema in which a topic includes its archive
 Files = list[list[Path]]  # by writer; the columns of one writer only widen
 
 
@@ -37,6 +40,13 @@ class TableCatalog:
         self.warnings: list[str] = []
         self.mixed: set[str] = set()
         self.used: set[str] | None = None  # the names in the query, in lower case; None if it may use any column
+        self.keys: tuple[str, ...] = ()  # the only ones that the query needs, if they are known
+        self.has_skipped_keys = False  # in a topic, so columns may be missing
+        self._locks = ExitStack()
+
+    def close(self) -> None:
+        """Allow the files of archives to be merged and deleted again."""
+        self._locks.close()
 
     def warn(self, text: str) -> None:
         """Print a warning, and keep it for the JSON result."""
@@ -57,8 +67,10 @@ class TableCatalog:
     def files(self, schema: str, name: str) -> Files:
         """An unqualified name is a topic if that exists, and otherwise a stage."""
         directory, topics = Path(tempfile.mkdtemp(dir=self.scratch)), []
-        if schema not in ("", "shared", *FILE_KINDS):
+        if schema not in ("", "shared", HISTORY, *FILE_KINDS):
             raise NotFound(f"cannot find the table {schema}.{name}", hint=f'quote a name with dots: "{schema}.{name}"')
+        if schema == HISTORY:
+            return self._history(name, directory)
         if schema not in FILE_KINDS:
             with connected(self._client(), shared=schema == "shared") as (cluster, topics_info):
                 topics = [topic for topic in cluster.topics() if not topic.startswith("__")]
@@ -70,14 +82,42 @@ class TableCatalog:
             hint = f"available tables: {', '.join(sorted({*topics, *stages})) or 'none'}"
             hint += "" if stages else "; query an archive on the node of its stage"
             raise NotFound(f"cannot find the table {name}", hint=hint)
-        return self._archive(ParquetArchive(self._client().home, platform, stages[name], schema), directory)
+        archive = ParquetArchive(self._client().home, platform, stages[name], schema)
+        snapshot = self._locks.enter_context(archive.snapshot(self.scan.period))
+        return list(self._archive(archive, snapshot, directory).values())
 
-    def _topic(self, cluster: KafkaClient, name: str, reader: TopicReader, directory: Path) -> list[Path]:
+    def _history(self, name: str, directory: Path) -> Files:
+        client = self._client()
+        if (archive := archive_of_topic(client.home, applied_spec(client), name)) is None:
+            hint = f'add a stage on this node that copies the topic unchanged: {{from: {name}, to: "parquet:archive/"}}'
+            raise NotFound(f"cannot find an archive of the topic {name}", hint=hint)
+        with connected(client) as (cluster, topics_info):
+            snapshot = self._locks.enter_context(archive.history(self.scan.period, cluster, name))
+            recent = self._topic(cluster, name, TopicReader(client, name, topics_info), directory, archive=snapshot)
+        writers = self._archive(archive, snapshot, directory)
+        writers[snapshot.writer if snapshot.head.positions else HISTORY] += recent
+        return list(writers.values())
+
+    def _topic(
+        self,
+        cluster: KafkaClient,
+        name: str,
+        reader: TopicReader,
+        directory: Path,
+        *,
+        archive: ArchiveSnapshot | None = None,
+    ) -> list[Path]:
+        """With `archive`, only the records that it lacks."""
         period, rows = self.scan
+        parts = archive.topic_ranges(cluster, name) if archive else [offset_ranges(cluster, name, period.start)]
+        keys = self.keys if archive else ()  # the columns of a topic depend on all of its keys
+        self.has_skipped_keys |= bool(keys)
         with closing(QueryCache(self._client().home)) as cache:
             topic = TopicConversion(name, reader, directory, cache)
-            for chunk in chunks_of(cluster, name, period.start):
-                topic.add_chunk(chunk, period)
+            if archive:
+                topic.continue_from(archive.head.schema)
+            for chunk in chain.from_iterable(chunks_in(cluster, ranges) for ranges in parts):
+                topic.add_chunk(chunk, period, keys)
                 if rows is not None and topic.rows >= rows:
                     break
         if not topic.paths:  # a record outside the period provides the columns
@@ -91,18 +131,28 @@ class TableCatalog:
             self.warn(f"{name} has {pluralize(topic.unparsed, 'record')} without a JSON object; see the column `value`")
         return topic.paths
 
-    def _archive(self, archive: ParquetArchive, directory: Path) -> Files:
+    def _archive(self, archive: ParquetArchive, snapshot: ArchiveSnapshot, directory: Path) -> dict[str, list[Path]]:
+        """Skipping files must not change the columns, so an empty file stands for each of their schemas."""
         if archive.warning:
             self.warn(archive.warning)
-        writers = defaultdict[str, list[Path]](list)
-        for writer, name, content in archive.files(self.scan.period):
-            writers[writer].append(path := directory / name)
+        for _ in snapshot.fill_index():
+            pass
+        writers, schemas = defaultdict[str, list[Path]](list), set[tuple[str, int]]()
+        for file in snapshot.candidates():
+            schema = file.name.writer, snapshot.index.summary(file).schema
+            is_needed = snapshot.is_needed(file, self.keys or [""])
+            if schema in schemas and not is_needed:
+                continue
+            schemas.add(schema)
+            writers[file.name.writer].append(path := directory / file.name.text)
             path.parent.mkdir(exist_ok=True)
-            if isinstance(content, bytes):
+            if not is_needed:
+                pq.ParquetWriter(path, snapshot.index.schema(file)).close()
+            elif isinstance(content := snapshot.storage.content(file), bytes):
                 path.write_bytes(content)
             else:  # the link keeps DuckDB from expanding wildcards in the path
                 path.symlink_to(content)
-        return list(writers.values())
+        return writers
 
 
 def column_types(paths: Sequence[Path]) -> dict[str, set[str]]:

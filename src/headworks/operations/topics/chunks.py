@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from operator import itemgetter
 from typing import Any
 
@@ -20,7 +20,7 @@ import msgspec
 from headworks.errors import Unavailable
 from headworks.operations.topics.records import partitions_of
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch, TopicPartition
-from headworks.streams.log.record_batch import Fields, Record, unpack_into
+from headworks.streams.log.record_batch import Fields, Record, search_keys, unpack_into
 
 CHUNK_OFFSETS, CHUNK_BYTES_MAX = 32_768, 8 << 20
 CHUNK_RECORDS_MIN = 1024  # a smaller chunk continues, even into the next partition
@@ -28,22 +28,25 @@ READ_AHEAD_BYTES_MAX = 16 << 20  # of later partitions, plus one response
 WAIT_MS = 10_000  # for records that are known to exist
 # A batch that is still packed, or one record of an external cluster; the bytes that identify it; its record count.
 _Piece = tuple[StoredBatch | Record, bytes, int]
+OffsetRanges = dict[TopicPartition, range]
 
 
 class Chunk:
     """Equal digests mean equal records."""
 
     def __init__(self) -> None:
-        self._sources: list[tuple[StoredBatch | Record, int]] = []
+        self._sources: list[tuple[StoredBatch | Record, range]] = []
         self._hash = hashlib.sha256()
         self.count = self.size_bytes = 0
 
-    def add(self, piece: _Piece, first: int) -> None:
-        """Append the records of a piece from the offset `first` on."""
+    def add(self, piece: _Piece, offsets: range) -> None:
+        """Append the records of a piece that have these offsets."""
         source, data, count = piece
-        self._sources.append((source, first))
-        if isinstance(source, StoredBatch) and source.header.base_offset < first:
-            self._hash.update(b"from %d" % first)
+        self._sources.append((source, offsets))
+        if isinstance(source, StoredBatch) and source.header.base_offset < offsets.start:
+            self._hash.update(b"from %d" % offsets.start)
+        if isinstance(source, StoredBatch) and source.header.last_offset >= offsets.stop:
+            self._hash.update(b"until %d" % offsets.stop)
         self._hash.update(data)
         self.count += count
         self.size_bytes += len(data)
@@ -55,20 +58,26 @@ class Chunk:
 
     def records(self) -> Iterator[Record]:
         """Unpacks one batch at a time, because a compressed chunk can be much larger than its bytes."""
-        for source, first in self._sources:
+        for source, offsets in self._sources:
             if not isinstance(source, StoredBatch):
                 yield source
-            elif source.header.base_offset < first:
-                yield from (record for record in source.records if record.offset >= first)
+            elif source.header.base_offset not in offsets or source.header.last_offset not in offsets:
+                yield from (record for record in source.records if record.offset in offsets)
             else:
                 yield from source.records
 
-    def groups(self, records_min: int) -> Iterator[list[Fields]]:
-        """The records as plain tuples, which is faster. A group also ends after `CHUNK_BYTES_MAX` of values."""
+    def groups(self, records_min: int, keys: Sequence[bytes] = ()) -> Iterator[list[Fields]]:
+        """The records as plain tuples, which is faster. A group also ends after `CHUNK_BYTES_MAX` of values.
+
+        With `keys`, records that have another key may be omitted.
+        """
         group, size_bytes = list[Fields](), 0
-        for source, first in self._sources:
-            rows: list[Any] = unpack_into(tuple, source.data) if isinstance(source, StoredBatch) else [source]
-            group += [row for row in rows if row[-1] >= first] if rows and rows[0][-1] < first else rows
+        for source, offsets in self._sources:
+            rows: list[Any] = [source]
+            if isinstance(source, StoredBatch):
+                rows = search_keys(source.data, keys) if keys else unpack_into(tuple, source.data)
+            is_partial = rows and (rows[0][-1] not in offsets or rows[-1][-1] not in offsets)
+            group += [row for row in rows if row[-1] in offsets] if is_partial else rows
             size_bytes += sum(map(len, filter(None, map(itemgetter(1), rows))))
             if group and (len(group) >= records_min or size_bytes >= CHUNK_BYTES_MAX):
                 yield group
@@ -77,24 +86,24 @@ class Chunk:
             yield group
 
 
-def chunks_of(cluster: KafkaClient, name: str, since_ms: int, *, only: int | None = None) -> Iterator[Chunk]:
-    """The chunks from a time on. Timestamps can be out of order, so each partition is read to its end."""
-    partitions = [
-        topic_partition for topic_partition in partitions_of(cluster, name) if only in (None, topic_partition[1])
-    ]
+def offset_ranges(cluster: KafkaClient, name: str, since_ms: int, *, only: int | None = None) -> OffsetRanges:
+    """The offsets from a time on. Timestamps can be out of order, so each partition is read to its end."""
+    partitions = [partition for partition in partitions_of(cluster, name) if only in (None, partition[1])]
     ends, starts = cluster.offsets(partitions, END), cluster.offsets(partitions, since_ms if since_ms > 0 else START)
+    return {partition: range(starts[partition], ends[partition]) for partition in partitions}
+
+
+def chunks_in(cluster: KafkaClient, ranges: OffsetRanges) -> Iterator[Chunk]:
+    """The records at these offsets."""
     chunk, previous = Chunk(), None
-    for partition, piece in _pieces(
-        cluster,
-        {topic_partition: range(starts[topic_partition], ends[topic_partition]) for topic_partition in partitions},
-    ):
+    for partition, piece in _pieces(cluster, ranges):
         source = piece[0]
         offset = source.header.base_offset if isinstance(source, StoredBatch) else source.offset
         span = partition, offset // CHUNK_OFFSETS
         if chunk.size_bytes >= CHUNK_BYTES_MAX or (span != previous and chunk.count >= CHUNK_RECORDS_MIN):
             yield chunk
             chunk = Chunk()
-        chunk.add(piece, starts[partition])
+        chunk.add(piece, ranges[partition])
         previous = span
     if chunk.count:
         yield chunk

@@ -1,1 +1,14 @@
-"""Parquet files as targets, in a directory or an S3 bucket."""
+"""Parquet files as targets, in a directory or an S3 bucket.
+
+parquet.py       writes the records as they arrive; `parquet_s3.py` does so for a bucket
+file_names.py    the names of a stage's files
+storage.py       lists and opens them; `s3_storage.py` does so for a bucket
+file_index.py    the time range, keys and columns of each file
+maintenance.py   applies `retention` and `merge` in the background
+merging.py       chooses and merges files, using `external_sort.py`; `lineage.py` records which were merged
+rewrite.py       replaces several files atomically
+"""
+
+import os
+
+os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # read on import; the default retains 20 MB more

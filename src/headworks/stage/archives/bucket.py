@@ -50,10 +50,23 @@ class Bucket:
 
     def names(self, directory: str | None = None) -> list[str]:
         """List objects recursively."""
+        return list(self.objects(directory))
+
+    def objects(self, directory: str | None = None) -> dict[str, tuple[int, int]]:
+        """The size and the modification time in nanoseconds of each object."""
         return self._request(
             f"list {directory or 'the objects'}",
-            lambda store: [entry["path"] for page in store.list(directory) for entry in page],
+            lambda store: {
+                entry["path"]: (entry["size"], round(entry["last_modified"].timestamp() * 1000) * 10**6)
+                for page in store.list(directory)
+                for entry in page
+            },
         )
+
+    def read_range(self, name: str, offsets: range) -> bytes:
+        """Read part of an object, which must exist."""
+        start, end = offsets.start, offsets.stop
+        return self._request(f"read {name}", lambda store: bytes(store.get_range(name, start=start, end=end)))
 
     def read(self, name: str) -> tuple[bytes, str]:
         """The content and ETag of a small object; both are empty if it does not exist."""

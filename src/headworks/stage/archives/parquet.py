@@ -21,9 +21,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import chain
 from pathlib import Path
-from typing import BinaryIO
-
-os.environ.setdefault("ARROW_DEFAULT_MEMORY_POOL", "system")  # read on import; the default retains 20 MB more
+from typing import BinaryIO, NamedTuple
 
 import msgspec
 import pyarrow as pa
@@ -33,9 +31,13 @@ from headworks.errors import Conflict, Unavailable
 from headworks.foundation import files
 from headworks.foundation.durations import duration
 from headworks.model.stages import stage_of_group
+from headworks.stage.archives.lineage import POSITIONS
+from headworks.stage.archives.maintenance import Maintenance
 from headworks.stage.archives.parquet_columns import Columns
+from headworks.stage.archives.storage import DirectoryStorage
 from headworks.stage.interface import Position
 from headworks.stage.notices import Notices
+from headworks.stage.positions.claims import TAG
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 
@@ -43,8 +45,6 @@ EVERY_S = 3600.0
 RECORDS_MAX = 200_000  # of one file
 BYTES_MAX = 64 * 1024 * 1024  # of the records of one file
 GROUP_RECORDS_MAX, GROUP_BYTES_MAX = 8192, 2 * 1024 * 1024  # of a row group, which is decoded at once
-RECOMPUTED = "+recomputed"  # follows the prefix in the files of `hw stage recompute`
-POSITIONS = b"headworks.positions"  # file metadata: [offset, note] by partition
 NUMBER = b"headworks.number"  # file metadata: the sequence number in the file name
 
 
@@ -92,6 +92,14 @@ class RecordBuffer:
         return bool(is_stable)
 
 
+class Head(NamedTuple):
+    """The original files up to `number` have the records before `positions`, and at most the columns of `schema`."""
+
+    number: int
+    positions: dict[int, Position]
+    schema: pa.Schema
+
+
 class ParquetTarget:
     """`Target` for a directory. `name` is the file name prefix, and `stopping` is set when the stage stops."""
 
@@ -109,11 +117,13 @@ class ParquetTarget:
         self._positions: dict[int, Position] = {}
         self._stored: dict[int, Position] = {}  # in a file
         self._buffer, self._since = RecordBuffer(), 0.0
+        self.maintenance: Maintenance | None = None
 
     @property
     def warning(self) -> str:
-        """The columns that this process has widened, and the values that did not fit."""
-        return "; ".join(filter(None, [*self._widenings.values(), str(self._notices)]))
+        """Failed maintenance, the columns that this process has widened, and the values that did not fit."""
+        failure = self.maintenance.warning if self.maintenance else ""
+        return "; ".join(filter(None, [failure, *self._widenings.values(), str(self._notices)]))
 
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
         self.close()
@@ -138,6 +148,11 @@ class ParquetTarget:
         self._positions, self._stored = dict(self.written), dict(self.written)
         return self.written
 
+    def head(self) -> Head:
+        """Read the latest commit, without disturbing the writer."""
+        self.load()
+        return Head(self._number, self.written, self._schema)
+
     def _path(self, number: int) -> Path:
         return self._directory / f"{self._name}-{number:09}.parquet"
 
@@ -156,6 +171,8 @@ class ParquetTarget:
         self._schema = schema
 
     def write(self, records: Sequence[Record], places: Mapping[int, Position]) -> None:
+        if records and self.maintenance:
+            self.maintenance.start()
         if not self._buffer.count:
             self._since = time.monotonic()
         self._buffer.add(records)
@@ -166,6 +183,8 @@ class ParquetTarget:
             self._finish()
 
     def tick(self) -> None:
+        if self.maintenance:  # not in `open`, which commands also call
+            self.maintenance.start()
         if self._buffer.count and time.monotonic() - self._since >= self.delay_s:
             self._finish()
 
@@ -247,4 +266,7 @@ def file_settings(route: Route) -> tuple[str, float]:
 
 def create_target(route: Route) -> ParquetTarget:
     """The constructor of Parquet targets."""
-    return ParquetTarget(route.target.place, *file_settings(route), route.stopping)
+    name, every_s = file_settings(route)
+    target = ParquetTarget(route.target.place, name, every_s, route.stopping)
+    target.maintenance = Maintenance(route, DirectoryStorage(Path(route.target.place), TAG.sub("", name)), every_s)
+    return target

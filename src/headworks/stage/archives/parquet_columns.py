@@ -9,7 +9,7 @@ Read next: `model/field_types.py`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from typing import Any, NamedTuple
@@ -164,6 +164,23 @@ class Columns:
                 taken.add(name.casefold())
             names.append(name)
         return names
+
+
+def common_schema(schemas: Iterable[pa.Schema]) -> pa.Schema | None:
+    """All columns of these schemas; None if one has several types or spellings."""
+    fields = dict[str, pa.Field]()
+    for field in (field for schema in schemas for field in schema):
+        if not fields.get(field.name.casefold(), field).equals(field):
+            return None
+        fields[field.name.casefold()] = field
+    return pa.schema(fields.values())
+
+
+def with_columns(table: pa.Table, schema: pa.Schema) -> pa.Table:
+    """Add the missing columns, filled with null."""
+    present = set(table.column_names)
+    columns = [table[field.name] if field.name in present else pa.nulls(len(table), field.type) for field in schema]
+    return pa.Table.from_arrays(columns, schema=schema)
 
 
 def _arrow_type(field_type: FieldType) -> pa.DataType:

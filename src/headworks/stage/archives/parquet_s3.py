@@ -16,32 +16,33 @@ from __future__ import annotations
 import io
 import json
 import threading
+import time
 import uuid
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import date, timedelta
+
+import pyarrow as pa
+import pyarrow.parquet as pq
 
 from headworks.errors import Unavailable
 from headworks.stage.archives.bucket import Bucket
-from headworks.stage.archives.parquet import EVERY_S, ParquetTarget, RecordBuffer, file_settings
+from headworks.stage.archives.file_names import day_of
+from headworks.stage.archives.maintenance import Maintenance
+from headworks.stage.archives.parquet import EVERY_S, Head, ParquetTarget, RecordBuffer, file_settings
 from headworks.stage.archives.parquet_columns import Columns
+from headworks.stage.archives.s3_storage import STATE, BucketStorage
 from headworks.stage.interface import Position
+from headworks.stage.positions.claims import TAG
 from headworks.stage.route import Route
 
-# isort: split
-import pyarrow as pa  # after `parquet.py`, which selects its allocator
-import pyarrow.parquet as pq
-
-STATE = "_headworks"  # Spark, Athena and pyarrow skip names with a leading underscore
 STAGED = b"headworks.staged"  # metadata of `last`: the final name of each staged file
 NONCE = b"headworks.nonce"  # makes the ETag of each write unique
-DAY_MS = 86_400_000
-_EPOCH = date(1970, 1, 1)
+PUBLISH_S, POLL_S = 10.0, 0.1  # how long a reader waits for step 3
 
 
 def date_directory(timestamp_ms: int) -> str:
     """The Hive-style partition of a record, in UTC. Dates are clamped to the years 1970 to 9999."""
-    return f"date={_EPOCH + timedelta(min(max(timestamp_ms // DAY_MS, 0), (date.max - _EPOCH).days))}/"
+    return f"date={day_of(timestamp_ms)}/"
 
 
 class S3Target(ParquetTarget):
@@ -89,6 +90,17 @@ class S3Target(ParquetTarget):
         self._positions, self._stored = dict(self.written), dict(self.written)
         return self.written
 
+    def head(self) -> Head:
+        """Also waits until the files of the commit are in place."""
+        head, deadline = super().head(), time.monotonic() + PUBLISH_S
+        staged = json.loads((head.schema.metadata or {}).get(STAGED, "{}"))
+        while staged.keys() & self._bucket.names(self._staging):
+            if time.monotonic() > deadline:
+                message = f"cannot read {self._bucket.shown}: its last commit is unfinished"
+                raise Unavailable(message, hint="start the stage, which finishes it")
+            time.sleep(POLL_S)
+        return head
+
     def _write_files(self, columns: Columns, metadata: Mapping[bytes, str]) -> None:
         self._staged = {}
         for directory, buffer in self._partitions():
@@ -123,4 +135,7 @@ class S3Target(ParquetTarget):
 def create_target(route: Route) -> S3Target:
     """The constructor of S3 targets."""
     by_date = "partition" in route.target.options
-    return S3Target(Bucket(route.target), *file_settings(route), route.stopping, by_date=by_date)
+    name, every_s = file_settings(route)
+    target = S3Target(Bucket(route.target), name, every_s, route.stopping, by_date=by_date)
+    target.maintenance = Maintenance(route, BucketStorage(Bucket(route.target), TAG.sub("", name)), every_s)
+    return target

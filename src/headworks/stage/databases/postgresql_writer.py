@@ -34,6 +34,13 @@ class PostgresqlWriter(PostgresqlDatabase):
     types: ColumnTypes = PostgresqlValues()
     naming = Naming(63, frozenset({"tableoid", "xmin", "cmin", "xmax", "cmax", "ctid"}))
     overriding = "overriding system value"
+    has_block_index = True
+
+    def indexed_table(self, table: str) -> str:
+        return table_name(self, table)
+
+    def rows_in(self, clauses: str) -> str:
+        return f"ctid = any(array(select ctid {clauses}))"
 
     def describe(self, table: str) -> Table:
         columns = {

@@ -24,6 +24,13 @@ class SqliteWriter(SqliteDatabase):
     types: ColumnTypes = SqliteValues()
     naming = Naming(1000)
     overriding = ""
+    has_block_index = False
+
+    def indexed_table(self, table: str) -> str:
+        return quoted(table.rpartition(".")[2])
+
+    def rows_in(self, clauses: str) -> str:
+        return f"_rowid_ in (select _rowid_ {clauses})"
 
     def describe(self, table: str) -> Table:
         """See `TableWriter`. In a STRICT table, `any` is the column type without affinity."""

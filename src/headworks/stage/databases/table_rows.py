@@ -72,6 +72,7 @@ class RowMapper:
     def __init__(self, database: TableWriter, schema: TableSchema, options: Mapping[str, str]) -> None:
         self._types, self._naming, self._schema = database.types, database.naming, schema
         self._key_fields = upsert_key(options["upsert"]) if "upsert" in options else ()
+        self._expires = "retention" in options
         self._is_mirror = self._key_fields == (FROM_SOURCE,)  # it has exactly the source's key and columns
         self.source_key: tuple[str, ...] = ()  # of the current records, if they are captured
         self._units = epoch_units(options["epoch"]) if "epoch" in options else {}
@@ -285,9 +286,8 @@ class RowMapper:
         unmapped = [name for name in fields if names[name] not in self._table.columns]
         shape = _Shape(columns, bindings, mapped, unmapped, metadata, [*map(columns.index, self.key_columns())])
         if schema.is_managed and "time" in writable and "time" not in self.key_columns():
-            is_timed = self._table.columns["time"].type in (self._types.time_type, "timestamp with time zone")
             undeclared = (name for name in mapped if names[name] == "time" and name not in declared)
-            shape.time_field = next(undeclared, "") if is_timed else ""
+            shape.time_field = next(undeclared, "") if schema.has_record_time else ""
         return shape
 
     def _column_types(self, fields: Mapping[str, Any], declared: FieldTypes, *, with_nulls: bool) -> dict[str, str]:
@@ -319,6 +319,8 @@ class RowMapper:
                     continue
                 types[column] = metadata[column]
         self._schema.create(types, key)
+        if not (self._is_mirror or self.source_key):  # the columns of a replica follow its source
+            self._schema.index_time(expires=self._expires)
 
     def _plan(self, shape: _Shape, kinds: tuple[type, ...]) -> list[tuple[int, Conversion]]:
         key = {shape.columns[index]: kinds[index] for index in shape.key_indexes}

@@ -75,8 +75,24 @@ class TableSchema:
         """Ensure that a managed table has an index on these columns."""
         if self.is_managed and columns != self._indexed:
             index, names = f"headworks_{digest(self._name, *columns)}", ", ".join(map(self._database.name, columns))
-            self._database.execute(f"create index if not exists {index} on {self._quoted} ({names})")
+            table = self._database.indexed_table(self._name)
+            self._database.execute(f"create index if not exists {index} on {table} ({names})")
             self._indexed = columns
+
+    @property
+    def has_record_time(self) -> bool:
+        """Whether the column `time` has the type for record timestamps."""
+        column = self.table.columns.get("time")
+        return column is not None and column.type in (self._database.types.time_type, "timestamp with time zone")
+
+    def index_time(self, *, expires: bool) -> None:
+        """Index a new table. If rows expire, new ones reuse their pages, which would make a BRIN index useless."""
+        if not self.has_record_time:
+            return
+        if expires or not self._database.has_block_index:
+            self.index(["time"])
+            return
+        self._database.execute(f'create index on {self._quoted} using brin ("time") with (autosummarize = on)')
 
     def missing_index(self, key: Sequence[str]) -> Conflict:
         """The error for an upsert key that is not unique."""

@@ -52,6 +52,13 @@ class TableWriter(Database, Protocol):
     types: ColumnTypes
     naming: Naming
     overriding: str  # lets an insert fill an identity column
+    has_block_index: bool  # BRIN
+
+    def indexed_table(self, table: str) -> str:
+        """The quoted name of a table for CREATE INDEX."""
+
+    def rows_in(self, clauses: str) -> str:
+        """The condition for the rows that `select … CLAUSES` returns."""
 
     def describe(self, table: str) -> Table:
         """Read the definition of a table."""

@@ -18,6 +18,7 @@ from headworks.connectors.table_targets import FROM_SOURCE, is_table_pattern, so
 from headworks.errors import Conflict, Error, Refused
 from headworks.stage.databases.table_positions import TablePositions
 from headworks.stage.databases.table_replica import TableReplica
+from headworks.stage.databases.table_retention import TableRetention
 from headworks.stage.databases.table_writer import TableWriter
 from headworks.stage.interface import Position, RolledBack
 from headworks.stage.route import Route
@@ -35,6 +36,7 @@ class TableTarget:
         self._route, self._is_ordered = route, True
         self._is_pattern = is_table_pattern(name := route.target.name)
         self._replicas = {} if self._is_pattern else {name: TableReplica(database, route, name)}
+        self._retention = TableRetention(database, route) if "retention" in route.target.options else None
         self._reported: set[str] = set()
         self.written: dict[int, Position] = {}
         self.delay_s, self.takes_several, self.throttled_until = 0.0, True, 0.0
@@ -42,7 +44,7 @@ class TableTarget:
     @property
     def warning(self) -> str:
         """See `Target`."""
-        return "; ".join(filter(None, [replica.warning for replica in list(self._replicas.values())]))
+        return "; ".join(part.warning for part in [*self._replicas.values(), self._retention] if part and part.warning)
 
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
         self._database.connect()
@@ -73,6 +75,8 @@ class TableTarget:
     def tick(self) -> None:
         """See `Target`. Nothing is buffered, but the database may have been moved or restored."""
         self._database.connect()
+        if self._retention:
+            self._retention.tick()
 
     def flush(self) -> None:
         """A no-op: writes are not buffered."""

@@ -11,8 +11,9 @@ from pathlib import Path
 from headworks.errors import Unavailable
 from headworks.foundation import files
 from headworks.model.stages import stage_of_group
+from headworks.stage.archives.file_names import tags_after
 from headworks.stage.archives.parquet import ParquetTarget, file_prefix
-from headworks.stage.positions.claims import TAG, Slot
+from headworks.stage.positions.claims import Slot
 from headworks.stage.route import Route
 
 
@@ -34,8 +35,7 @@ class ParquetSlots:
         prefix = file_prefix(self._default_key)
         with self._translated_errors():
             names = [name.removeprefix(".") for name in os.listdir(self._directory)]
-        tags = {match[0] for name in names if name.startswith(prefix) and (match := TAG.match(name, len(prefix)))}
-        return [self.key_with(tag) for tag in sorted(tags)]
+        return [self.key_with(tag) for tag in sorted(tags_after(prefix, names))]
 
     def key_with(self, tag: str) -> str:
         """See `SlotStore`. The tag extends the stage's name, which is the file name prefix."""

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from headworks.model.stages import stage_of_group
 from headworks.stage.archives.bucket import Bucket
+from headworks.stage.archives.file_names import tags_after
 from headworks.stage.archives.parquet import file_prefix
-from headworks.stage.archives.parquet_s3 import STATE, S3Target
-from headworks.stage.positions.claims import TAG, Slot
+from headworks.stage.archives.parquet_s3 import S3Target
+from headworks.stage.archives.s3_storage import STATE
+from headworks.stage.positions.claims import Slot
 from headworks.stage.route import Route
 
 
@@ -24,8 +26,7 @@ class S3Slots:
 
     def list_keys(self) -> list[str]:
         prefix, names = f"{STATE}/{file_prefix(self._default_key)}", self._bucket.names(STATE)
-        tags = {match[0] for name in names if name.startswith(prefix) and (match := TAG.match(name, len(prefix)))}
-        return [self.key_with(tag) for tag in sorted(tags)]
+        return [self.key_with(tag) for tag in sorted(tags_after(prefix, names))]
 
     def key_with(self, tag: str) -> str:
         stage = stage_of_group(self._default_key)

@@ -3,17 +3,15 @@
 Files with rows in the range are rewritten without them. They keep their name and metadata, from which the live stage
 resumes. The new rows go to `PREFIX+recomputed-NUMBER.parquet`.
 
-All files are prepared in the hidden directory `.PREFIX.staged`. Renaming that to `.PREFIX.committed` is the commit:
-the files are then moved into place, after a crash by the next recompute.
+Read next: `stage/archives/rewrite.py`, which commits the files.
 """
 
 from __future__ import annotations
 
 import os
-import re
-import shutil
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from itertools import count
 from pathlib import Path
 
@@ -22,9 +20,12 @@ import pyarrow.parquet as pq
 
 from headworks.errors import Corrupt, Refused, Unavailable
 from headworks.foundation import files
-from headworks.stage.archives.parquet import BYTES_MAX, RECOMPUTED, RECORDS_MAX, RecordBuffer, file_prefix
+from headworks.foundation.file_locks import locked
+from headworks.stage.archives.file_names import RECOMPUTED, stage_names
+from headworks.stage.archives.merging import merged_writer
+from headworks.stage.archives.parquet import BYTES_MAX, RECORDS_MAX, RecordBuffer, file_prefix
 from headworks.stage.archives.parquet_columns import TIME, Columns
-from headworks.stage.positions.claims import TAG
+from headworks.stage.archives.rewrite import Rewrite
 from headworks.stage.positions.parquet_slots import ParquetSlots
 from headworks.stage.recompute.messages import Replacement, StepRequest
 from headworks.stage.recompute.ranges import NEVER_MS, TimeCounts, TimeRange
@@ -38,8 +39,8 @@ class ArchiveRange:
     def __init__(self, route: Route) -> None:
         self._route, self._directory = route, Path(route.target.place)
         self._prefix = file_prefix(route.target_group)
-        self._staged = self._directory / f".{self._prefix}.staged"
-        self._committed = self._directory / f".{self._prefix}.committed"
+        self._rewrite = Rewrite(self._directory, self._prefix)
+        self._staged = self._rewrite.staged
 
     def open(self) -> str:
         slots = ParquetSlots(self._route)
@@ -48,39 +49,44 @@ class ArchiveRange:
         if any(slots.read(key).claim.first_key != self._route.target_group for key in slots.list_keys()):
             message = f"cannot replace rows of {self._route.target.shown}: another node has also written to it"
             raise Refused(message, hint="exclude it with --target")
-        with translated_errors(self._directory):
-            self._complete()
+        with translated_errors(self._directory), self._rewrite.exclusive():
+            self._rewrite.complete()
         return ""
 
     def oldest_ms(self) -> int:
-        return min((span_of(path).start_ms for path in stage_files(self._directory, self._prefix)), default=NEVER_MS)
+        with reading(self._directory):
+            paths = stage_files(self._directory, self._prefix)
+            return min((span_of(path).start_ms for path in paths), default=NEVER_MS)
 
     def count(self, period: TimeRange) -> TimeCounts:
-        start_ms, end_ms = period
-        paths = overlapping(stage_files(self._directory, self._prefix), period)
-        tables = (table for path in paths for table in row_groups(path, ["time"]))
-        return TimeCounts(time_ms for table in tables for time_ms in times_of(table) if start_ms <= time_ms < end_ms)
+        with reading(self._directory):
+            paths = overlapping(stage_files(self._directory, self._prefix), period)
+            times_ms = (at for path in paths for table in row_groups(path, ["time"]) for at in times_of(table))
+            return TimeCounts(time_ms for time_ms in times_ms if period.start_ms <= time_ms < period.end_ms)
 
     def replace(self, request: StepRequest, chunks: Iterable[list[Record]], check: Callable[[], None]) -> Replacement:
-        paths = stage_files(self._directory, self._prefix)
-        with translated_errors(self._directory):
+        with translated_errors(self._directory), self._rewrite.exclusive():
+            self._rewrite.complete()
             self._staged.mkdir()
-            try:
-                before = sum(self._stage_remainder(path, request.range) for path in overlapping(paths, request.range))
-                after = self._stage_records(chunks, paths)
-                check()
-                self._staged.rename(self._committed)
-                files.sync(self._directory)
-            finally:
-                self._complete()
+            paths = stage_files(self._directory, self._prefix)
+            affected = overlapping(paths, request.range)
+            before = sum(self._stage_remainder(path, request.range) for path in affected)
+            after = self._stage_records(chunks, paths)
+            check()
+            emptied = [path.name for path in affected if not pq.read_metadata(self._staged / path.stem).num_rows]
+            self._rewrite.commit([name.text for name in stage_names(self._prefix, emptied) if not name.is_original])
         return Replacement(self._route.stage_name, self._route.target.shown, before, after)
+
+    def _is_merged(self, path: Path) -> bool:
+        return any(name.day for name in stage_names(self._prefix, [path.name]))
 
     def _stage_remainder(self, path: Path, period: TimeRange) -> int:
         """Copy a file without the range, and return the number of omitted rows."""
         omitted, (start_ms, end_ms) = 0, period
+        create_writer = merged_writer if self._is_merged(path) else partial(pq.ParquetWriter, compression="zstd")
         with (
             files.creating(self._staged / path.stem, mode=0o666) as file,
-            pq.ParquetWriter(file, pq.read_schema(path), compression="zstd") as writer,
+            create_writer(file, pq.read_schema(path)) as writer,
         ):
             for table in row_groups(path):
                 is_kept = [not start_ms <= time_ms < end_ms for time_ms in times_of(table)]
@@ -91,7 +97,7 @@ class ArchiveRange:
 
     def _stage_records(self, chunks: Iterable[list[Record]], paths: Sequence[Path]) -> int:
         """Write the new files, with at least the columns of the newest one. Returns the number of rows."""
-        newest = max(paths, key=file_number, default=None)
+        newest = max((path for path in paths if not self._is_merged(path)), key=file_number, default=None)
         columns = Columns(pq.read_schema(newest) if newest else pa.schema([]))
         numbers, total = count(file_number(newest) + 1 if newest else 1), 0
         for buffer in _buffers(chunks):
@@ -99,20 +105,6 @@ class ArchiveRange:
                 buffer.write(file, columns, {})
             total += buffer.count
         return total
-
-    def _complete(self) -> None:
-        """Discard uncommitted files, and move committed ones into place. New rows appear before old ones vanish."""
-        if self._staged.exists():
-            shutil.rmtree(self._staged)
-        if not self._committed.exists():
-            return
-        for path in sorted(self._committed.iterdir(), key=file_number, reverse=True):
-            final = self._directory / f"{path.name}.parquet"
-            path.replace(final)
-            if RECOMPUTED in path.name and not pq.read_metadata(final).num_rows:
-                final.unlink()
-        files.sync(self._directory)
-        self._committed.rmdir()
 
 
 def _buffers(chunks: Iterable[list[Record]]) -> Iterator[RecordBuffer]:
@@ -127,10 +119,16 @@ def _buffers(chunks: Iterable[list[Record]]) -> Iterator[RecordBuffer]:
 
 
 def stage_files(directory: Path, prefix: str) -> list[Path]:
-    """The files of a stage, including recomputed ones and those written after a restore."""
-    pattern = re.compile(rf"{re.escape(prefix)}({TAG.pattern}|{re.escape(RECOMPUTED)})?-\d+\.parquet")
+    """The files of a stage, including merged and recomputed ones, and those written after a restore."""
     with translated_errors(directory):
-        return sorted(directory / name for name in os.listdir(directory) if pattern.fullmatch(name))
+        return [directory / name.text for name in stage_names(prefix, os.listdir(directory))]
+
+
+@contextmanager
+def reading(directory: Path) -> Iterator[None]:
+    """Postpone merges and deletions."""
+    with translated_errors(directory), locked(directory, shared=True):
+        yield
 
 
 def file_number(path: Path) -> int:

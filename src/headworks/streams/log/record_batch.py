@@ -19,6 +19,7 @@ from __future__ import annotations
 import struct
 import zlib
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -30,6 +31,7 @@ HEADER_SIZE = 61
 CRC_FROM = 21  # the CRC covers everything from the attributes on
 BATCH_BYTES_MAX = 128 * 1024 * 1024
 RECORDS_BYTES_MAX = 256 * 1024 * 1024  # of one batch after decompression
+SEARCHED_RECORDS_MIN = 8  # for each match; with fewer, decoding all records is faster
 _HEADER = struct.Struct(">qiibIhiqqqhii")
 _HEADER_PREFIX = struct.Struct(">qiibIhi")
 _AFTER_CRC = struct.Struct(">hiqqqhii")
@@ -316,6 +318,47 @@ def first_key(batch: Buffer) -> bytes | None:
     _, at = _number(body, at + 1)
     _, at = _number(body, at)
     return _bytes(body, at)[0]
+
+
+def search_keys(batch: Buffer, keys: Sequence[bytes]) -> list[Record]:
+    """At least the records with these keys, found by searching the bytes instead of decoding every record.
+
+    For charts only: a binary value that embeds a whole encoded record with such a key would be taken for a record.
+    """
+    header = read_header(batch)
+    if header is None or header.records < SEARCHED_RECORDS_MIN:
+        return unpack(batch)
+    body, spans = _inflate(header, bytes(batch[HEADER_SIZE:])), set[tuple[int, int]]()
+    matches_left = header.records // SEARCHED_RECORDS_MIN
+    for field in map(_field, keys):
+        at = -1
+        while (at := body.find(field, at + 1)) >= 0:
+            if (matches_left := matches_left - 1) < 0:
+                return unpack(batch)
+            with suppress(IndexError):
+                spans.add(_record_around(body, at))
+    selected = b"".join(body[start:end] for start, end in sorted(spans))
+    try:
+        return _records(header._replace(records=len(spans)), selected, _new_record)
+    except IndexError:
+        return unpack(batch)
+
+
+def _record_around(body: bytes, key_at: int) -> tuple[int, int]:
+    """The bounds of the record whose key field starts at `key_at`. Raises IndexError if there is no such record."""
+    start = key_at - 1
+    for _ in ("offset delta", "timestamp delta"):
+        start -= 1
+        while body[start] & 0x80:
+            start -= 1
+    if start < 1 or body[start]:
+        raise IndexError("no attributes precede the key")
+    _, value_at = _bytes(body, key_at)
+    _, headers_at = _bytes(body, value_at)
+    _, end = _read_headers(body, headers_at)
+    if not body.endswith(length := varint(end - start), 0, start):
+        raise IndexError("no length precedes the record")
+    return start - len(length), end
 
 
 def _inflate(header: BatchHeader, body: bytes) -> bytes:

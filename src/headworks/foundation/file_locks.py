@@ -1,0 +1,43 @@
+"""Shared and exclusive locks (flock) on an existing file or directory, with a wait that can be abandoned."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from headworks.home import Layout
+
+POLL_S = 0.05
+Pause = Callable[[float], object]  # sleeps, or raises to give up
+
+
+@contextmanager
+def locked(path: Path, *, shared: bool = False, pause: Pause | None = time.sleep) -> Iterator[int]:
+    """Yields the descriptor. Without `pause`, raises BlockingIOError instead of waiting."""
+    fd = os.open(path, os.O_CLOEXEC | (os.O_RDONLY if shared or path.is_dir() else os.O_RDWR))  # for NFS
+    try:
+        while True:
+            try:
+                fcntl.flock(fd, fcntl.LOCK_NB | (fcntl.LOCK_SH if shared else fcntl.LOCK_EX))
+                break
+            except BlockingIOError:
+                if pause is None:
+                    raise
+                pause(POLL_S)
+            except OSError:  # on a file system without locks, nobody has an exclusive one either
+                if not shared:
+                    raise
+                break
+        yield fd
+    finally:
+        os.close(fd)
+
+
+def backup_locks(home: str | Path) -> list[Path]:
+    """The directory that backups lock, shared, so that no stage merges or expires files; none without a platform."""
+    directory = Path(home, Layout.STORE_FOLDER)
+    return [directory] if home and directory.is_dir() else []

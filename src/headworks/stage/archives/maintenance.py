@@ -1,0 +1,214 @@
+"""Applies the options `retention` and `merge` of an archive, in a thread beside the delivery.
+
+Only files of this writer are touched, including those from before a restore. Its newest file always stays, because it
+holds the position and the columns. Sorting runs in a process of low priority (`merging.py`), which returns its
+memory afterwards. Files are never deleted during a backup, which would miss both the old and the new ones.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
+
+import msgspec
+
+from headworks.errors import Corrupt, Error, Unavailable
+from headworks.foundation.durations import CLOCK_UNSET_BEFORE, backoff_s, duration
+from headworks.foundation.timeline import AHEAD_S_MAX, Moment
+from headworks.model.stages import stage_of_group
+from headworks.stage.archives.file_index import FileIndex, Summary
+from headworks.stage.archives.file_names import DAY_MS, RECOMPUTED
+from headworks.stage.archives.parquet_columns import common_schema
+from headworks.stage.archives.rewrite import Rewrite
+from headworks.stage.archives.storage import DirectoryStorage, Storage, StoredFile
+from headworks.stage.positions.claims import TAG
+from headworks.stage.route import Route
+from headworks.stage.trusted_time import trusted_now
+
+INTERVAL_S_MIN, INTERVAL_S_MAX, FILES_PER_INTERVAL = 5.0, 600.0, 10
+RETRY_INTERVALS_MAX = 6
+BLOCKED_S = 6 * 3600.0  # of waiting for locks in one round
+MERGE_S_MAX = 12 * 3600.0
+MERGED_FILES_MAX = 10_000  # original files in one merge
+POLL_S = 0.2
+log = logging.getLogger("headworks")
+
+
+class Maintenance:
+    """`warning` describes the last round if it failed."""
+
+    def __init__(self, route: Route, storage: Storage, every_s: float) -> None:
+        options = route.target.options
+        self._route, self._storage = route, storage
+        self._keep_s = duration(options["retention"]) if "retention" in options else 0.0
+        self._merges = "merge" in options
+        self._interval_s = min(max(FILES_PER_INTERVAL * every_s, INTERVAL_S_MIN), INTERVAL_S_MAX)
+        self._home = os.environ.get("HEADWORKS_HOME", "")
+        self._is_started, self._blocked_s = False, 0.0
+        self.warning = ""
+
+    def start(self) -> None:
+        """Run until the stage stops, also while it cannot write: retention may free the disk. Idempotent."""
+        if not self._is_started and (self._keep_s or self._merges):
+            self._is_started = True
+            threading.Thread(target=self._run, name="archive maintenance", daemon=True).start()
+
+    def _run(self) -> None:
+        failures = 0
+        while not self._route.stopping.is_set():
+            try:
+                self.run_once()
+                failures, self.warning = 0, ""
+            except Exception as error:  # the archive must not grow unnoticed, whatever the cause
+                if not self._route.stopping.is_set():
+                    failures += 1
+                    self.warning = f"cannot merge or expire the files of {self._route.target.shown}: {error}"
+                    log.warning("%s", self.warning, exc_info=not isinstance(error, Error | OSError))
+            self._route.stopping.wait(
+                backoff_s(max(1, failures), self._interval_s, RETRY_INTERVALS_MAX * self._interval_s)
+            )
+
+    def run_once(self) -> None:
+        """Do all work that is due. A recompute can take its turn between two merges."""
+        self._blocked_s, storage = 0.0, self._storage
+        if not isinstance(storage, DirectoryStorage):
+            self._expire(FileIndex(storage), nullcontext())
+            return
+        rewrite, index = Rewrite(storage.directory, storage.prefix, self._pause, self._home), FileIndex(storage)
+        while True:
+            with rewrite.exclusive() as lock:
+                rewrite.complete()
+                remaining = self._expire(index, rewrite.unobserved())
+                if not self._merges or not (originals := next_merge(remaining, index, time.time())):
+                    return
+                rewrite.staged.mkdir()
+                superseded = self._prepare(storage, originals, lock)
+                rewrite.commit(superseded)
+            log.info("merged %s files of %s", len(superseded), self._route.target.shown)
+            self._pause(POLL_S)
+
+    def _expire(self, index: FileIndex, unobserved: AbstractContextManager[None]) -> list[StoredFile]:
+        """Returns the writer's remaining files. A damaged one is reported after the others have been deleted."""
+        listed = self._storage.list_files()
+        writers = same_writers(self._storage, listed, writer_of(self._route.target_group))
+        summaries, damage = dict[StoredFile, Summary](), None
+        for file in _without_newest([file for file in listed if file.name.writer in writers], self._route):
+            self._pause(0)
+            try:
+                if not index.summary(file).is_stage_output:
+                    raise Corrupt(f"{file.name.text} was not written by a stage", hint="move the file away")
+                summaries[file] = index.summary(file)
+            except Corrupt as error:
+                damage = damage or error
+        index.save(listed)
+        if expired := expired_files(summaries, trusted_now(), self._keep_s) if self._keep_s else []:
+            with unobserved:
+                for file in expired:
+                    self._pause(0)
+                    self._storage.delete(file)
+            log.info("deleted %s expired files of %s", len(expired), self._route.target.shown)
+        if damage:
+            raise damage
+        return sorted(summaries.keys() - expired)
+
+    def _prepare(self, storage: DirectoryStorage, originals: Sequence[StoredFile], lock: int) -> list[str]:
+        """The process inherits the lock, and exits when its stdin closes."""
+        command = [sys.executable, "-P", "-m", f"{__package__}.merging", str(storage.directory), storage.prefix]
+        pipe = subprocess.PIPE
+        with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, pass_fds=[lock]) as process:
+            assert process.stdin is not None
+            lifeline, process.stdin = process.stdin, None  # `communicate` would close it
+            with lifeline, ExitStack() as cleanup:
+                cleanup.callback(process.kill)
+                lifeline.write(msgspec.json.encode(originals) + b"\n")
+                lifeline.flush()
+                for _ in range(int(MERGE_S_MAX / POLL_S)):
+                    self._pause(0)
+                    with suppress(subprocess.TimeoutExpired):
+                        output, errors = process.communicate(timeout=POLL_S)
+                        break
+                else:
+                    raise Unavailable("a merge has not finished within 12 hours")
+        if process.returncode:
+            last_line = errors.decode(errors="replace").strip().rpartition("\n")[2]
+            raise Unavailable(last_line or f"the merge exited with status {process.returncode}")
+        return msgspec.json.decode(output, type=list[str])
+
+    def _pause(self, wait_s: float) -> None:
+        self._blocked_s += wait_s
+        if self._route.stopping.wait(wait_s):
+            raise Unavailable("the stage is stopping")
+        if self._blocked_s > BLOCKED_S:
+            raise Unavailable("a query, backup or recompute has been using them for hours")
+
+
+def writer_of(key: str) -> str:
+    """The tag in the key of a slot; empty for the default key."""
+    match = TAG.search(stage_of_group(key))
+    return match[0] if match else ""
+
+
+def same_writers(storage: Storage, listed: Sequence[StoredFile], writer: str) -> set[str]:
+    """The tags that a writer has had across restores. Only the first writer of an archive can recompute it."""
+
+    def first(tag: str) -> str:
+        if tag == RECOMPUTED:
+            return ""
+        return writer_of(key) if (key := storage.claim(tag).first_key) else tag
+
+    own = first(writer)
+    return {tag for tag in {file.name.writer for file in listed} if first(tag) == own}
+
+
+def _without_newest(own: Sequence[StoredFile], route: Route) -> Iterator[StoredFile]:
+    writer = writer_of(route.target_group)
+    numbers = {file: file.name.number for file in own if file.name.is_original and file.name.writer == writer}
+    newest = max(numbers.values(), default=0)
+    return (file for file in own if numbers.get(file) != newest)
+
+
+def expired_files(summaries: dict[StoredFile, Summary], now: Moment, keep_s: float) -> list[StoredFile]:
+    """Original files expire in order, because a gap would keep a recompute from using the earlier ones."""
+    cutoff, expired, held = now.cutoff(keep_s), list[StoredFile](), set[tuple[str, str]]()
+    for file, summary in summaries.items():
+        sequence, newest = (file.name.partition, file.name.writer), summary.newest_ms / 1000
+        if not CLOCK_UNSET_BEFORE <= newest <= now.wall + AHEAD_S_MAX:  # from a wrong clock
+            newest = file.modified_ns / 1e9
+        if (newest < cutoff or not summary.rows) and sequence not in held:
+            expired.append(file)
+        elif file.name.is_original:
+            held.add(sequence)
+    return expired
+
+
+def next_merge(candidates: Sequence[StoredFile], index: FileIndex, now: float) -> list[StoredFile]:
+    """The oldest original files of one writer: those of a finished day, and the one that crosses its end."""
+
+    def last_day(file: StoredFile) -> int:
+        summary = index.summary(file)
+        return min(summary.newest_ms, file.modified_ns // 10**6) // DAY_MS if summary.rows else 0
+
+    originals = [file for file in candidates if file.name.is_original and not file.name.partition]
+    for writer in sorted({file.name.writer for file in originals}):
+        own = [file for file in originals if file.name.writer == writer][:MERGED_FILES_MAX]
+        if (day := last_day(own[0])) == now * 1000 // DAY_MS:
+            continue
+        end = next((number for number, file in enumerate(own) if last_day(file) > day), len(own))
+        if end < len(own) and index.summary(own[end]).oldest_ms // DAY_MS <= day:
+            end += 1
+        return list(_of_same_types(own[:end], index))
+    return []
+
+
+def _of_same_types(originals: Sequence[StoredFile], index: FileIndex) -> Iterator[StoredFile]:
+    schema = index.schema(originals[0])
+    for file in originals:
+        if (schema := common_schema([schema, index.schema(file)])) is None:
+            return
+        yield file

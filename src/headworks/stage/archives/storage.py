@@ -1,0 +1,109 @@
+"""Lists, opens and deletes the finished files of a stage. Read next: `s3_storage.py`, `file_index.py`."""
+
+from __future__ import annotations
+
+import os
+from contextlib import AbstractContextManager, suppress
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+import pyarrow.parquet as pq
+
+from headworks.connectors.parquet import ARCHIVE_INDEX
+from headworks.foundation import files
+from headworks.foundation.file_locks import locked
+from headworks.stage.archives.file_names import FileName, stage_names, tags_after
+from headworks.stage.archives.rewrite import Rewrite
+from headworks.stage.positions.claims import Claim, Slot
+
+
+class StoredFile(NamedTuple):
+    """`location` is the path, or the name of the object."""
+
+    name: FileName
+    location: str
+    size_bytes: int
+    modified_ns: int
+
+
+class Storage(Protocol):
+    """A directory or a bucket. Methods raise OSError or Unavailable."""
+
+    prefix: str  # of the stage's file names, without a tag
+
+    def reading(self) -> AbstractContextManager[object]:
+        """Postpones merges and deletions, where that is possible."""
+
+    def list_files(self) -> list[StoredFile]:
+        """The files of all writers of the stage, sorted by name."""
+
+    def footer(self, file: StoredFile) -> pq.FileMetaData:
+        """Read only the metadata."""
+
+    def content(self, file: StoredFile) -> Path | bytes:
+        """The local file, or the downloaded object."""
+
+    def writers(self) -> set[str]:
+        """The tags that have a claim."""
+
+    def claim(self, writer: str) -> Claim:
+        """The claim of the writer with this tag."""
+
+    def read_index(self) -> bytes:
+        """Empty if there is none."""
+
+    def write_index(self, data: bytes) -> None:
+        """Does nothing if the storage is not writable."""
+
+    def delete(self, file: StoredFile) -> None:
+        """The file may reappear after a power cut."""
+
+
+class DirectoryStorage:
+    """`Storage` for a directory."""
+
+    def __init__(self, directory: Path, prefix: str) -> None:
+        self.directory, self.prefix = directory, prefix
+        self._index = directory / f"{ARCHIVE_INDEX}{prefix}"
+
+    def reading(self) -> AbstractContextManager[object]:
+        return locked(self.directory, shared=True)
+
+    def list_files(self) -> list[StoredFile]:
+        """See `Storage`. A copy of a bucket has `date=` directories."""
+        added, superseded = Rewrite(self.directory, self.prefix).pending()
+        root, names = str(self.directory), os.listdir(self.directory)
+        for partition in [name for name in names if name.startswith("date=")]:
+            with suppress(NotADirectoryError):
+                names += [f"{partition}/{name}" for name in os.listdir(f"{root}/{partition}")]
+        listed = []
+        for name in stage_names(self.prefix, {*names, *added} - superseded):
+            location = str(added.get(name.text) or f"{root}/{name.text}")
+            status = os.stat(location)
+            listed.append(StoredFile(name, location, status.st_size, status.st_mtime_ns))
+        return listed
+
+    def footer(self, file: StoredFile) -> pq.FileMetaData:
+        return pq.read_metadata(file.location)
+
+    def content(self, file: StoredFile) -> Path:
+        return Path(file.location)
+
+    def writers(self) -> set[str]:
+        return tags_after(f".{self.prefix}", os.listdir(self.directory))
+
+    def claim(self, writer: str) -> Claim:
+        path = self.directory / f".{self.prefix}{writer}.claim"
+        return Slot(path.name, path.read_text(errors="replace") if path.exists() else "", {}).claim
+
+    def read_index(self) -> bytes:
+        with suppress(OSError):
+            return self._index.read_bytes()
+        return b""
+
+    def write_index(self, data: bytes) -> None:
+        with suppress(OSError):
+            files.replace(self._index, data, durable=False, mode=0o666, shared=True)
+
+    def delete(self, file: StoredFile) -> None:
+        os.unlink(file.location)

@@ -1,0 +1,16 @@
+"""The time by which a stage deletes expired data. Read next: `foundation/timeline.py`."""
+
+from __future__ import annotations
+
+import os
+
+from headworks.errors import Denied
+from headworks.foundation.timeline import Moment, timeline_of
+
+
+def trusted_now() -> Moment:
+    """Only the home's owner can read the history of the clock."""
+    home = os.environ.get("HEADWORKS_HOME", "")
+    if os.path.exists(home) and os.geteuid() not in (0, os.stat(home).st_uid):
+        raise Denied("a stage with its own `user` cannot tell whether the clock was stepped")
+    return timeline_of(home).now()

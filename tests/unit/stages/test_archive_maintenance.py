@@ -1,0 +1,330 @@
+"""Merging and retention of Parquet directories keep every row that has not expired, exactly once."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import random
+import shutil
+import time
+from contextlib import closing
+from pathlib import Path
+
+import duckdb
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from headworks.connectors.parquet import is_archive_scratch
+from headworks.errors import Corrupt, Unavailable
+from headworks.foundation.file_locks import locked
+from headworks.foundation.timeline import Sample, advance
+from headworks.home import Layout
+from headworks.stage.archives import external_sort, file_index, maintenance, merging
+from headworks.stage.archives.file_index import FileIndex
+from headworks.stage.archives.file_names import DAY_MS, day_of
+from headworks.stage.archives.lineage import lineage_path, read_lineage
+from headworks.stage.archives.maintenance import Maintenance, expired_files, next_merge
+from headworks.stage.archives.parquet import ParquetTarget
+from headworks.stage.archives.rewrite import Rewrite
+from headworks.stage.archives.storage import DirectoryStorage
+from headworks.stage.interface import Position
+from headworks.stage.positions.claims import Claim
+from headworks.streams.log.record_batch import Record
+from support.routes import route, target_at
+from support.waiting import wait_for
+
+TODAY_MS = int(time.time()) // 86_400 * DAY_MS
+TAG, OTHER_TAG = ".w000000000000-00000000", ".w111111111111-11111111"
+PREPARE_IN_CHILD = Maintenance._prepare
+
+
+def ago(days):
+    return TODAY_MS - round(days * DAY_MS)
+
+
+class Archive:
+    """Rows are numbered from 0, in the column `n`."""
+
+    def __init__(self, path):
+        self.path, self.storage, self.count = path, DirectoryStorage(path, "s"), 0
+
+    def write(self, *times_ms, name="s", keys=(b"b", b"a", None), **fields):
+        """One file."""
+        records = [
+            Record(keys[n % len(keys)], json.dumps({"n": n} | fields).encode(), (), time_ms)
+            for n, time_ms in enumerate(times_ms, self.count)
+        ]
+        self.count += len(records)
+        with closing(ParquetTarget(str(self.path), name)) as target:
+            target.open("raw", [0])
+            target.write(records, {0: Position(self.count)})
+            target.flush()
+
+    def fill(self, *days_ago, **options):
+        for days in days_ago:
+            self.write(ago(days), **options)
+
+    def maintain(self, options="merge=daily", tag=""):
+        Maintenance(route(target=f"parquet:x?{options}", group=f"main.s{tag}.to.x"), self.storage, 1).run_once()
+
+    def rows(self):
+        return [row for file in self.storage.list_files() for row in pq.read_table(file.location).to_pylist()]
+
+    def numbers(self):
+        return sorted(row["n"] for row in self.rows())
+
+    def names(self):
+        return [(file.name.day, file.name.number) for file in self.storage.list_files()]
+
+    def lineage(self):
+        return read_lineage(lineage_path(self.path, "s"))
+
+
+@pytest.fixture
+def archive(tmp_path, monkeypatch):
+    """Merges run in this process, so that they see patched limits."""
+    (tmp_path / Layout.STORE_FOLDER).mkdir(parents=True)
+    monkeypatch.setenv("HEADWORKS_HOME", str(tmp_path))
+    monkeypatch.setattr(maintenance, "POLL_S", 0.001)
+    monkeypatch.setattr(
+        Maintenance, "_prepare", lambda _, storage, files, lock: merging.Merge(storage, files).prepare()
+    )
+    return Archive(tmp_path / "archive")
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_the_external_sort_is_stable_across_several_levels(tmp_path, monkeypatch, seed):
+    for name, value in (("RUN_BYTES", 600), ("FAN_IN", 3), ("BLOCKS_PER_RUN", 4)):
+        monkeypatch.setattr(external_sort, name, value)
+    chance, keys = random.Random(seed), [None, "", "a", "ab", "é", "\uffff", "😀"]
+    rows = [{"key": chance.choice(keys), "time": chance.randrange(seed * 5 + 1), "n": n} for n in range(700)]
+    table = pa.Table.from_pylist(rows)
+    parts = list(
+        external_sort.sorted_tables((table.slice(n, 10) for n in range(0, 700, 10)), ["key", "time"], tmp_path)
+    )
+    assert pa.concat_tables(parts).to_pylist() == sorted(rows, key=lambda row: (row["key"] or "", row["time"]))
+    assert max(map(len, parts)) < 120
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_merging_keeps_every_value_of_late_and_changing_records(archive, monkeypatch, seed):
+    for name, value in (("GROUP_ROWS", 3), ("FILE_GROUPS_MAX", 2), ("REWRITE_ROWS", 2)):
+        monkeypatch.setattr(merging, name, value)
+    chance = random.Random(seed)
+
+    def values():
+        return sorted(str(sorted(item for item in row.items() if item[1] is not None)) for row in archive.rows())
+
+    for step, value in enumerate([1, 1, 1, 1, 2, 2.5, 2.5, 3.5, "off", "on", 4, 5]):
+        times_ms = [ago(9 - step // 3 + chance.choice([0, 0, 0.1, 0.2, 1, 3])) for _ in range(7)]
+        archive.write(*times_ms, v=value, **{f"extra{step // 2}": step})
+        if chance.random() < 0.5 or step == 11:
+            before = values()
+            archive.maintain()
+            assert values() == before
+    *merged, newest = archive.storage.list_files()
+    assert newest.name.text == "s-000000012.parquet"
+    for file in merged:
+        rows = [(row["key"] or "", row["time"], row["n"]) for row in pq.read_table(file.location).to_pylist()]
+        assert rows == sorted(rows) and {str(row[1].date()) for row in rows} == {file.name.day} and len(rows) <= 6
+    query = f"select count(*), count(distinct n) from read_parquet('{archive.path}/**/*.parquet', union_by_name=true)"
+    assert duckdb.sql(query).fetchall() == [(84, 84)]
+    assert archive.lineage().complete_from_ms == 0 and {*archive.lineage().merged} == {f.name.text for f in merged}
+    (archive.path / ".s.last").unlink()
+    assert ParquetTarget(str(archive.path), "s").load() == {0: Position(84)}
+
+
+def test_a_day_is_merged_once_it_is_over_with_the_file_that_crosses_midnight(archive):
+    for times_ms in ([ago(4.6)], [ago(4.5)], [ago(4.1), ago(4)], [ago(4.5), ago(3.5)], [ago(2.5)]):
+        archive.write(*times_ms)
+    files, index = archive.storage.list_files(), FileIndex(archive.storage)
+    assert next_merge(files, index, ago(4) / 1000 - 1) == []
+    assert next_merge(files, index, ago(4) / 1000) == files[:3]
+    assert next_merge(files[3:], index, time.time()) == files[3:4]
+
+
+def test_wrong_device_clocks_do_not_prevent_merging(archive):
+    archive.write(-DAY_MS, 2**62, ago(3))
+    archive.fill(0)
+    os.utime(archive.path / "s-000000001.parquet", (0, ago(3) / 1000))
+    archive.maintain()
+    assert [day for day, _ in archive.names()] == ["1970-01-01", day_of(ago(3)), "9999-12-31", ""]
+    assert archive.lineage().newest_ms == ago(3)
+
+
+def test_late_records_do_not_rewrite_a_large_day_or_pile_up_files(archive, monkeypatch):
+    monkeypatch.setattr(merging, "REWRITE_ROWS", 0)
+    archive.write(*[ago(3)] * 20)
+    for _ in range(4):
+        archive.fill(3)
+        archive.maintain()
+    assert archive.names() == [(day_of(ago(3)), 1), (day_of(ago(3)), 4), ("", 5)]
+
+
+def test_a_crash_at_any_step_leaves_each_row_once(archive, tmp_path, monkeypatch):
+    archive.fill(5, 5)
+    archive.maintain()
+    archive.write(ago(5), ago(4))
+    archive.fill(0)
+    images, steps = [], []
+
+    def observed(name, operation):
+        def run(*arguments, **options):
+            steps.append(name)
+            images.append(shutil.copytree(archive.path, tmp_path / str(len(images))))
+            return operation(*arguments, **options)
+
+        return run
+
+    with monkeypatch.context() as patch:
+        for name in ("rename", "replace", "unlink", "rmdir", "fsync", "fdatasync"):
+            patch.setattr(os, name, observed(name, getattr(os, name)))
+        archive.maintain()
+    commit = steps.index("rename")
+    assert steps[:commit].count("fdatasync") == 4 and steps[commit - 1] == "fsync"
+    order = [name for name, _ in itertools.groupby(steps[commit:])]
+    assert order == ["rename", "fsync", "replace", "unlink", "fsync", "unlink", "rmdir"]
+    for image in map(Archive, images):
+        assert image.numbers() == [0, 1, 2, 3, 4]
+        image.maintain()
+        assert image.numbers() == [0, 1, 2, 3, 4] and image.lineage() == archive.lineage()
+        assert sorted(os.listdir(image.path)) == sorted(os.listdir(archive.path))
+
+
+@pytest.mark.parametrize("options", ["merge=daily", "retention=2d"])
+@pytest.mark.parametrize("held", ["archive", Layout.STORE_FOLDER, "archive/.s.rewrite"])
+def test_no_file_changes_during_a_query_backup_or_recompute(archive, tmp_path, monkeypatch, options, held):
+    monkeypatch.setattr(maintenance, "BLOCKED_S", 0.06)
+    archive.fill(5, 0)
+    archive.maintain("retention=9d")
+    with locked(tmp_path / held, shared=True), pytest.raises(Unavailable, match="has been using them"):
+        archive.maintain(options)
+    assert archive.names() == [("", 1), ("", 2)] and not (archive.path / ".s.staged").exists()
+    archive.maintain(options)
+    assert ("", 1) not in archive.names()
+
+
+def test_backups_omit_only_scratch_files(archive):
+    archive.fill(1)
+    with Rewrite(archive.path, "s").exclusive():
+        names = [".s.staged", ".headworks-index.s", ".s.committed", ".s.lineage", ".mine.staged"]
+        assert [name for name in names if is_archive_scratch(archive.path, name)] == names[:2]
+
+
+def test_a_merge_that_loses_rows_or_lacks_space_is_not_committed(archive, monkeypatch):
+    archive.fill(5, 5, 0)
+    monkeypatch.setattr(merging, "_groups", lambda tables: (table[1:] for table in tables))
+    with pytest.raises(Corrupt, match="1 rows instead of 2"):
+        archive.maintain()
+    monkeypatch.setattr(merging, "SPACE_RATIO", 10**15)
+    with pytest.raises(Unavailable, match="free space"):
+        archive.maintain()
+    assert archive.numbers() == [0, 1, 2]
+
+
+def test_the_target_warns_of_a_failed_merge_until_it_succeeds(archive, monkeypatch):
+    monkeypatch.setattr(Maintenance, "_prepare", PREPARE_IN_CHILD)
+    monkeypatch.setattr(maintenance, "INTERVAL_S_MAX", 0.1)
+    archive.fill(5, 0)
+    intact = (path := archive.path / "s-000000001.parquet").read_bytes()
+    path.write_bytes(bytes(50) + intact[50:])
+    stopping = route().stopping
+    target = target_at(f"parquet:{archive.path}?merge=daily", "main.s.to.x", stopping=stopping)
+    try:
+        target.tick()
+        assert f"cannot read {path.name}" in wait_for(lambda: target.warning, "the warning")
+        path.write_bytes(intact)
+        wait_for(lambda: not target.warning, "the merge")
+    finally:
+        stopping.set()
+    assert archive.names() == [(day_of(ago(5)), 1), ("", 2)]
+
+
+def test_retention_deletes_whole_files_in_order_but_never_the_newest(archive):
+    for times_ms in ([ago(30)], [ago(30), ago(10)], [ago(30)], [ago(30)]):
+        archive.write(*times_ms)
+    archive.maintain("retention=20d")
+    assert archive.numbers() == [1, 2, 3, 4]
+    archive.maintain("retention=20d&merge=daily")
+    assert archive.numbers() == [2, 4]
+    archive.maintain("retention=5d")
+    assert archive.numbers() == [4]
+
+
+@pytest.mark.parametrize(("tag", "deleted"), [("", [0, 2, 3, 6, 7]), (TAG, [0, 1, 2, 6, 7]), (OTHER_TAG, [4])])
+def test_retention_follows_a_restore_and_spares_other_writers(archive, tag, deleted):
+    for name in ("s", f"s{TAG}", f"s{OTHER_TAG}", "s+recomputed", "s-2", "sales"):
+        archive.fill(30, 30, name=name)
+    (archive.path / f".s{TAG}.claim").write_text(Claim(first_key="main.s.to.x").text)
+    archive.maintain("retention=2d", tag)
+    kept = {pq.read_table(path)["n"][0].as_py() for path in archive.path.glob("*.parquet")}
+    assert sorted({*range(12)} - kept) == deleted
+
+
+def test_the_files_of_a_restored_writer_are_merged_separately(archive):
+    archive.fill(5)
+    archive.fill(5, 5, name=f"s{TAG}")
+    (archive.path / f".s{TAG}.claim").write_text(Claim(first_key="main.s.to.x").text)
+    archive.maintain(tag=TAG)
+    assert [file.name.writer for file in archive.storage.list_files() if file.name.day] == ["", TAG]
+    assert archive.numbers() == [0, 1, 2]
+
+
+@pytest.mark.parametrize("write", [Path.touch, lambda path: pq.write_table(pa.table({"mine": [1]}), path)])
+def test_a_foreign_file_is_reported_and_kept_while_others_expire(archive, write):
+    archive.fill(30, 0)
+    write(path := archive.path / "s-000000000.parquet")
+    os.utime(path, (0, 0))
+    with pytest.raises(Corrupt, match=path.name):
+        archive.maintain("retention=2d")
+    assert archive.names() == [("", 0), ("", 2)]
+
+
+@pytest.mark.parametrize("time_ms", [None, 5000, ago(-3000)], ids=["correct", "unset", "ahead"])
+@pytest.mark.parametrize("step_days", [0, 700, -700])
+def test_only_elapsed_time_expires_a_file(archive, time_ms, step_days):
+    now, week_s = time.time(), 7 * 86_400
+    archive.write(time_ms or round(now * 1000))
+    summaries = {file: FileIndex(archive.storage).summary(file) for file in archive.storage.list_files()}
+    start = advance(None, Sample("boot", 0, now))
+    stepped = advance(start, Sample("boot", 60, now + 60 + step_days * 86_400))
+    assert not expired_files(summaries, stepped, week_s)
+    corrected = advance(stepped, Sample("boot", 120, now + 120))
+    for elapsed_s, count in ((week_s - 900, 0), (week_s + 900, 1)):
+        later = advance(corrected, Sample("boot", elapsed_s, now + elapsed_s))
+        assert len(expired_files(summaries, later, week_s)) == count
+
+
+@pytest.mark.parametrize("fault", ["gap", "replay"])
+def test_merging_records_a_gap_or_replay_for_recomputing(archive, fault):
+    archive.fill(9, 8)
+    if fault == "gap":
+        (archive.path / "s-000000002.parquet").unlink()
+    else:
+        archive.count = 0
+    archive.fill(7, 6, 0)
+    archive.maintain()
+    assert archive.lineage().complete_from_ms == ago(7) + 1
+    next(archive.path.glob(f"s+{day_of(ago(6))}*")).unlink()
+    archive.maintain()
+    (lineage := archive.lineage()).note_missing(os.listdir(archive.path))
+    assert lineage.complete_from_ms == ago(5)
+
+
+def test_the_index_spares_footers_and_notices_changes_and_damage(archive, monkeypatch):
+    monkeypatch.setattr(file_index, "UNSAVED_MAX", 1)
+
+    def footers_read():
+        index, files = FileIndex(archive.storage), archive.storage.list_files()
+        count = len(list(index.fill(files)))
+        index.save(files)
+        return count
+
+    archive.fill(3, 2, 1)
+    assert [footers_read(), footers_read()] == [3, 0]
+    os.utime(archive.path / "s-000000001.parquet", (0, 0))
+    assert footers_read() == 1
+    archive.storage.write_index(archive.storage.read_index()[:-1])
+    assert footers_read() == 3
