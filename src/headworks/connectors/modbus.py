@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial
-from urllib.parse import unquote
+from typing import NamedTuple
+from urllib.parse import unquote, urlsplit
 
 from headworks.connectors.declaration import (
     COMMIT_INTERVAL_S,
@@ -18,6 +19,7 @@ from headworks.connectors.declaration import (
     interval,
     split_path,
 )
+from headworks.connectors.device_lists import Row
 from headworks.connectors.modbus_fields import (
     COUNT_MAX,
     FIELDS_MAX,
@@ -28,12 +30,52 @@ from headworks.connectors.modbus_fields import (
     parse_field,
 )
 from headworks.connectors.servers import server_problem
+from headworks.errors import Refused
 from headworks.foundation.durations import duration
+from headworks.model.report_limits import value_fault
 from headworks.model.stages import Address
 
 NUMBERS_WARNED = 3  # 40001 to 40003; the readings of SunSpec and SMA devices really have higher addresses
+NAME_CHARS_MAX = 128  # of a device in a list
 _BROADCAST = Problem("unit 0 is the broadcast address of a serial line", "use the device's own address")
+_OCTET = r"(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)"
+_IPV4 = re.compile(rf"{_OCTET}(\.{_OCTET}){{3}}")  # the resolver would read 010 as octal, and accept a plain number
 _FORMS = "modbus://HOST:502/UNIT or modbus:/dev/ttyUSB0?unit=1"
+
+
+class DeviceAddress(NamedTuple):
+    """Where a device of a list is."""
+
+    host: str
+    port: int
+    unit: int
+
+
+def is_list(address: Address) -> bool:
+    """Whether the host is `*`, which stands for the stage's `hosts`."""
+    return bool(re.match(r"modbus://\*([:/]|$)", address.place))
+
+
+def device_address(address: Address, row: Row) -> DeviceAddress:
+    """Validate a row of `hosts`, and complete it from the stage's address. Raises Refused."""
+    if len(row["name"]) > NAME_CHARS_MAX or value_fault(row["name"], None):
+        hint = f"use up to {NAME_CHARS_MAX} letters, digits, single spaces and any of . : / @ % + = _ -"
+        raise Refused("invalid device name", hint=hint)
+    host = row["host"]
+    if host.count(":") > 1 and "[" not in host:
+        host = f"[{host}]"
+    server = f"{host}:{row['port']}" if row.get("port") else host
+    if re.search(r"[/@?#\s]", server) or server_problem(Address("modbus", f"modbus://{server}", "", {})):
+        raise Refused(f"{server[:80]!r} is not a valid host and port")
+    url = urlsplit(f"//{server}")
+    if re.fullmatch(r"[\d.]+", url.hostname or "") and not _IPV4.fullmatch(url.hostname or ""):
+        hint = "write four numbers without leading zeros; in a spreadsheet, format the column as text"
+        raise Refused(f"{url.hostname} is not a valid IP address", hint=hint)
+    unit = row.get("unit_id") or _units_of(address)
+    if problem := _integer("unit_id", 0, 255, unit):
+        raise Refused(problem.message)
+    default_port = re.match(r"modbus://\*:([0-9]{1,5})", address.place)
+    return DeviceAddress(url.hostname or "", url.port or (int(default_port[1]) if default_port else 502), int(unit))
 
 
 def is_serial(address: Address) -> bool:
@@ -88,6 +130,10 @@ def _validate(address: Address) -> Problem | None:
         if not all(unit.strip("0") for unit in _units_of(address).split(",")):
             return _BROADCAST
         return None if address.place.isprintable() else Problem("invalid path of a serial port")
+    if is_list(address):
+        if "name" in address.options or "," in _units_of(address):
+            return Problem("the names and unit ids of a list belong in `hosts`", "write modbus://*/1")
+        address = address._replace(place=address.place.replace("*", "host", 1))
     if server_problem(address):
         return Problem("the address has no valid host and port", f"write {_FORMS}")
     if options := address.options.keys() & _SERIAL_OPTIONS:
@@ -123,6 +169,8 @@ def _check_fields(address: Address, fields: Mapping[str, str]) -> Iterator[Field
 
 
 def _field_problem(address: Address, field: ModbusField) -> Problem | None:
+    if field.units and is_list(address):
+        return Problem("all devices of a list have the same fields", "remove `unit=`, and use a stage for each kind")
     if 0 in field.units and is_serial(address):
         return _BROADCAST
     if field.exponent_address is not None and field.span[1] - field.span[0] > COUNT_MAX[field.table]:
@@ -162,7 +210,7 @@ _OPTIONS = {
 }
 SOURCE = Connector(
     Scheme("modbus", "Modbus", _parse, extra="modbus"),
-    "headworks.stage.devices.modbus:ModbusSource",
+    "headworks.stage.devices.modbus:create_source",
     {**_OPTIONS, **_SERIAL_OPTIONS},
     _validate,
     guarantee="samples; a failed poll is recorded as bad",

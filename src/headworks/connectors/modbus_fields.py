@@ -8,6 +8,7 @@ import struct
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
+from functools import lru_cache
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -75,57 +76,84 @@ class ModbusField(NamedTuple):
         """The type of the decoded values."""
         if self.type not in FORMATS:
             return TEXT if self.type.startswith("string") else BOOLEAN
-        if not self._is_integer:
+        if not self.is_integer:
             return FLOAT64
         magnitude = 1 << (16 * self.width - (not self.type.startswith("u")))
         return INT64 if magnitude * abs(self.scale) + abs(self.offset) <= 1 << 63 else DECIMAL
 
     @property
-    def _is_integer(self) -> bool:
+    def is_integer(self) -> bool:
+        """Whether the values are integers after scaling."""
         is_whole = self.scale == int(self.scale) and self.offset == int(self.offset)
         return is_whole and "int" in self.type and self.exponent_address is None
 
     def decode(self, registers: Sequence[int]) -> Reading:
-        """The value in the registers of `span`, or None for a declared null. Raises ValueError with the reason if
-        they are invalid. Decimal arithmetic keeps 3 * 0.1 at 0.3.
+        """See `FieldDecoder.decode`."""
+        return decoder_of(self).decode(registers)
+
+
+class FieldDecoder:
+    """Decodes the registers of a field's `span`. What depends only on the field is computed once."""
+
+    def __init__(self, field: ModbusField) -> None:
+        self._field = field
+        self.start, self.end = field.span
+        self._own = slice(field.address - self.start, field.address - self.start + field.width)
+        self._step = -1 if field.order in ("CDAB", "DCBA") and field.type in FORMATS else 1
+        self._byte_order = "<" if field.order in ("BADC", "DCBA") else ">"
+        self._pack = struct.Struct(f"{self._byte_order}{field.width}H").pack
+        self._format = FORMATS.get(field.type)
+        self._whole_scaling = (int(field.scale), int(field.offset)) if field.is_integer else None
+        self._usual_null = b""
+        if field.nulls != frozenset() and "int" in field.type:
+            size_bytes = 2 * field.width
+            usual = b"\xff" * size_bytes if field.type.startswith("u") else b"\x80".ljust(size_bytes, b"\0")
+            self._usual_null = b"" if usual in (field.nulls or ()) else usual
+
+    def decode(self, registers: Sequence[int]) -> Reading:
+        """The value, or None for a declared null. Raises ValueError with the reason if the registers are invalid.
+        Decimal arithmetic keeps 3 * 0.1 at 0.3.
         """
-        if not self.type:
+        field = self._field
+        if not field.type:
             return bool(registers[0])
-        if (data := self._bytes(registers, self.address, self.width)) in (self.nulls or ()):
+        if (data := self._bytes(registers)) in (field.nulls or ()):
             return None
-        if bit := _BIT.fullmatch(self.type):
-            return bool(int.from_bytes(data) >> int(bit[1]) & 1)
-        if self.type not in FORMATS:
+        if self._format is None:
+            if bit := _BIT.fullmatch(field.type):
+                return bool(int.from_bytes(data) >> int(bit[1]) & 1)
             try:
                 return data.partition(b"\0")[0].decode().strip() or None
             except UnicodeDecodeError:
                 raise ValueError("is not UTF-8 text") from None
-        (raw,) = struct.unpack(FORMATS[self.type], data)
-        if self._is_integer:
-            return int(raw) * int(self.scale) + int(self.offset)
+        (raw,) = struct.unpack(self._format, data)
+        if self._whole_scaling:
+            return int(raw) * self._whole_scaling[0] + self._whole_scaling[1]
         exponent = 0
-        if self.exponent_address is not None:
-            exponent = int.from_bytes(self._bytes(registers, self.exponent_address, 1), signed=True)
+        if field.exponent_address is not None:
+            word = struct.pack(f"{self._byte_order}H", registers[field.exponent_address - self.start])
+            exponent = int.from_bytes(word, signed=True)
         if abs(exponent) > EXPONENT_MAX:
             raise ValueError("has no valid scale factor")
         if math.isfinite(raw):
-            number = Decimal(float32_text(raw) if self.type == "float32" else repr(raw)).scaleb(exponent)
-            if math.isfinite(value := float(number * self.scale + self.offset)):
+            number = Decimal(float32_text(raw) if field.type == "float32" else repr(raw)).scaleb(exponent)
+            if math.isfinite(value := float(number * field.scale + field.offset)):
                 return value
         raise ValueError("is not a finite number")
 
     def undeclared_null(self, registers: Sequence[int]) -> str:
         """The value in hexadecimal if it is the usual "no value" code of its type, and `null` does not cover it."""
-        if self.nulls == frozenset() or "int" not in self.type:
-            return ""
-        data = self._bytes(registers, self.address, self.width)
-        usual = b"\xff" * len(data) if self.type.startswith("u") else b"\x80".ljust(len(data), b"\0")
-        return f"0x{data.hex().upper()}" if data == usual and data not in (self.nulls or ()) else ""
+        usual = self._usual_null
+        return f"0x{usual.hex().upper()}" if usual and self._bytes(registers) == usual else ""
 
-    def _bytes(self, registers: Sequence[int], address: int, count: int) -> bytes:
-        words = registers[address - self.span[0] :][:count]
-        words = words[::-1] if self.order in ("CDAB", "DCBA") and self.type in FORMATS else words
-        return b"".join(word.to_bytes(2, "little" if self.order in ("BADC", "DCBA") else "big") for word in words)
+    def _bytes(self, registers: Sequence[int]) -> bytes:
+        return self._pack(*registers[self._own][:: self._step])
+
+
+@lru_cache(maxsize=FIELDS_MAX)
+def decoder_of(field: ModbusField) -> FieldDecoder:
+    """The devices of a list share their decoders."""
+    return FieldDecoder(field)
 
 
 class ReadRequest(NamedTuple):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
+from functools import partial
 
 from headworks.connectors.declaration import (
     COMMIT_INTERVAL_S,
@@ -17,11 +18,14 @@ from headworks.connectors.declaration import (
     interval,
     split_path,
 )
+from headworks.connectors.device_lists import TAGS_MAX
 from headworks.connectors.servers import file_name, server_problem
 from headworks.foundation.durations import duration
 from headworks.model.stages import Address
 
-FIELDS_MAX = 1000
+NAME_CHARS_MAX = 128
+ROW_FIELDS_MAX = 900  # with `sample`
+RESERVED = ("value", "text", "quality", "status", "source_time", "arrival_time", "key", "time", "headers")
 POLICIES = ("Basic256Sha256", "Aes128Sha256RsaOaep", "Aes256Sha256RsaPss")
 NODE_ID = re.compile(
     r"(?:ns=(?P<index>\d{1,4});|nsu=(?P<uri>[^;]{1,1000});)?"
@@ -29,7 +33,7 @@ NODE_ID = re.compile(
     r"|b=(?:[\w+/]{4}){0,1000}[\w+/]{2}(?:[\w+/][\w+/=]|==))",
     re.ASCII,
 )
-_NAME = re.compile(r"\w[\w.-]{0,62}", re.ASCII)
+_NAME = re.compile(r"\w[\w.-]*")
 _SECURITY = {"certificate", "key", "server_certificate", "policy", "mode"}
 
 
@@ -45,10 +49,10 @@ def _check_node_id(value: str) -> Problem | None:
     return None if NODE_ID.fullmatch(value) else Problem("invalid node id", hint)
 
 
-def _check_every(value: str) -> Problem | None:
-    if (problem := interval(value)) or 0.01 <= duration(value) <= 60:
+def _check_interval(longest: str, value: str) -> Problem | None:
+    if (problem := interval(value)) or 0.01 <= duration(value) <= duration(longest):
         return problem
-    return Problem(f"`{value}` is out of range", "use a duration from 10ms to 1m")
+    return Problem(f"`{value}` is out of range", f"use a duration from 10ms to {longest}")
 
 
 def _validate(address: Address) -> Problem | None:
@@ -58,16 +62,21 @@ def _validate(address: Address) -> Problem | None:
     return server_problem(address._replace(options={}))
 
 
-def _check_fields(_: Address, fields: Mapping[str, str]) -> Iterator[FieldProblem]:
-    if not fields:
+def _check_fields(address: Address, fields: Mapping[str, str]) -> Iterator[FieldProblem]:
+    if "subtree" in address.options:
+        if fields:
+            yield FieldProblem("", "`subtree` cannot be combined with `fields` or `tags`", "use two stages")
+    elif not fields:
         hint = "`hw stage try` lists the server's variables; add them as `fields: {level: ns=2;s=Tank.Level}`"
         yield FieldProblem("", "the stage has no `fields`, so it reads nothing", hint, is_warning=True)
-    if len(fields) > FIELDS_MAX:
-        yield FieldProblem("", f"an OPC UA source has at most {FIELDS_MAX} `fields`", "use several stages")
+    if len(fields) > TAGS_MAX:
+        yield FieldProblem("", f"an OPC UA source has at most {TAGS_MAX:,} variables", "use several stages")
     names = dict[str, str]()
     for name, text in fields.items():
-        if not _NAME.fullmatch(name):
-            yield FieldProblem(name, "invalid field name", "use up to 63 ASCII letters, digits, `_`, `.` and `-`")
+        if len(name) > NAME_CHARS_MAX or not _NAME.fullmatch(name):
+            yield FieldProblem(
+                name, "invalid field name", f"use up to {NAME_CHARS_MAX} letters, digits, `_`, `.` and `-`"
+            )
         elif problem := _check_node_id(text):
             yield FieldProblem(name, problem.message, problem.hint)
         elif (first := names.setdefault(text, name)) != name:
@@ -78,8 +87,16 @@ SOURCE = Connector(
     Scheme("opc.tcp", "OPC UA", _parse, extra="opcua"),
     "headworks.stage.devices.opcua:OpcUaSource",
     {
-        "every": Option(_check_every, "The sampling and publishing interval, from `10ms` to `1m`", "`1s`"),
+        "every": Option(
+            partial(_check_interval, "1m"), "The sampling and publishing interval, from `10ms` to `1m`", "`1s`"
+        ),
         "namespace": Option(any_text, "The namespace URI of node ids without `ns=` or `nsu=`", "namespace 0"),
+        "subtree": Option(_check_node_id, "Read all variables below this node, instead of `fields`"),
+        "sample": Option(
+            partial(_check_interval, "1d"),
+            "Store rows of the latest values at this interval, up to `1d`",
+            "each change",
+        ),
         "browse": Option(_check_node_id, "The node below which `hw stage try` lists variables", "`Objects`"),
         "certificate": Option(file_name, "The client's application certificate, in PEM or DER format"),
         "key": Option(file_name, "Its unencrypted RSA key"),

@@ -69,6 +69,10 @@ class StageSpec(msgspec.Struct, frozen=True):
     rule: Annotated[RuleSpec | None, Since("0.3.0", restarts=True, ignorable=False)] = None
     # a topic that also receives the unchanged payloads of a source that cannot be replayed
     raw: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
+    # the rows of these two lists, packed by `connectors/device_lists.py`
+    devices: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
+    tags: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
+    units: Annotated[dict[str, str], Since("0.4.0", restarts=True, ignorable=True)] = {}  # of measurement, by field
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -97,7 +101,7 @@ class StageSpec(msgspec.Struct, frozen=True):
     @property
     def changes_records(self) -> bool:
         """Whether the targets may receive other values than the source delivers."""
-        return bool(self.fields or self.sql or self.program or self.plugin or self.rule)
+        return bool(self.fields or self.tags or self.sql or self.program or self.plugin or self.rule)
 
     @property
     def target_topics(self) -> list[str]:
@@ -143,6 +147,8 @@ class TargetState(msgspec.Struct, frozen=True):
     alarms: Alarms | None = None  # of an alert rule, once they are known
     evaluated_s: float = 0.0  # when a rule last advanced its timers, roughly, on the monotonic clock
     counts: RecordCounts | None = None  # None from a stage that has kept running through an update
+    missed: dict[str, int] = {}  # the input that a live source has missed, by cause
+    missed_warning: str = ""  # the recent part of it, if that is significant
 
 
 class Address(NamedTuple):

@@ -20,6 +20,7 @@ from headworks.errors import Error, Refused
 from headworks.foundation.durations import span
 from headworks.stage.interface import Backlog, Batch, Position
 from headworks.stage.kafka.topics import OffsetPositions
+from headworks.stage.missed_input import MissedInput
 from headworks.stage.notices import Notices
 from headworks.stage.route import Route
 from headworks.streams.client.interface import END, START
@@ -29,6 +30,7 @@ MALFORMED = "hw-malformed"
 BATCH_RECORDS_MAX, BATCH_BYTES_MAX = 1000, 1 << 20  # such a batch is committed at once
 OUTAGE_S_MIN = 20.0
 BURST_S, BURST_RECORDS_MIN = 1.0, 2  # after an outage, so many records were queued
+_TIME_NOTE = re.compile(r"at=([0-9]{1,15})")
 
 
 def malformed(record: Record, reason: str) -> Record:
@@ -42,12 +44,16 @@ class LiveSource:
     """
 
     has_sender_queue = False  # the sender keeps messages while the stage does not receive
+    notes_time = False  # the note is the time of the last batch, from which the next run measures its gap
 
     def __init__(self, route: Route) -> None:
         self.name = route.target.name  # dead letters go to TARGET.dlq
         self.lost, self.warning, self.note = 0, "", ""
         self.interval_s = commit_interval_s(route.source, route.target)
         self._stopping = route.stopping
+        self.missed = MissedInput()
+        self.units = dict(route.spec.units)
+        self.previous_run_at = 0.0  # the Unix time of the previous run's last batch, if it is known
         self._pending: list[Record] = []  # passed to the delivery, but not durable yet
         self._held: list[Record] = []
         self._held_bytes, self._commit_at = 0, -inf
@@ -63,6 +69,13 @@ class LiveSource:
     @property
     def is_holding(self) -> bool:
         return bool(self._held)
+
+    def count_restart_gap(self, every_s: float, devices: int = 1) -> None:
+        """Count the polls between the previous run and this one. Only the first call has an effect."""
+        if self.previous_run_at:
+            gap_s = time.time() - self.previous_run_at - every_s
+            self.missed.restarted(int(gap_s // every_s) * devices, gap_s)
+            self.previous_run_at = 0.0
 
     def sender_blocked_at(self) -> float:
         """The monotonic time from which the sender is presumed to wait for `confirm`."""
@@ -80,6 +93,9 @@ class LiveSource:
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
         offset = known[0].offset if known else 0
+        if self.notes_time and known and not self.note and (match := _TIME_NOTE.fullmatch(known[0].note)):
+            self.note = match[0]
+            self.previous_run_at = int(match[1]) / 1000
         self._commit_at = -inf  # held records must not wait for a sender that has failed
         if self._pending and offset <= self._pending[-1].offset + 1:  # otherwise another process has moved it
             self._pending = [record for record in self._pending if record.offset >= offset]
@@ -109,6 +125,8 @@ class LiveSource:
                 return []
         on_time = 0 <= now - self._commit_at < self.interval_s / 10  # keeps a poller of the same period in step
         self._commit_at = (self._commit_at if on_time else now) + self.interval_s
+        if self.notes_time:
+            self.note = f"at={time.time_ns() // 1_000_000}"
         batch, self._held, self._held_bytes = self._held, [], 0
         return batch
 
@@ -130,7 +148,8 @@ class LiveSource:
             self.confirm()
 
     def for_batch(self, source: str, records: Sequence[Record]) -> Callable[[Record], Record] | None:
-        return _reject_malformed if any(record.headers for record in records) else None
+        has_malformed = any(name == MALFORMED for record in records for name, _ in record.headers)
+        return _reject_malformed if has_malformed else None
 
     def behind(self, places: Mapping[int, Position]) -> dict[int, bool]:
         return {0: bool(self._pending or self._held)}

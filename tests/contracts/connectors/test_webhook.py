@@ -9,7 +9,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
 
 import pytest
@@ -18,7 +18,7 @@ from headworks.errors import Refused
 from headworks.stage.web.webhook import signature_problem
 from headworks.streams.log.record_batch import Record
 from support.routes import source_at
-from support.waiting import TIMEOUT_S
+from support.waiting import TIMEOUT_S, wait_for
 
 SECRET = "whsec_s3cret"
 EVENT = b'{"id": "evt_1",\n "amount": 1200}'
@@ -123,3 +123,28 @@ def test_gzip_is_decoded_within_the_limit(monkeypatch: pytest.MonkeyPatch) -> No
 def test_invalid_options_are_rejected(options: str) -> None:
     with pytest.raises(Refused):
         source_at(f"webhook:/?{options}")
+
+
+@pytest.mark.parametrize(("count", "size_bytes", "accepted"), [(1000, 10, 1000), (70, 999_000, 66)])
+def test_simultaneous_requests_are_limited_by_their_bytes(
+    monkeypatch: pytest.MonkeyPatch, count: int, size_bytes: int, accepted: int
+) -> None:
+    """Nothing is committed until all requests are in progress."""
+    with socket.create_server(("127.0.0.1", 0), backlog=count) as listener, ExitStack() as cleanup:
+        monkeypatch.setattr("headworks.stage.web.webhook.inherited_listeners", lambda: [listener.fileno()])
+        source = cleanup.enter_context(closing(source_at("webhook:/in", stopping=(stopping := threading.Event()))))
+        cleanup.callback(stopping.set)
+        source.open()
+        address = listener.getsockname()
+        senders = [cleanup.enter_context(closing(HTTPConnection(*address, timeout=TIMEOUT_S))) for _ in range(count)]
+        for earlier in (0, count - accepted):  # the second round needs the whole buffer again
+            for sent, sender in enumerate(senders, earlier + 1):
+                sender.request("POST", "/in", b'"%s"' % (b"x" * size_bytes))
+                if accepted < count or sender is senders[-1]:
+                    wait_for(lambda sent=sent: source.backlog({}).records + sum(source.missed.totals.values()) == sent)
+            assert len(source.receive(0)) == accepted
+            source.confirm()
+            responses = [sender.getresponse() for sender in senders]
+            statuses = [response.status for response in responses if response.read()]
+            assert statuses == [200] * accepted + [503] * (count - accepted)
+        assert source.missed.warning == ("requests refused with status 503: 8" if accepted < count else "")

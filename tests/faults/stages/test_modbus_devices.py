@@ -17,6 +17,7 @@ import pytest
 from headworks.model.stages import StageSpec
 from headworks.stage.run_context import current_run
 from headworks.streams.typed_records import parse_types, raw_types
+from headworks.unit.outbox import Outbox
 from support.routes import source_at
 from support.waiting import wait_for
 
@@ -90,15 +91,14 @@ def test_an_inverter_at_night(connect: Connect, monkeypatch: pytest.MonkeyPatch)
     def sma(_: int, addresses: range) -> Response:
         return [{30775: 0x8000, 30776: 0}.get(address, 0xFFFF) for address in addresses]
 
-    live = {}
-    monkeypatch.setattr(
-        current_run().unit, "value", lambda name, value, _, quality: live.update({name: (value, quality)})
-    )
+    outbox = Outbox()
+    monkeypatch.setattr(current_run().unit.talker, "put", lambda put: put(outbox))
     fields = {"watts": "input 30775 int32 null=0x80000000", "kwh": "input 30529 uint32 * 0.001 null=0xFFFFFFFF"}
     _, source = connect(sma, "3?", **fields, flags="input 30000 uint16 null=none")
     (record,) = wait_for(lambda: source.receive(0.1))
     assert json.loads(record.value) == {"watts": None, "kwh": None, "flags": 65535, "quality": "bad"}
     assert list(map(str, parse_types(raw_types(record)).values())) == ["int64", "float64", "int64", "text"]
+    live = {name: (value, quality) for name, value, _, quality in json.loads(outbox.take()[0])["values"]}
     assert live["meter.watts"] == (None, "bad") and not source.warning
     _, undeclared = connect(sma, "3?", watts="input 30775 int32")
     assert poll(undeclared) and "add `null=0x80000000`" in undeclared.warning

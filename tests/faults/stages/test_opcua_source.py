@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import subprocess
+import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from datetime import UTC, datetime, timedelta
@@ -14,9 +16,11 @@ import pytest
 from asyncua import ua
 from asyncua.crypto.permission_rules import User, UserRole
 
+from headworks.connectors.device_lists import pack
 from headworks.errors import Unavailable
 from headworks.model.stages import StageSpec
 from headworks.stage.devices.opcua import preview
+from headworks.stage.interface import Position
 from support.opcua import NAMESPACE, opcua_server
 from support.ports import free_port
 from support.routes import source_at
@@ -26,11 +30,11 @@ from support.waiting import wait_for
 class Reader:
     """A source with its incidents, and the readings of each variable. `time` is a record's timestamp."""
 
-    def __init__(self, address: str, fields: dict[str, str]) -> None:
+    def __init__(self, address: str, fields: dict[str, str], tags: str = "") -> None:
         self.incidents = list[str]()
-        spec = StageSpec(address, ("out",), fields=tuple(fields.items()))
+        spec = StageSpec(address, ("out",), fields=tuple(fields.items()), tags=tags)
         self.source = source_at(address, spec=spec, report=self.incidents.append, stage_name="plc")
-        self.readings: dict[str, list[dict[str, Any]]] = {name: [] for name in fields}
+        self.readings: dict[str, list[dict[str, Any]]] = defaultdict(list)
 
     def expect(self, name: str, **fields: object) -> dict[str, Any]:
         def is_latest() -> bool:
@@ -50,8 +54,10 @@ def read(monkeypatch: pytest.MonkeyPatch) -> Iterator[Read]:
     monkeypatch.setattr("headworks.stage.devices.opcua_subscription.BACKOFF_S_MAX", 0.5)
     with ExitStack() as cleanup:
 
-        def reader(port: int, options: str = "", login: str = "", **fields: str) -> Reader:
-            created = Reader(f"opc.tcp://{login}127.0.0.1:{port}?namespace={NAMESPACE}&every=50ms{options}", fields)
+        def reader(port: int, options: str = "", login: str = "", tags: str = "", **fields: str) -> Reader:
+            created = Reader(
+                f"opc.tcp://{login}127.0.0.1:{port}?namespace={NAMESPACE}&every=50ms{options}", fields, tags
+            )
             cleanup.enter_context(closing(created.source))
             return created
 
@@ -107,6 +113,7 @@ def test_source_timestamps_and_status_codes(plc: tuple[int, Any], read: Read) ->
     write(5.0, now, 0x480)
     reader.expect("level", value=5.0, quality="good", status="Good")
     assert not reader.source.warning and "a queue of the server overflowed" in reader.incidents[0]
+    assert reader.source.missed.warning == "overflows of a queue in the server: 1"
 
 
 def test_changes_wait_for_the_topic_and_losses_are_reported(
@@ -119,7 +126,7 @@ def test_changes_wait_for_the_topic_and_losses_are_reported(
         node.write_value(count)
     reader.expect("count", value=100)
     assert [reading["value"] for reading in reader.readings["count"]] == list(range(101)) and not reader.incidents
-    monkeypatch.setattr("headworks.stage.devices.opcua.BUFFER_BYTES_MAX", 1)
+    monkeypatch.setattr("headworks.stage.devices.background_source.BUFFER_BYTES_MAX", 1)
     node.write_value(101)
     node.write_value(102)
     wait_for(lambda: (reader.source.suspend(), reader.incidents)[1], "the overflow")
@@ -147,6 +154,48 @@ def test_recovery_from_a_restart_and_from_late_and_replaced_nodes(read: Read, mo
         reader.expect("strokes", value=2000)
         assert reader.readings["strokes"][-2]["quality"] == "bad" and not reader.source.warning
         assert [reading["value"] for reading in reader.readings["level"]].count(7.5) == 1, "a constant is not stale"
+
+
+def test_a_subtree_follows_the_server(plc: tuple[int, Any], read: Read, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("headworks.stage.devices.opcua_subscription.CHECK_S", 0.2)
+    monkeypatch.setattr("headworks.stage.devices.opcua_subscription.BROWSE_S", 0.1)
+    pump = plc[1].add_folder("ns=2;s=Line", "Line").add_object(2, "Pump 1")
+    speed = pump.add_variable("ns=2;s=Line.Speed", "Speed", 900)
+    speed.add_property("ns=2;s=Line.Range", "Range", 3000)
+    changes, samples = read(plc[0], "&subtree=s=Line"), read(plc[0], "&subtree=s=Line&sample=50ms")
+    changes.expect("Pump_1.Speed", value=900)
+    pump.add_variable("ns=2;s=Line.Time", "Time", "noon")
+    changes.expect("Pump_1.Time", text="noon")
+    samples.expect("Pump_1", Speed=900, Time_="noon", quality="good")
+    speed.delete()
+    changes.expect("Pump_1.Speed", quality="bad")
+    assert len(changes.readings) == 2
+    for name in ("a b", "a/b"):
+        pump.add_variable(f"ns=2;s=Line.{name}", name, 1)
+    assert len({record.key for record in preview(changes.source, 1).records}) == 3
+
+
+def test_samples_repeat_a_constant_but_not_during_an_outage(read: Read) -> None:
+    tags = pack([{"name": "tank.level", "node": "s=Level", "device": "tank", "unit": "m", "hall": 3}])
+    with opcua_server(port := free_port()) as server:
+        server.nodes.objects.add_variable("ns=2;s=Level", "Level", 1.5)
+        read(port, tags=tags).expect("tank.level", value=1.5, device="tank", unit="m", hall=3)
+        reader = read(port, "&sample=50ms", tags=tags, other="s=None")
+        wait_for(lambda: reader.expect("tank", hall=3, level=1.5, quality="good") and len(reader.readings["tank"]) > 3)
+        reader.expect("plc", other=None, quality="bad")
+        assert reader.source.units == {"tank.level": "m"}
+    reader.expect("tank", level=None, quality="bad")
+
+
+def test_variables_that_changed_between_two_runs_are_counted(plc: tuple[int, Any], read: Read) -> None:
+    for name, age in (("Old", timedelta(hours=2)), ("New", timedelta(minutes=1))):
+        value = ua.DataValue(ua.Variant(1), SourceTimestamp=datetime.now(UTC) - age)
+        plc[1].add_variable(f"ns=2;s={name}", name, 0).write_value(value)
+    reader = read(plc[0], old="s=Old", new="s=New")
+    reader.source.resume({0: Position(5, f"at={(time.time() - 3600) * 1000:.0f}")})
+    reader.expect("old", value=1)
+    reader.expect("new", value=1)
+    assert reader.source.missed.warning == "readings missed while the stage was not running: 1"
 
 
 class Accounts:

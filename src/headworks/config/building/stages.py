@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.config.building.declared import Declared
+from headworks.config.building.device_lists import build_lists, build_units
 from headworks.config.building.raw_payloads import check_raw_topics
 from headworks.config.building.stage_tables import build_lookups, check_lookup_topics, check_state
 from headworks.config.reading.suggestions import did_you_mean
@@ -27,7 +28,7 @@ from headworks.connectors.http import WEBHOOK, listen_problem
 from headworks.connectors.table import SOURCES, TARGETS, parse_address
 from headworks.errors import Error
 from headworks.foundation.durations import duration_text
-from headworks.model.limits import NAME
+from headworks.model.limits import ARGUMENT_BYTES_MAX, NAME
 from headworks.model.specs import TopicSpec, UnitSpec
 from headworks.model.stages import (
     FORMAT_FIELD,
@@ -86,36 +87,54 @@ def build_stage(declared: Declared) -> StageSpec | None:
         formerly=settings.formerly or "",
         plugin="" if settings.bypass else settings.plugin or "",
         options={name: declared.text(text, "options", name, secrets=True) for name, text in settings.options.items()},
-        fields=_fields(declared, settings, source),
         lookups={} if settings.bypass else lookups,
         state=StateSpec(settings.state.expire, settings.state.max_size, settings.state.late)
         if settings.state
         else None,
         raw=declared.text(settings.raw, "raw") if settings.raw else "",
     )
+    stage = _with_fields(declared, settings, stage)
+    if (
+        sum(len(name) + len(text) + 8 for name, text in stage.fields) + len(stage.tags + stage.devices)
+        > ARGUMENT_BYTES_MAX
+    ):
+        declared.refuse(("fields",), "the fields are larger than 128 KiB", "move them to `tags`", key=True)
     if (sql or stage.state) and (text := _with_files(sql)) is not None:
         check_state(declared, stage, text)
     return stage
 
 
-def _fields(declared: Declared, settings: Stage, source: str) -> tuple[tuple[str, str], ...]:
-    """Validate `fields` in the syntax of the source."""
+def _with_fields(declared: Declared, settings: Stage, stage: StageSpec) -> StageSpec:
+    """Add `fields` and the device lists, and validate them in the syntax of the source."""
     try:
-        address = parse_with_placeholders(source)
+        address = parse_with_placeholders(stage.source)
         check = SOURCES[address.kind].check_fields
     except (ValueError, KeyError):
-        return ()
+        return stage
     if check and settings.format:
         declared.refuse(("format",), f"`{address.kind}:` has no payloads", "remove `format`", key=True)
     elif not check and settings.window and (settings.fields or settings.format):
         key, hint = "fields" if settings.fields else "format", "move it to the stage that writes the source topic"
         declared.refuse((key,), f"a stage with a `window` cannot have `{key}`", hint, key=True)
     fields = {name: declared.text(text, "fields", name) for name, text in settings.fields.items()}
-    for name, message, hint, is_warning in (
-        () if "fields" in declared.wrong else (check or check_fields)(address, fields)
-    ):
-        (declared.warn if is_warning else declared.refuse)(("fields", name) if name else ("from",), message, hint)
-    return (*fields.items(), *([(FORMAT_FIELD, settings.format)] if settings.format else []))
+    lists = build_lists(declared, settings, address)
+    is_complete = lists.is_valid and "fields" not in declared.wrong
+    problems = (check or check_fields)(address, {**fields, **lists.fields}) if is_complete else ()
+    for name, message, hint, is_warning in problems:
+        report = declared.warn if is_warning else declared.refuse
+        if name not in lists.origins:
+            report(("fields", name) if name else ("from",), message, hint)
+            continue
+        report(("tags",), f"{message} ({lists.origins[name]})", hint)
+        if not is_warning:  # thousands of rows may have the same error
+            break
+    return msgspec.structs.replace(
+        stage,
+        fields=(*fields.items(), *([(FORMAT_FIELD, settings.format)] if settings.format else [])),
+        devices=lists.devices,
+        tags=lists.tags,
+        units=build_units(declared, settings, address),
+    )
 
 
 def _check_distinct(declared: Declared, source: str, targets: Sequence[str]) -> None:

@@ -60,6 +60,19 @@ class Stage(Service):
         "`room: $topic.1` or `time: Time zone=Europe/Berlin`. A value that does not fit its type becomes null and is "
         "reported. For Modbus they are registers, such as `level: holding 0 int16 * 0.01`, and for OPC UA nodes.",
     )
+    hosts: Annotated[list[Text], one_or_many, StoredIn(StageSpec, "devices")] = Field(
+        default=[],
+        description="The devices that `modbus://*` polls: a list of `NAME=HOST:PORT/UNIT`, or a file such as "
+        "`csv:meters.csv` with the columns `name`, `host`, `port` and `unit_id`. Further columns become fields.",
+    )
+    tags: Annotated[Text | None, StoredIn(StageSpec, "tags")] = Field(
+        default=None,
+        description="A file such as `csv:tags.csv` that lists Modbus registers or OPC UA nodes, besides `fields`.",
+    )
+    units: Annotated[dict[str, Text], StoredIn(StageSpec, "units")] = Field(
+        default={},
+        description="The units of measurement that the console shows for a live source, by field, such as `watts: W`.",
+    )
     format: Annotated[PayloadFormat | None, one_of, Added("0.3.0")] = Field(
         default=None,
         description="The format of the source's payloads: `json`, which includes plain values and is the default with "

@@ -1,6 +1,7 @@
-"""Reads CSV files as spreadsheets and data loggers write them, for `hw topic produce --csv` and for lookups.
+"""Reads CSV files as spreadsheets and data loggers write them, for `hw topic produce --csv`, lookups and device lists.
 
 decoding.py    detects the encoding
 layout.py      finds the delimiter and the header, and reads rows
 columns.py     infers column types and converts cells
+tables.py      combines them for a `csv:` address
 """

@@ -1,46 +1,49 @@
 """The polled devices of a Modbus connection as a source: one record per unit and poll, and one live value per field.
 
-Read next: `connectors/modbus_fields.py` for decoding, `modbus_unit.py` for the requests.
+Read next: `connectors/modbus_fields.py` for decoding, `modbus_unit.py` for the requests, `modbus_list.py` for
+many hosts.
 """
 
 from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 import msgspec
 
+from headworks.connectors.device_lists import unpack
 from headworks.connectors.modbus import fields_by_unit
-from headworks.connectors.modbus_fields import ADDRESSES, ORDERS, ModbusField, Reading, parse_field
+from headworks.connectors.modbus_fields import ADDRESSES, ORDERS, ModbusField, parse_field
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.durations import duration
 from headworks.model.field_types import INT64, TEXT
 from headworks.stage.devices.modbus_connection import ModbusConnection, NoConnection
+from headworks.stage.devices.modbus_list import ModbusListSource
 from headworks.stage.devices.modbus_unit import ModbusUnit, UnitPoll
+from headworks.stage.devices.named_values import publish_values
 from headworks.stage.interface import Preview
 from headworks.stage.live_source import LiveSource
+from headworks.stage.missed_input import PollSchedule
 from headworks.stage.route import Route
-from headworks.stage.run_context import current_run
 from headworks.streams.log.record_batch import Record
 from headworks.streams.typed_records import types_header
 
-SKIP_LOG_EVERY_S = 60.0
 log = logging.getLogger("headworks")
 
 
 class ModbusSource(LiveSource):
     """See `LiveSource`. A failed poll sets `warning` instead of raising, so downstream windows keep closing."""
 
-    def __init__(self, route: Route) -> None:
+    notes_time = True
+
+    def __init__(self, route: Route, fields: Mapping[str, ModbusField]) -> None:
         super().__init__(route)
         options = route.source.options
-        order = options.get("order", "")
-        fields = {name: parse_field(name, text, order) for name, text in route.spec.fields}
         self._connection = ModbusConnection(route.source, route.stopping)
         by_unit = fields_by_unit(route.source, fields)
-        self._units = [ModbusUnit(self._connection, number, own, options) for number, own in by_unit.items()]
+        self._units = [ModbusUnit(number, own, options) for number, own in by_unit.items()]
         self._has_several = len(by_unit) > 1
         added = {"unit": INT64, "quality": TEXT} if self._has_several else {"quality": TEXT}
         self._headers = {
@@ -48,22 +51,19 @@ class ModbusSource(LiveSource):
             for number, own in by_unit.items()
         }
         self._shown, self._key = route.source.shown, options.get("name") or route.stage_name
-        self._every_s, self._due_at = duration(options.get("every", "1s")), 0.0
-        self._skipped, self._log_at = 0, 0.0
-        self._unit = current_run().unit
+        self._schedule = PollSchedule(duration(options.get("every", "1s")))
+        self._is_dead = False  # no unit has responded to the previous poll
 
     def receive(self, wait_s: float) -> list[Record]:
         if not self._is_due(wait_s):
             return []
         records, warnings = [], dict[str, None]()
+        self._is_dead = True
         for unit, poll, error in self._polls():
             records.append(record := self._record(unit, poll))
             warnings[error.message if error else self._warning(unit, poll)] = None
-            for name, value in poll.readings.items():
-                live_value = float(value) if isinstance(value, int) and abs(value) >= 1 << 63 else value
-                self._unit.value(
-                    f"{self._key_of(unit)}.{name}", live_value, record.timestamp_ms / 1000, _quality(value)
-                )
+            publish_values(poll.named_values(self._key_of(unit), record.timestamp_ms / 1000))
+            self._is_dead &= error is not None
         if (warning := "; ".join(filter(None, warnings))) != self.warning:
             log.warning("%s", warning or "polling has recovered")
         self.warning = warning
@@ -89,17 +89,12 @@ class ModbusSource(LiveSource):
         self._connection.close()
 
     def _is_due(self, wait_s: float) -> bool:
-        now = time.monotonic()
-        self._due_at = self._due_at or now
-        if now < self._due_at:
-            self._stopping.wait(min(wait_s, self._due_at - now))
+        schedule, units = self._schedule, len(self._units)
+        if (early_s := schedule.due_at - time.monotonic()) > 0:
+            self._stopping.wait(min(wait_s, early_s))
             return False
-        skipped = int((now - self._due_at) // self._every_s)
-        self._due_at += (skipped + 1) * self._every_s
-        self._skipped += skipped
-        if self._skipped and now >= self._log_at:
-            log.warning("polls skipped while waiting for the device or the topic: %d", self._skipped)
-            self._skipped, self._log_at = 0, now + SKIP_LOG_EVERY_S
+        self.count_restart_gap(schedule.every_s, units)
+        self.missed.skipped(schedule.advance() * units, schedule.every_s, is_reported=self._is_dead)
         return True
 
     def _polls(self) -> Iterator[tuple[ModbusUnit, UnitPoll, Unavailable | None]]:
@@ -109,7 +104,7 @@ class ModbusSource(LiveSource):
             poll = UnitPoll(dict.fromkeys(unit.fields))
             try:
                 if not isinstance(cause, NoConnection):
-                    poll, cause = unit.poll(), None
+                    poll, cause = unit.poll(self._connection), None
             except Unavailable as error:
                 cause = error
             if cause and self._stopping.is_set():  # the stop has cut a delay short
@@ -128,7 +123,7 @@ class ModbusSource(LiveSource):
 
     def _record(self, unit: ModbusUnit, poll: UnitPoll) -> Record:
         fields = {"unit": unit.number} if self._has_several else {}
-        value = msgspec.json.encode({**fields, **poll.readings, "quality": _quality(*poll.readings.values())})
+        value = msgspec.json.encode({**fields, **poll.readings, "quality": poll.quality})
         return Record(self._key_of(unit).encode(), value, self._headers[unit.number], time.time_ns() // 1_000_000)
 
     def _interpretations(self, unit: ModbusUnit, field: ModbusField, address: int) -> list[str]:
@@ -145,10 +140,16 @@ class ModbusSource(LiveSource):
         return ["unreadable", *[""] * len(ORDERS)]
 
 
-def preview(source: ModbusSource, _count: int) -> Preview:
-    """One poll, and the raw registers."""
+def create_source(route: Route) -> ModbusSource | ModbusListSource:
+    """The constructor of Modbus sources."""
+    tags, order = unpack(route.spec.tags), route.source.options.get("order", "")
+    definitions = dict(route.spec.fields) | {row["name"]: row["register"] for row in tags}
+    fields = {name: parse_field(name, text, order) for name, text in definitions.items()}
+    source = ModbusListSource(route, fields) if route.spec.devices else ModbusSource(route, fields)
+    source.units = {row["name"]: row["unit"] for row in tags if row["unit"]} | source.units
+    return source
+
+
+def preview(source: ModbusSource | ModbusListSource, _count: int) -> Preview:
+    """One poll."""
     return source.sample()
-
-
-def _quality(*values: Reading) -> str:
-    return "bad" if None in values else "good"

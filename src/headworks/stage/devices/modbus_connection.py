@@ -83,7 +83,7 @@ class ModbusConnection:
 
     def read(self, unit: int, table: str, start: int, count: int) -> list[int]:
         """Raises Refused if the device rejects this request, and Unavailable if others would fail as well."""
-        function, method = _FUNCTIONS[table]
+        _, method = _FUNCTIONS[table]
         self._is_synchronized = False
         try:
             response = self._request(method, start, count=count, device_id=unit)
@@ -97,17 +97,8 @@ class ModbusConnection:
             raise Unavailable(f"no valid response from unit {unit} within {self._timeout_s:g}s") from error
         finally:
             self._ready_at = time.monotonic() + self._delay_s
-        if response.isError():
-            self._is_synchronized = True
-            if (code := response.exception_code) in _GATEWAY_EXCEPTIONS:
-                raise Unavailable(f"the gateway cannot reach unit {unit} (exception {code})")
-            raise (IllegalAddress if code in (2, 3) else Refused)(
-                f"{_EXCEPTIONS.get(code, 'request rejected')} (exception {code})"
-            )
-        values, expected = (response.bits, -(-count // 8) * 8) if table in BIT_TABLES else (response.registers, count)
-        if response.function_code != function or len(values) != expected:
-            raise Unavailable("the response does not match the request")
-        return list(map(int, values[:count]))
+        self._is_synchronized = response.isError()
+        return values_of(response, unit, table, count)
 
     def close(self) -> None:
         """The next request reconnects."""
@@ -155,3 +146,17 @@ class ModbusConnection:
                 if time.monotonic() > deadline or self._stopping.wait(LOCK_RETRY_S):
                     raise NoConnection("another process has locked the port") from error
         return client
+
+
+def values_of(response: Any, unit: int, table: str, count: int) -> list[int]:
+    """The registers or bits in a response. Raises as `ModbusConnection.read` does."""
+    if response.isError():
+        if (code := response.exception_code) in _GATEWAY_EXCEPTIONS:
+            raise Unavailable(f"the gateway cannot reach unit {unit} (exception {code})")
+        raise (IllegalAddress if code in (2, 3) else Refused)(
+            f"{_EXCEPTIONS.get(code, 'request rejected')} (exception {code})"
+        )
+    values, expected = (response.bits, -(-count // 8) * 8) if table in BIT_TABLES else (response.registers, count)
+    if response.function_code != _FUNCTIONS[table][0] or len(values) != expected:
+        raise Unavailable("the response does not match the request")
+    return list(map(int, values[:count]))

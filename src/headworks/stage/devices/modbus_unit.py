@@ -1,8 +1,12 @@
-"""Reads the fields of one Modbus unit in as few requests as the device permits."""
+"""Reads the fields of one Modbus unit in as few requests as the device permits.
+
+A poll is a generator that yields requests, and is sent their registers or thrown their errors. So the blocking
+`modbus_connection.py` and the asynchronous `modbus_host.py` share it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Generator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -12,11 +16,15 @@ from headworks.connectors.modbus_fields import (
     ModbusField,
     Reading,
     ReadRequest,
+    decoder_of,
     intended_address,
     plan_requests,
 )
 from headworks.errors import Refused, Unavailable
 from headworks.stage.devices.modbus_connection import IllegalAddress, ModbusConnection
+from headworks.unit import outbox
+
+_Reads = Generator[ReadRequest, list[int], list[ReadRequest]]
 
 
 @dataclass
@@ -27,58 +35,91 @@ class UnitPoll:
     problems: list[str] = field(default_factory=list)
     responses: int = 0
 
+    @property
+    def quality(self) -> str:
+        """Bad if any reading is missing."""
+        return "bad" if None in self.readings.values() else "good"
+
+    def named_values(self, prefix: str, at: float) -> list[outbox.Reading]:
+        """The readings as live values."""
+        return [
+            (f"{prefix}.{name}", value, at, "bad" if value is None else "good") for name, value in self.readings.items()
+        ]
+
 
 class ModbusUnit:
     """A request that spans unused addresses is split if the device rejects or ignores it."""
 
-    def __init__(
-        self, connection: ModbusConnection, number: int, fields: Mapping[str, ModbusField], options: Mapping[str, str]
-    ) -> None:
-        self._connection, self.number, self.fields = connection, number, fields
+    def __init__(self, number: int, fields: Mapping[str, ModbusField], options: Mapping[str, str]) -> None:
+        self.number, self.fields = number, fields
+        self._decoders = {name: decoder_of(definition) for name, definition in fields.items()}
         self._requests = plan_requests(fields, int(options.get("batch", ADDRESSES)), int(options.get("gap", GAP)))
         self._failed: ReadRequest | None = None  # it had no response in the previous poll
 
-    def poll(self) -> UnitPoll:
+    def poll(self, connection: ModbusConnection) -> UnitPoll:
         """Raises Unavailable."""
-        poll = UnitPoll(dict.fromkeys(self.fields))
-        with self._connection.session():
-            self._requests = [part for request in self._requests for part in self._read(request, poll)]
+        poll, reads = self.begin()
+        with connection.session(), suppress(StopIteration):
+            request = next(reads)
+            while True:
+                try:
+                    registers = connection.read(self.number, request.table, request.start, request.end - request.start)
+                except (Refused, Unavailable) as error:
+                    request = reads.throw(error)
+                else:
+                    request = reads.send(registers)
         return poll
 
-    def _read(self, request: ReadRequest, poll: UnitPoll) -> list[ReadRequest]:
+    def begin(self) -> tuple[UnitPoll, Generator[ReadRequest, list[int], None]]:
+        """An empty poll, and the generator that fills it."""
+        poll = UnitPoll(dict.fromkeys(self.fields))
+
+        def reads() -> Generator[ReadRequest, list[int], None]:
+            self._requests = yield from self._read_all(self._requests, poll)
+
+        return poll, reads()
+
+    def _read_all(self, requests: list[ReadRequest], poll: UnitPoll) -> _Reads:
+        parts = list[ReadRequest]()
+        for request in requests:
+            parts += yield from self._read(request, poll)
+        return parts
+
+    def _read(self, request: ReadRequest, poll: UnitPoll) -> _Reads:
         """Add the readings to the poll, and return the requests for the next one."""
         try:
-            registers = self._registers(request)
+            registers = yield from self._registers(request)
         except Refused as error:
             responses = poll.responses
             if isinstance(error, IllegalAddress) and (halves := request.split()):
-                parts = [part for half in halves for part in self._read(half, poll)]
+                parts = yield from self._read_all(halves, poll)
                 return parts if poll.responses > responses else [request]  # a sleeping inverter may reject everything
             intended = intended_address(next(iter(request.fields.values())))
             hint = f" (if that is a register number, its address is {intended})" if intended is not None else ""
             poll.problems.append(f"{error.message} for {', '.join(request.fields)}{hint}")
             return [request]
         poll.responses += 1
-        for name, definition in request.fields.items():
-            own = registers[definition.span[0] - request.start : definition.span[1] - request.start]
+        for name in request.fields:
+            decoder = self._decoders[name]
+            own = registers[decoder.start - request.start : decoder.end - request.start]
             try:
-                poll.readings[name] = definition.decode(own)
+                poll.readings[name] = decoder.decode(own)
             except ValueError as error:
                 poll.problems.append(f"{name} {error}")
-            if code := definition.undeclared_null(own):
+            if code := decoder.undeclared_null(own):
                 poll.problems.append(
                     f'{name} is {code}, which often means "no value" (add `null={code}` or `null=none`)'
                 )
         return [request]
 
-    def _registers(self, request: ReadRequest) -> list[int]:
+    def _registers(self, request: ReadRequest) -> Generator[ReadRequest, list[int], list[int]]:
         """After a timeout, probe part of the block to distinguish an outage from a request that the device ignores."""
         runs = plan_requests(request.fields, ADDRESSES, 0) if request == self._failed else []
         if len(runs) > 1:
             with suppress(Refused):
-                self._connection.read(self.number, request.table, runs[0].start, runs[0].end - runs[0].start)
+                yield runs[0]
         try:
-            registers = self._connection.read(self.number, request.table, request.start, request.end - request.start)
+            registers = yield request
         except Unavailable:
             if len(runs) > 1:
                 self._requests = [

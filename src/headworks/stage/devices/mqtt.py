@@ -24,6 +24,7 @@ from headworks.stage import memory
 from headworks.stage.devices.mqtt_connection import QOS_0_WARNING, MqttConnection, new_client_id
 from headworks.stage.interface import Position
 from headworks.stage.live_source import BATCH_RECORDS_MAX, LiveSource
+from headworks.stage.missed_input import Cause
 from headworks.stage.positions.claims import digest
 from headworks.stage.positions.writer import fetch_home
 from headworks.stage.route import Route
@@ -71,7 +72,9 @@ class MqttSource(LiveSource):
             if self._connection is None:
                 self._connection = MqttConnection(self._address, self._session["client"], is_persistent=True)
                 self._subscribe(self._connection)
-            time.sleep(max(0.0, self._linger_until - time.monotonic()))
+            if (linger_s := self._linger_until - time.monotonic()) > 0:
+                time.sleep(linger_s)
+                self._connection.saturation.waited(linger_s)
             records = self._connection.receive(wait_s)
         except Error:
             self.close()
@@ -125,7 +128,7 @@ class MqttSource(LiveSource):
 
     def confirm(self) -> None:
         if self._connection is not None:
-            self._connection.acknowledge()
+            self.missed.add(Cause.SATURATED_SECONDS, self._connection.acknowledge())
 
     def newest(self, count: int) -> list[Record]:
         """See `Previewable`. Uses a temporary session, and takes no messages from a shared subscription."""

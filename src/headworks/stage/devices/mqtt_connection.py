@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import socket
-import ssl
 import threading
 import time
 from collections import deque
@@ -26,7 +25,8 @@ from paho.mqtt.subscribeoptions import SubscribeOptions
 from headworks.errors import Unavailable
 from headworks.foundation.polling import is_readable, ready
 from headworks.model.stages import Address
-from headworks.stage.devices.mqtt_window import InflightWindow
+from headworks.stage.devices.mqtt_packets import PUBACK, Message, PacketStream, acknowledgements
+from headworks.stage.devices.mqtt_window import InflightWindow, Saturation
 from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, malformed
 from headworks.stage.tls import client_context, unreachable
 from headworks.streams.log.record_batch import Record
@@ -39,6 +39,8 @@ CLOSE_S = 2.0
 SESSION_EXPIRY_S = 0xFFFFFFFF
 PAYLOAD_BYTES_MAX = 8 << 20
 QOS_0_WARNING = "the broker of {} supports only QoS 0, so outages lose messages; to accept that, add the option `qos=0`"
+READ_BYTES = 16 << 10  # one TLS record
+ROUND_TRIP_S_MAX = 0.1
 PINGREQ = b"\xc0\x00"
 INFLIGHT_MAX = 20  # paho's default, above which it queues messages itself
 
@@ -48,13 +50,50 @@ def new_client_id() -> str:
     return f"hw{os.urandom(10).hex()}"
 
 
+class BatchingClient(Client):
+    """paho keeps the session, but sees no messages. This class holds all uses of its private methods."""
+
+    stream: PacketStream
+    _is_disconnected = False
+
+    def read_messages(self) -> list[Message] | None:
+        """Read from the socket once; None if nothing has arrived. Call `handle_control` afterwards."""
+        try:
+            chunk = super()._sock_recv(READ_BYTES)
+        except BlockingIOError:
+            return None
+        except OSError:
+            chunk = b""
+        messages = self.stream.feed(chunk)
+        self._is_disconnected = not chunk or bool(self.stream.error)
+        # For paho's keepalive, under its names from version 2.2 on and before.
+        self._last_bytes_received = self._last_msg_in = time.monotonic()
+        return messages
+
+    def handle_control(self) -> None:
+        """Pass the other packets, and the end of the connection, to paho."""
+        while (self.stream.control or self._is_disconnected) and self.socket() is not None:
+            self.loop_read()
+
+    def acknowledge(self, packet_ids: list[int]) -> None:
+        """Acknowledge QoS 1 messages in one write."""
+        self._packet_queue(PUBACK, acknowledgements(packet_ids), 0, 1)
+
+    def _sock_recv(self, bufsize: int) -> bytes:
+        data = bytes(self.stream.control[:bufsize])
+        del self.stream.control[:bufsize]
+        if not (data or self._is_disconnected):
+            raise BlockingIOError
+        return data
+
+
 class MqttConnection:
     """Methods raise Unavailable when the connection fails."""
 
     def __init__(self, address: Address, client_id: str, *, is_persistent: bool, verb: str = "read") -> None:
         self._address, self._is_persistent, self._verb = address, is_persistent, verb
         self.is_v5 = address.options.get("version", "5") == "5"
-        self._client = client = Client(
+        self._client = client = BatchingClient(
             CallbackAPIVersion.VERSION2,
             client_id,
             clean_session=None if self.is_v5 else not is_persistent,
@@ -62,6 +101,7 @@ class MqttConnection:
             reconnect_on_failure=False,
             manual_ack=True,
         )
+        client.stream = PacketStream(is_v5=self.is_v5)
         client.on_connect = client.on_subscribe = client.on_unsubscribe = self._on_response
         client.on_message, client.on_disconnect = self._on_message, self._on_disconnect
         client.on_publish = self._on_response
@@ -70,9 +110,11 @@ class MqttConnection:
         self.limits: Any = None  # the properties of the broker's CONNACK; most are absent
         self._responses = deque[tuple[Any, Any, Any]]()
         self._records: list[Record] = []
-        self._unacknowledged: list[tuple[int, int]] = []
+        self._unacknowledged: list[int] = []
+        self._uncompleted: list[int] = []  # of QoS 2
         self._fingerprints: list[tuple[int, bool]] = []
-        self._size_bytes = 0
+        self._size_bytes = self._batch_records = 0
+        self.saturation = Saturation()
         self.window = InflightWindow()
         self._cause = "the connection was closed"
         self._hint = "check the port and TLS settings; for an older broker, add the option `version=3.1.1`"
@@ -98,6 +140,7 @@ class MqttConnection:
         sent_at = time.monotonic()
         flags, reason, self.limits = self._response()
         self.window = InflightWindow(time.monotonic() - sent_at)
+        self.saturation = Saturation(min(time.monotonic() - sent_at, ROUND_TRIP_S_MAX))
         if reason.is_failure:
             self._hint = self._hint if "version" in str(reason) else "check the user name, password and `client_id`"
             raise self._error(f"the broker refused the connection: {reason}")
@@ -143,11 +186,10 @@ class MqttConnection:
         """Wait for one message, and add those that have already arrived."""
         self.window.reading(time.monotonic())
         self._poll(0.0 if self._records else wait_s)
-        count = 0
-        while count < len(self._records) < BATCH_RECORDS_MAX and self._size_bytes < BATCH_BYTES_MAX:
-            count = len(self._records)
-            with self._lock:
-                self._client.loop_read()
+        while self._records and len(self._records) < BATCH_RECORDS_MAX and self._size_bytes < BATCH_BYTES_MAX:
+            if not self._read():
+                break
+        self._batch_records += len(self._records)
         records, self._records, self._size_bytes = self._records, [], 0
         return records
 
@@ -156,13 +198,18 @@ class MqttConnection:
         fingerprints, self._fingerprints = self._fingerprints, []
         return fingerprints
 
-    def acknowledge(self) -> None:
-        """Acknowledge all received messages."""
+    def acknowledge(self) -> int:
+        """Acknowledge all received messages. Returns the seconds of saturation that this batch has revealed."""
         with self._lock:
-            for packet_id, qos in self._unacknowledged:
-                self._client.ack(packet_id, qos)
+            if self._unacknowledged:
+                self._client.acknowledge(self._unacknowledged)
+            for packet_id in self._uncompleted:
+                self._client.ack(packet_id, 2)
         self._unacknowledged.clear()
+        self._uncompleted.clear()
         self.window.acknowledged(time.monotonic())
+        count, self._batch_records = self._batch_records, 0
+        return self.saturation.acknowledged(min(count, BATCH_RECORDS_MAX), time.monotonic())
 
     def close(self) -> None:
         """Disconnect. Closing a socket with unread data resets it, which can discard the last acknowledgements."""
@@ -180,14 +227,42 @@ class MqttConnection:
     def _poll(self, wait_s: float) -> None:
         client = self._client
         if (connection := client.socket()) is None:
-            raise self._error(self._cause)
-        if not (isinstance(connection, ssl.SSLSocket) and connection.pending()):
+            raise self._error(client.stream.error or self._cause)
+        if not self._read():
+            began_at = time.monotonic()
             ready([connection], [connection] if client.want_write() else [], timeout_s=wait_s)
+            self.saturation.waited(time.monotonic() - began_at)
+            self._read()
         with self._lock:
-            client.loop_read()
             client.loop_write()
             client.loop_misc()
             self._polled_at = time.monotonic()
+
+    def _read(self) -> bool:
+        """Return whether anything has arrived."""
+        with self._lock:
+            if self._client.socket() is None or (messages := self._client.read_messages()) is None:
+                return False
+            self._unacknowledged += self._add(messages)
+            self._client.handle_control()
+        return True
+
+    def _add(self, messages: list[Message]) -> list[int]:
+        """Turn messages into records, and return their packet ids."""
+        now_ms, packet_ids = time.time_ns() // 1_000_000, []
+        for key, payload, packet_id, is_resent in messages:
+            record = Record(key, payload[:PAYLOAD_BYTES_MAX], (), now_ms)
+            if len(payload) > PAYLOAD_BYTES_MAX:
+                reason = f"the payload of {len(payload):,} bytes was truncated to {PAYLOAD_BYTES_MAX:,}"
+                record = malformed(record, reason)
+            self._records.append(record)
+            self._size_bytes += len(key) + len(payload)
+            if packet_id:
+                packet_ids.append(packet_id)
+                self._fingerprints.append((hash((packet_id, key, payload)), is_resent))
+        if packet_ids:
+            self.window.received(time.monotonic(), len(packet_ids))
+        return packet_ids
 
     def _keep_alive(self) -> None:
         """Bypasses paho, which would read the response and all messages before it. They must stay in the broker."""
@@ -221,17 +296,9 @@ class MqttConnection:
             self._cause = f"the connection was closed: {reason}"
 
     def _on_message(self, _client: Client, _data: object, message: MQTTMessage) -> None:
+        """Only for QoS 2, which a session has if another client has subscribed in it."""
         try:
             key = message.topic.encode()
         except UnicodeDecodeError as error:
             key = bytes(error.object)
-        size_bytes = len(message.payload)
-        record = Record(key, bytes(message.payload[:PAYLOAD_BYTES_MAX]), (), time.time_ns() // 1_000_000)
-        if size_bytes > PAYLOAD_BYTES_MAX:
-            record = malformed(record, f"the payload of {size_bytes:,} bytes was truncated to {PAYLOAD_BYTES_MAX:,}")
-        self._records.append(record)
-        self._unacknowledged.append((message.mid, message.qos))
-        if message.qos:
-            self.window.received(time.monotonic())
-            self._fingerprints.append((hash((message.mid, key, record.value)), bool(message.dup)))
-        self._size_bytes += len(key) + size_bytes
+        self._uncompleted += self._add([(key, bytes(message.payload), message.mid, bool(message.dup))])

@@ -1,167 +1,162 @@
 """An OPC UA subscription as a source: one record per change of a variable, and one live value per variable.
 
-Read next: `opcua_subscription.py`.
+Read next: `opcua_subscription.py`, and `opcua_rows.py` for the option `sample`.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
-import threading
 import time
-from collections import deque
 from typing import Any
 
 import msgspec
 
-from headworks.model.field_types import FLOAT64, TEXT, FieldType, fits
-from headworks.model.report_limits import TEXT_MAX
+from headworks.connectors.device_lists import column_types
+from headworks.foundation.durations import duration
+from headworks.model.field_types import FLOAT64, TEXT, FieldType
+from headworks.stage.devices.background_source import BackgroundSource, first_few
 from headworks.stage.devices.device_time import ARRIVAL_TYPES, stamp
-from headworks.stage.devices.opcua_session import BROWSED_NODES_MAX, Reading, browse, connected, nodes_of, read
-from headworks.stage.devices.opcua_subscription import OpcUaSubscription
+from headworks.stage.devices.named_values import publish_values
+from headworks.stage.devices.opcua_rows import SampledRow, sampled_rows
+from headworks.stage.devices.opcua_session import BROWSED_NODES_MAX, browse, connected, nodes_of, read
+from headworks.stage.devices.opcua_subscription import OpcUaSubscription, Update
+from headworks.stage.devices.opcua_variables import Variable, declared_variables, subtree_variables
 from headworks.stage.interface import Preview
-from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, LiveSource
+from headworks.stage.missed_input import Cause, PollSchedule
 from headworks.stage.route import Route
-from headworks.stage.run_context import current_run
 from headworks.streams.log.record_batch import Record
 from headworks.streams.typed_records import types_header
 
-BUFFER_BYTES_MAX = 16 << 20  # of the record values that wait for the topic
-NAMES_SHOWN_MAX = 5
-_HEADERS = types_header(
-    {"value": FLOAT64, "text": TEXT, "quality": TEXT, "status": TEXT, "source_time": FieldType("timestamptz")}
-    | ARRIVAL_TYPES
-)
-log = logging.getLogger("headworks")
+_TYPES = {"value": FLOAT64, "text": TEXT, "quality": TEXT, "status": TEXT, "source_time": FieldType("timestamptz")}
 
 
-class OpcUaSource(LiveSource):
-    """See `LiveSource`. An outage sets `warning` instead of raising, so downstream windows keep closing."""
+class OpcUaSource(BackgroundSource):
+    """See `BackgroundSource`."""
+
+    contents = "changes"
+    recovery_message = "the subscription has recovered"
 
     def __init__(self, route: Route) -> None:
         super().__init__(route)
-        self.address, self.fields = route.source, dict(route.spec.fields)
-        self._report, self._prefix, self._unit = route.report, route.stage_name, current_run().unit
-        self._subscription: OpcUaSubscription | None = None
-        self._changed = threading.Condition()  # guards the following attributes
-        self._buffer = deque[Record]()
-        self._buffer_bytes = 0
-        self._losses: set[str] = set()  # causes that are not reported yet
+        self._spec, self._prefix = route.spec, route.stage_name
+        self._sample_s = duration(route.source.options.get("sample", "0s"))
+        variables = declared_variables(route.spec)
+        self._subscription = OpcUaSubscription(self.address, variables, self._on_updates)
+        self._headers = types_header(_TYPES | ARRIVAL_TYPES | column_types([item.columns for item in variables]))
+        if self._sample_s:  # otherwise each record has its unit
+            self.units = {item.name: unit for item in variables if (unit := item.columns.get("unit"))} | self.units
         self._clock_problems: dict[str, str] = {}  # by variable
-        self._is_suspended = False
+        self._started_at = 0.0
 
-    @property
-    def is_holding(self) -> bool:
-        return super().is_holding or bool(self._buffer)
+    async def collect(self) -> None:
+        self._started_at = time.time()
+        if self._sample_s:
+            await asyncio.gather(self._subscription.run(), self._sample_rows())
+        else:
+            await self._subscription.run()
 
-    def receive(self, wait_s: float) -> list[Record]:
-        if self._subscription is None:
-            self._subscription = OpcUaSubscription(self.address, self.fields, self._on_reading)
-            self._subscription.start()
-        if not self._subscription.is_alive():
-            raise RuntimeError("the OPC UA subscription has crashed")
-        records, self._is_suspended = list[Record](), False
-        with self._changed:
-            self._changed.wait_for(lambda: self._buffer, wait_s)
-            floor = self._buffer_bytes - BATCH_BYTES_MAX
-            while self._buffer and (
-                self._stopping.is_set() or (len(records) < BATCH_RECORDS_MAX and self._buffer_bytes > floor)
-            ):
-                records.append(self._buffer.popleft())
-                self._buffer_bytes -= len(records[-1].value or b"")
-            warning = self._warning(self._subscription)
-        if warning != self.warning:
-            log.warning("%s", warning or "the subscription has recovered")
-        self.warning = warning
-        self._report_losses()
-        return records
+    async def _sample_rows(self) -> None:
+        """The first sample waits for the initial values."""
+        subscription, schedule = self._subscription, PollSchedule(self._sample_s)
+        while not (subscription.variables and all(variable.latest for variable in subscription.variables)):
+            await asyncio.sleep(0.05)
+        variables, rows = list[Variable](), list[SampledRow]()
+        while True:
+            if variables is not subscription.variables:
+                variables = subscription.variables
+                rows = sampled_rows(variables, self._prefix)
+            self.count_restart_gap(self._sample_s, len(rows))
+            self.missed.skipped(schedule.advance() * len(rows), self._sample_s)
+            now_ms = time.time_ns() // 1_000_000
+            self.emit([record for row in rows if (record := row.record(now_ms))])
+            await asyncio.sleep(schedule.due_at - time.monotonic())
 
-    def suspend(self) -> None:
-        """See `Suspendable`. Changes accumulate in the buffer."""
-        self._is_suspended = True
-        self._report_losses()
+    def _on_updates(self, updates: list[Update]) -> None:
+        now_ms = time.time_ns() // 1_000_000
+        if not self._sample_s:
+            self._count_missed(updates)
+            self.emit([self._record(update, now_ms) for update in updates])
+        at = now_ms / 1000
+        publish_values(
+            [
+                (f"{self._prefix}.{variable.name}", reading.value, at, reading.quality)
+                for variable, reading, _ in updates
+            ]
+        )
 
-    def close(self) -> None:
-        if self._subscription is not None:
-            self._subscription.stop()
-            self._subscription = None
-        if self._is_suspended and (self._pending or self.is_holding):
-            self._losses.add("the stage stopped while its topic was unavailable")
-        self._report_losses()
+    def _count_missed(self, updates: list[Update]) -> None:
+        """A first value that is newer than the previous run shows that the variable has changed in between."""
+        if overflows := sum([reading.follows_overflow for _, reading, _ in updates]):
+            self.lose(Cause.OVERFLOWS, overflows, "a queue of the server overflowed")
+        for variable, reading, is_change in updates if self.previous_run_at else ():
+            if not (is_change or variable.is_compared) and reading.source_time:
+                variable.is_compared = True
+                if reading.source_time.timestamp() > self.previous_run_at:
+                    self.missed.restarted(1, self._started_at - self.previous_run_at - self.interval_s)
 
-    def _on_reading(self, name: str, reading: Reading, is_change: bool) -> None:
-        record, clock_problem = _record(name, reading, is_change=is_change)
-        value = reading.value[:TEXT_MAX] if isinstance(reading.value, str) else reading.value
-        value = float(value) if isinstance(value, int) and abs(value) >= 1 << 63 else value
-        self._unit.value(f"{self._prefix}.{name}", value, quality=reading.quality)
-        with self._changed:
-            self._clock_problems.pop(name, None)
-            if clock_problem:
-                self._clock_problems[name] = clock_problem
-            if reading.follows_overflow:
-                self._losses.add("a queue of the server overflowed")
-            if self._buffer_bytes >= BUFFER_BYTES_MAX:
-                self._losses.add("the topic was unavailable or too slow")
-                self._buffer_bytes -= len(self._buffer.popleft().value or b"")
-            self._buffer.append(record)
-            self._buffer_bytes += len(record.value or b"")
-            self._changed.notify()
+    def _record(self, update: Update, arrival_ms: int) -> Record:
+        """Separate fields keep `value` numeric."""
+        variable, reading, is_change = update
+        value, quality = reading.stored_value, reading.quality
+        is_text = isinstance(value, str)
+        fields: dict[str, Any] = {
+            "value": None if is_text else value,
+            "text": value if is_text else None,
+            "quality": quality,
+            "status": reading.status,
+            "source_time": reading.source_time,
+        }
+        source_time = reading.source_time if is_change and quality != "bad" else None
+        time_ms, reason = stamp(
+            fields, round(source_time.timestamp() * 1000) if source_time else arrival_ms, arrival_ms
+        )
+        if reason:
+            self._clock_problems[variable.name] = reason
+        elif self._clock_problems:
+            self._clock_problems.pop(variable.name, None)
+        fields |= variable.columns
+        return Record(variable.name.encode(), msgspec.json.encode(fields), self._headers, time_ms)
 
-    def _report_losses(self) -> None:
-        with self._changed:
-            losses, self._losses = self._losses, set()
-        for cause in losses:
-            self._report(f"changes from {self.address.shown} were lost because {cause}")
-
-    def _warning(self, subscription: OpcUaSubscription) -> str:
+    def current_warning(self) -> str:
+        subscription, warnings = self._subscription, []
         if subscription.problem:
             return subscription.problem
-        warnings = [] if self.fields else ["the stage has no `fields`; `hw stage try` lists the server's variables"]
+        if not (subscription.variables or "subtree" in self.address.options):
+            warnings.append("the stage has no `fields`; `hw stage try` lists the server's variables")
         bad = [
             f"{variable.name} ({reading.status})"
             for variable in subscription.variables
-            if (reading := variable.latest) and reading.quality == "bad"
+            if (reading := variable.latest) and reading.value is None and reading.quality == "bad"
         ]
         if bad:
-            more = f" and {len(bad) - NAMES_SHOWN_MAX} more" if len(bad) > NAMES_SHOWN_MAX else ""
-            warnings.append(f"bad readings from {self.address.shown}: {', '.join(bad[:NAMES_SHOWN_MAX])}{more}")
-        if self._clock_problems:
-            name, reason = min(self._clock_problems.items())
+            warnings.append(f"bad readings from {self.address.shown}: {first_few(bad)}")
+        if clock_problems := self._clock_problems.copy():
+            name, reason = min(clock_problems.items())
             warnings.append(
                 f"the source timestamp of {name} is {reason}, so the arrival time is used; set the server's clock"
             )
         return "; ".join(warnings)
 
-
-def _record(name: str, reading: Reading, *, is_change: bool) -> tuple[Record, str]:
-    """Also returns the reason why the source timestamp was not used. Separate fields keep `value` numeric."""
-    value, arrival_ms = reading.value, time.time_ns() // 1_000_000
-    number = int(value) if isinstance(value, int) else value
-    is_number = not isinstance(number, str) and fits(number, FLOAT64)
-    fields: dict[str, Any] = {
-        "value": number if is_number else None,
-        "text": None if is_number else str(value),
-        "quality": reading.quality,
-        "status": reading.status,
-        "source_time": reading.source_time,
-    }
-    source_time = reading.source_time if is_change and reading.quality != "bad" else None
-    time_ms, reason = stamp(fields, round(source_time.timestamp() * 1000) if source_time else arrival_ms, arrival_ms)
-    return Record(name.encode(), msgspec.json.encode(fields), _HEADERS, time_ms), reason
-
-
-def preview(source: OpcUaSource, _count: int) -> Preview:
-    """The current values of the fields. Without fields, or with the option `browse`, also the server's variables."""
-
-    async def sample() -> Preview:
-        address, fields = source.address, source.fields
+    async def read_once(self) -> Preview:
+        """The current values. Without variables, or with the option `browse`, also a table of the server's."""
+        address, variables = self.address, declared_variables(self._spec)
         async with connected(address) as client:
-            readings = await read(client, await nodes_of(client, address, list(fields.values())))
+            if "subtree" in address.options:
+                variables = await subtree_variables(client, address)
+            readings = await read(client, await nodes_of(client, address, [item.node_id for item in variables]))
             rows, is_complete = (
-                await browse(client, address) if "browse" in address.options or not fields else ([], True)
+                await browse(client, address) if "browse" in address.options or not variables else ([], True)
             )
-        records = [_record(name, reading, is_change=False)[0] for name, reading in zip(fields, readings, strict=True)]
+        now_ms, records = time.time_ns() // 1_000_000, []
+        for variable, reading in zip(variables, readings, strict=True):
+            variable.latest = reading
+            records.append(self._record((variable, reading, False), now_ms))
+        if self._sample_s:
+            records = [record for row in sampled_rows(variables, self._prefix) if (record := row.record(now_ms))]
         warning = f"only {BROWSED_NODES_MAX:,} nodes were browsed; start lower with the option `browse=NODE_ID`"
         return Preview(records, rows, "" if is_complete else warning)
 
-    return asyncio.run(sample())
+
+def preview(source: OpcUaSource, _count: int) -> Preview:
+    """See `OpcUaSource.read_once`."""
+    return asyncio.run(source.read_once())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import math
 from collections import deque
@@ -26,6 +27,7 @@ from headworks.connectors.modbus_fields import float32_text
 from headworks.connectors.opcua import NODE_ID, POLICIES
 from headworks.errors import Unavailable
 from headworks.foundation.control_characters import one_line, strip_controls
+from headworks.model.field_types import FLOAT64, fits
 from headworks.model.stages import Address
 
 TIMEOUT_S = 10
@@ -33,6 +35,7 @@ SESSION_MS = 30_000  # controllers allow few sessions, so abandoned ones must ex
 MESSAGE_BYTES_MAX = 16 << 20
 REQUEST_NODES_MAX = 100  # small servers reject larger requests
 BROWSED_NODES_MAX, CELL_CHARS_MAX = 1000, 60
+BROWSE_REQUESTS_MAX = 4  # in flight
 OVERFLOW_BITS = 0x480  # of a status code: the server has dropped earlier changes
 
 
@@ -47,7 +50,16 @@ class Reading(NamedTuple):
     @property
     def quality(self) -> str:
         """The severity of the status code."""
+        if self.status == "Good":
+            return "good"
         return next((word for word in ("good", "uncertain") if self.status.lower().startswith(word)), "bad")
+
+    @property
+    def stored_value(self) -> float | str | None:
+        """Booleans are 0 and 1, and an integer that a float cannot hold is text."""
+        if not isinstance(value := self.value, int):
+            return value
+        return int(value) if abs(value) < 1 << 32 or fits(value, FLOAT64) else str(value)
 
 
 def decode(data: ua.DataValue) -> Reading:
@@ -120,8 +132,9 @@ async def nodes_of(client: Client, address: Address, node_ids: Sequence[str]) ->
     """None for an unknown namespace. Namespace indexes can change with every restart of the server."""
     namespaces, nodes = await client.get_namespace_array(), list[Node | None]()
     for text in node_ids:
-        match = NODE_ID.fullmatch(text)
-        assert match, text
+        if not (match := NODE_ID.fullmatch(text)):  # a browsed one
+            nodes.append(None)
+            continue
         uri = match["uri"] or address.options.get("namespace") or namespaces[0]
         index = match["index"] or (str(namespaces.index(uri)) if uri in namespaces else "")
         if not index:
@@ -142,28 +155,50 @@ async def read(client: Client, nodes: Sequence[Node | None]) -> list[Reading]:
     return [readings[node] if node else Reading(None, "BadNodeIdUnknown") for node in nodes]
 
 
-async def browse(client: Client, address: Address) -> tuple[list[list[str]], bool]:
-    """A table of the nearest variables outside the standard namespace, and whether it is complete."""
-    (root,) = await nodes_of(client, address, [address.options.get("browse", "ns=0;i=85")])
+async def walk(
+    client: Client, address: Address, option: str, nodes_max: int, *, with_properties: bool
+) -> tuple[dict[Node, tuple[str, ...]], bool]:
+    """The paths of the nearest variables below the node in an option, and whether those are all.
+
+    The standard namespace is skipped.
+    """
+    (root,) = await nodes_of(client, address, [address.options.get(option, "ns=0;i=85")])
     if root is None:
-        raise ConnectionError("the server does not have the namespace of `browse`")
-    queue, seen, variables = deque([(root, "")]), {root}, dict[Node, str]()
-    while queue and len(seen) < BROWSED_NODES_MAX:
-        parent, path = queue.popleft()
-        for child in await parent.get_children_descriptions():
-            node = client.get_node(child.NodeId)
-            if child.NodeId.NamespaceIndex and node not in seen and len(seen) < BROWSED_NODES_MAX:
-                seen.add(node)
-                queue.append((node, f"{path}/{child.BrowseName.Name}"))
-                if child.NodeClass == ua.NodeClass.Variable:
-                    variables[node] = queue[-1][1]
+        raise ConnectionError(f"the server does not have the namespace of `{option}`")
+    paths: dict[Node, tuple[str, ...]] = {root: ()}
+    queue, variables = deque([root]), []
+    has_property = ua.NodeId(ua.Int32(ua.ObjectIds.HasProperty))
+    while queue and len(paths) < nodes_max:
+        parents = [queue.popleft() for _ in range(min(len(queue), BROWSE_REQUESTS_MAX))]
+        responses = await asyncio.gather(*(parent.get_children_descriptions() for parent in parents))
+        for parent, children in zip(parents, responses, strict=True):
+            for child in children:
+                node = client.get_node(child.NodeId)
+                is_wanted = child.NodeId.NamespaceIndex and (with_properties or child.ReferenceTypeId != has_property)
+                if is_wanted and node not in paths and len(paths) < nodes_max:
+                    paths[node] = (*paths[parent], child.BrowseName.Name or "")
+                    queue.append(node)
+                    if child.NodeClass == ua.NodeClass.Variable:
+                        variables.append(node)
+    return {node: paths[node] for node in variables}, not queue
+
+
+def node_id_text(node: Node, namespaces: Sequence[str]) -> str:
+    """The id with the URI of its namespace, if possible."""
+    index = node.nodeid.NamespaceIndex
+    node_id = ua.NodeId(node.nodeid.Identifier, ua.Int16(0), node.nodeid.NodeIdType).to_string()
+    has_uri = index < len(namespaces) and ";" not in namespaces[index]
+    return f"nsu={namespaces[index]};{node_id}" if has_uri else f"ns={index};{node_id}"
+
+
+async def browse(client: Client, address: Address) -> tuple[list[list[str]], bool]:
+    """A table of the nearest variables, and whether it is complete."""
+    paths, is_complete = await walk(client, address, "browse", BROWSED_NODES_MAX, with_properties=True)
     namespaces, rows = await client.get_namespace_array(), []
-    for node, reading in zip(variables, await read(client, list(variables)), strict=True):
-        index = node.nodeid.NamespaceIndex
-        node_id = ua.NodeId(node.nodeid.Identifier, ua.Int16(0), node.nodeid.NodeIdType).to_string()
-        node_id = f"nsu={namespaces[index]};{node_id}" if index < len(namespaces) else f"ns={index};{node_id}"
-        rows.append([_cell(variables[node], 200), _cell(node_id, 5000), _cell(reading.value), reading.status])
-    return [["PATH", "NODE ID", "VALUE", "STATUS"], *sorted(rows)], not queue
+    for node, reading in zip(paths, await read(client, list(paths)), strict=True):
+        path, node_id = "/".join(("", *paths[node])), node_id_text(node, namespaces)
+        rows.append([_cell(path, 200), _cell(node_id, 5000), _cell(reading.value), reading.status])
+    return [["PATH", "NODE ID", "VALUE", "STATUS"], *sorted(rows)], is_complete
 
 
 def _cell(value: Any, chars_max: int = CELL_CHARS_MAX) -> str:

@@ -26,6 +26,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from headworks.connectors.table import SOURCES
 from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.model.record_schema import record_schema
 from headworks.model.specs import TopicSpec
@@ -38,7 +39,7 @@ from headworks.stage.kafka.topics import RENEW_S
 from headworks.stage.route import Route
 from headworks.streams.client import dead_letters
 from headworks.streams.client.embedded import EmbeddedClient
-from headworks.streams.client.interface import END, START, KafkaClient, Move, Transactions
+from headworks.streams.client.interface import AUTOMATIC_CODEC, END, START, KafkaClient, Move, Transactions
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
 from headworks.unit.topics import Topics
@@ -284,4 +285,8 @@ def create_target(route: Route) -> TopicTarget:
     receipts = Receipts(route.client(source), route.source_group) if is_link else None
     way = Way(route.same_cluster, route.spec.instances == 1, receipts)
     declared = Topics().specs.get(target.name) if target.kind == "topic" else None
-    return TopicTarget(route.client(target), target.name, route.target_group, way, spec=declared)
+    client = route.client(target)
+    has_own_limit = declared is not None and "max.message.bytes" in declared.settings  # it counts compressed bytes
+    if not (SOURCES[source.kind].replayable or "compression" in target.options or has_own_limit):
+        client.compression = AUTOMATIC_CODEC
+    return TopicTarget(client, target.name, route.target_group, way, spec=declared)

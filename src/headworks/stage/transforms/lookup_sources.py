@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import io
 import os
-import re
 import stat
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from typing import NamedTuple, Protocol
 
-from headworks.connectors.csv_files.columns import Column, resolve_types
-from headworks.connectors.csv_files.decoding import detect_encoding
-from headworks.connectors.csv_files.layout import CsvOptions, detect_layout
+from headworks.connectors.csv_files.tables import read_table
 from headworks.errors import NotFound, Refused, Unavailable
 from headworks.model.stages import Address
 from headworks.stage.databases.sqlite_reader import SqliteReader
@@ -83,14 +79,7 @@ class CsvLookup:
     """A file, interpreted as by `hw topic produce --csv`."""
 
     def __init__(self, address: Address, _: Clients) -> None:
-        self._path, options = address.place, address.options
-        lines = (int(options[name]) if name in options else None for name in ("header_line", "data_line", "last_line"))
-        header_line, data_line, last_line = lines
-        strings, nulls = (tuple(filter(None, options.get(name, "").split(","))) for name in ("string", "null"))
-        self._options = CsvOptions(
-            options.get("encoding"), options.get("delimiter"), header_line, data_line, last_line,
-            options.get("columns"), options.get("decimal"), strings, nulls,
-        )  # fmt: skip
+        self._path, self._options = address.place, address.options
 
     def read(self, known_version: object) -> Contents | None:
         try:
@@ -103,10 +92,8 @@ class CsvLookup:
                 raise Unavailable(f"{self._path} is being written")
         except OSError as error:
             raise Unavailable(f"{self._path}: {error.strerror}") from error
-        try:
-            return self._parse(version, io.BytesIO(content))
-        except Refused as error:
-            raise Refused(error.message, hint=_with_address_options(error.hint)) from error
+        table = read_table(content, self._options)
+        return Contents(version, dict.fromkeys(table.names), (decode_exact(encode_exact(row)) for _, row in table.rows))
 
     def _version(self) -> tuple[int, int, float]:
         status = os.stat(self._path)
@@ -114,34 +101,6 @@ class CsvLookup:
             raise Refused(f"{self._path} is not a regular file")
         _check_size(status.st_size)
         return status.st_ino, status.st_size, status.st_ctime
-
-    def _parse(self, version: object, file: io.BytesIO) -> Contents:
-        options = self._options
-        text = io.TextIOWrapper(file, detect_encoding(file, options.encoding), newline="")
-        layout = detect_layout(text, options)
-        if unknown := {*options.strings} - {*layout.names}:
-            raise Refused(f"it has no column {min(unknown)!r}", hint=f"the columns are {', '.join(layout.names)[:500]}")
-        columns = {
-            index: Column(name, options.decimal, options.nulls, is_string=name in options.strings)
-            for index, name in enumerate(layout.names)
-            if name
-        }
-        for line, cells in layout.rows(text):
-            for index, column in columns.items():
-                column.observe(line, cells[index])
-        resolve_types(list(columns.values()), layout.delimiter)
-        rows = (
-            {column.name: column.convert(cells[index].strip()) for index, column in columns.items()}
-            for _, cells in layout.rows(text)
-        )
-        names: Columns = dict.fromkeys(filter(None, layout.names))
-        return Contents(version, names, map(decode_exact, map(encode_exact, rows)))
-
-
-def _with_address_options(hint: str) -> str:
-    """Spell the command-line options in a hint as options of an address."""
-    hint = re.sub(r"(--[a-z-]+) (?=N\b|a,b)|(?<=`)(--[a-z-]+) ", lambda match: f"{match[1] or match[2]}=", hint)
-    return re.sub(r"--([a-z-]+)", lambda match: f"?{match[1].replace('-', '_')}", hint)
 
 
 class TopicLookup:

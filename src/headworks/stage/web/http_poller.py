@@ -8,6 +8,7 @@ import time
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.durations import duration
 from headworks.stage.live_source import LiveSource, malformed
+from headworks.stage.missed_input import PollSchedule
 from headworks.stage.route import Route
 from headworks.stage.web.http_endpoint import HttpEndpoint
 from headworks.stage.web.http_pages import PagedPoll
@@ -23,11 +24,13 @@ class HttpPoller(LiveSource):
     A failed page is retried until the next poll is due. Only a complete poll clears `warning`.
     """
 
+    notes_time = True
+
     def __init__(self, route: Route) -> None:
         super().__init__(route)
         self._endpoint, self._route = HttpEndpoint(route.source), route
-        self._every_s = duration(route.source.options["every"])
-        self._poll_at = self._request_at = time.monotonic()
+        self._schedule = PollSchedule(duration(route.source.options["every"]))
+        self._request_at = 0.0
         self._poll: PagedPoll | None = None
 
     def receive(self, wait_s: float) -> list[Record]:
@@ -35,19 +38,22 @@ class HttpPoller(LiveSource):
             self._stopping.wait(min(wait_s, early_s))
             return []
         if (poll := self._poll) is None:
-            self._poll_at += ((time.monotonic() - self._poll_at) // self._every_s + 1) * self._every_s
+            self.count_restart_gap(self._schedule.every_s)
+            self.missed.skipped(self._schedule.advance(), self._schedule.every_s, is_reported=bool(self.warning))
             poll = self._poll = self._new_poll()
         try:
             records = poll.read_page()
         except Unavailable as error:
-            self._request_at = max(min(self._poll_at, time.monotonic() + RETRY_S_MAX), self._endpoint.retry_at)
-            self._poll = poll if self._request_at < self._poll_at else None
+            self._request_at = max(min(self._schedule.due_at, time.monotonic() + RETRY_S_MAX), self._endpoint.retry_at)
+            self._poll = poll if self._request_at < self._schedule.due_at else None
             self._set_warning(_incomplete(poll, error) if poll.pages else f"polling failed: {error}")
             return []
         except Refused as error:
             records = [malformed(Record(None, poll.body, (), time.time_ns() // 1_000_000), error.message)]
+        if not records and not self.is_holding:
+            self.note = ""  # empty polls commit nothing, and must not count as a gap after a restart
         if not poll.resource:
-            self._poll, self._request_at = None, self._poll_at
+            self._poll, self._request_at = None, self._schedule.due_at
             self._set_warning(poll.gap and _incomplete(poll, poll.gap))
         return records
 

@@ -15,7 +15,7 @@ import socket
 import threading
 import time
 import zlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from typing import NamedTuple
 from urllib.parse import unquote_plus
@@ -30,6 +30,8 @@ from headworks.foundation.http_server import HttpServer, json_response
 from headworks.host.stage_workers import inherited_listeners
 from headworks.stage.interface import Backlog, Position
 from headworks.stage.live_source import LiveSource
+from headworks.stage.missed_input import Cause
+from headworks.stage.open_files import raise_file_limit
 from headworks.stage.route import Route
 from headworks.stage.run_context import current_run
 from headworks.stage.web.json_bodies import FORM, records_in
@@ -42,9 +44,12 @@ METADATA_BYTES_MAX = 8_000_000  # the path, query and headers of a request, time
 GITHUB_HEADERS = "X-GitHub-Event,X-GitHub-Delivery"
 SIGNATURE_HEADERS = {"github": "X-Hub-Signature-256", "stripe": "Stripe-Signature"}
 SIGNATURE_AGE_S_MAX = 300  # the default of Stripe's libraries
-REQUESTS_MAX = 64
+BUFFER_BYTES_MAX = 64 << 20  # of all requests in progress
+REQUEST_BYTES, RECORD_BYTES = 16 << 10, 100  # the memory of each, besides its content
+BACKLOG = 4096
 BODY_S = 30.0
 RETRY = {"Retry-After": "5"}
+_FULL = "the buffer for requests in progress is full"
 
 
 class Submission(NamedTuple):
@@ -66,12 +71,14 @@ class WebhookSource(LiveSource):
         self._changed = threading.Condition()
         self._queued: list[Submission] = []
         self._writing: list[Submission] = []
-        self._is_available, self._requests = True, 0
+        self._is_available = True
+        self._buffered_bytes = 0
 
     # --- the delivery's thread
 
     def open(self) -> list[int]:
         if self._server.ident is None:
+            raise_file_limit()
             self._server.start()
         elif not self._server.is_alive():
             raise RuntimeError("the webhook server has failed")  # restarts the stage
@@ -109,7 +116,7 @@ class WebhookSource(LiveSource):
     async def _serve(self) -> None:
         server = HttpServer(self._handle, interface="asgi3")
         for descriptor in current_run().listeners or inherited_listeners():
-            await server.listen(socket.socket(fileno=os.dup(descriptor)))
+            await server.listen(socket.socket(fileno=os.dup(descriptor)), BACKLOG)
         await asyncio.wrap_future(self._finished)
         await server.close()
 
@@ -118,19 +125,34 @@ class WebhookSource(LiveSource):
             await send({"type": "websocket.close"})
             return
         request = Request(scope, receive)
-        self._requests += 1
+        reserved_bytes = 0
+
+        def reserve(size_bytes: int) -> bool:
+            nonlocal reserved_bytes
+            if self._buffered_bytes + size_bytes > BUFFER_BYTES_MAX:
+                return False
+            self._buffered_bytes += size_bytes
+            reserved_bytes += size_bytes
+            return True
+
         try:
             self._validate(request)
-            records = self._parse(request, await _read_body(request))
+            body = await _read_body(request, reserve)
+            records = self._parse(request, body)
+            if not reserve(max(0, sum(map(_size_bytes, records)) - len(body))):
+                raise HTTPException(503, _FULL, RETRY)
+            del body
             if records and not await self._store(records):
                 raise HTTPException(503, "the topic is unavailable", RETRY)
             is_influx = self._spec.payload_format == "influx"  # its clients expect 204
             response = Response(status_code=204) if is_influx else json_response({"records": len(records)})
         except HTTPException as error:
+            if error.status_code == 503:  # an unavailable topic has its own condition
+                self.missed.add(Cause.REFUSED_REQUESTS, weight=float(error.detail == _FULL))
             response = json_response({"error": error.detail}, error.status_code)
             response.headers.update(error.headers or {})
         finally:
-            self._requests -= 1
+            self._buffered_bytes -= reserved_bytes
         await response(scope, receive, send)
 
     def _validate(self, request: Request) -> None:
@@ -151,8 +173,6 @@ class WebhookSource(LiveSource):
             raise HTTPException(405, f"use {' or '.join(methods)}", {"Allow": ", ".join(methods)})
         if headers.get("content-encoding", "identity").lower() not in ("identity", "gzip"):
             raise HTTPException(415, "the only supported compression is gzip", {"Accept-Encoding": "gzip"})
-        if self._requests > REQUESTS_MAX:
-            raise HTTPException(503, f"more than {REQUESTS_MAX} requests are in progress", RETRY)
 
     def _token_parameters(self) -> set[str]:
         options = self._address.options
@@ -228,16 +248,23 @@ def _decompressed(body: bytes) -> bytes:
     return body
 
 
-async def _read_body(request: Request) -> bytes:
-    """Reads an oversized body to its end, because many clients see no response before they have sent it."""
+def _size_bytes(record: Record) -> int:
+    return RECORD_BYTES + len(record.value or b"") + sum(len(value or b"") for _, value in record.headers)
+
+
+async def _read_body(request: Request, reserve: Callable[[int], bool]) -> bytes:
+    """Reads a refused body to its end, because many clients see no response before they have sent it."""
     body = bytearray()
+    has_room = reserve(REQUEST_BYTES)
     try:
         async with asyncio.timeout(BODY_S):
             async for part in request.stream():
-                if len(body) <= BODY_BYTES_MAX:
+                if has_room and len(body) <= BODY_BYTES_MAX and (has_room := reserve(len(part))):
                     body += part
     except (TimeoutError, ClientDisconnect):
         raise HTTPException(408, f"the body did not arrive within {BODY_S:.0f} s", {"Connection": "close"}) from None
     if len(body) > BODY_BYTES_MAX:
         raise HTTPException(413, f"the body exceeds {BODY_BYTES_MAX:,} bytes")
+    if not has_room:
+        raise HTTPException(503, _FULL, RETRY)
     return bytes(body)

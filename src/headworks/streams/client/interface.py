@@ -25,6 +25,8 @@ from headworks.streams.protocol.records import ListOffsets
 from headworks.streams.protocol.topics import Metadata
 
 T = TypeVar("T")
+# gzip, which every Kafka client reads, but not for a single record, so that size limits still apply to its content
+AUTOMATIC_CODEC = "auto"
 START, END, COUNT = ListOffsets.START, ListOffsets.END, ListOffsets.COUNT
 HIGH_WATERMARK = -2000  # like END, but past the records of open transactions; never sent to a broker
 RETRY_TIMEOUT_S = 30.0

@@ -22,7 +22,7 @@ from typing import Any
 from headworks.errors import Conflict, Corrupt, Error, Refused, Unavailable
 from headworks.streams.client.embedded_cluster import Cluster
 from headworks.streams.client.errors import check
-from headworks.streams.client.interface import END, HIGH_WATERMARK, StoredBatch, TopicPartition
+from headworks.streams.client.interface import AUTOMATIC_CODEC, END, HIGH_WATERMARK, StoredBatch, TopicPartition
 from headworks.streams.client.messages import ClientFetch, ClientProduce
 from headworks.streams.log.partitioner import partition_of
 from headworks.streams.log.producer_state import CONTROL, TRANSACTIONAL
@@ -214,9 +214,14 @@ class Producer:
     def _batches(self, topic: str, records: Sequence[Record], partition: int | None) -> dict[int, list[PackedRecords]]:
         """The encoded batches of each partition."""
         return {
-            number: [compressed(pack(part), self._compression) for part in cut(share)]
+            number: [compressed(pack(part), self._codec(part)) for part in cut(share)]
             for number, share in self._partition_records(topic, records, partition).items()
         }
+
+    def _codec(self, batch: Sequence[Record]) -> str:
+        if self._compression == AUTOMATIC_CODEC:
+            return "gzip" if len(batch) > 1 else "none"
+        return self._compression
 
     def _partition_records(
         self, topic: str, records: Sequence[Record], partition: int | None

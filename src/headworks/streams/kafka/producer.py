@@ -15,7 +15,7 @@ from confluent_kafka import KafkaError, KafkaException, Message, Producer
 from confluent_kafka import TopicPartition as KafkaPartition
 
 from headworks.errors import Conflict, Error, Unavailable
-from headworks.streams.client.interface import Move, TopicPartition
+from headworks.streams.client.interface import AUTOMATIC_CODEC, Move, TopicPartition
 from headworks.streams.client.retry import SILENT_S
 from headworks.streams.kafka.errors import Reports, translate_error
 from headworks.streams.kafka.handles import ClusterAccess, OurConsumer, OurProducer, close, make, returns
@@ -51,9 +51,10 @@ class ClusterProducer:
     def __init__(self, client: ClusterAccess, **settings: Any) -> None:
         self._client, self._reports = client, Reports()
         self._settings: dict[str, Any] = {**WRITING, "message.timeout.ms": self._patience_ms(), **settings}
-        if client.compression != "none":  # small batches compress badly; `flush` cuts the linger time short
-            self._settings |= {"compression.type": client.compression, "linger.ms": 100}
-        if client.compression == "gzip":
+        codec = "gzip" if client.compression == AUTOMATIC_CODEC else client.compression
+        if codec != "none":  # small batches compress badly; `flush` cuts the linger time short
+            self._settings |= {"compression.type": codec, "linger.ms": 100}
+        if codec == "gzip":
             self._settings["compression.level"] = GZIP_LEVEL
         self._cached_producer: Producer | None = None
         self._fatal: KafkaError | None = None  # the error that made the producer unusable

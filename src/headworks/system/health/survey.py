@@ -102,7 +102,10 @@ class ConditionSurvey:
 
     def on_stage_report(self, before: list[TargetState], after: list[TargetState]) -> None:
         """React to a stage's report, unless only its counters have advanced."""
-        old, new = ([(item.problem, item.warning, item.alarms) for item in report] for report in (before, after))
+        old, new = (
+            [(item.problem, item.warning, bool(item.missed_warning), item.alarms) for item in report]
+            for report in (before, after)
+        )
         if old != new:
             self._registry.notify()
         if not any(item.dead for item in before) and any(item.dead for item in after):
@@ -181,7 +184,7 @@ class ConditionSurvey:
             return self.units.resolution(state, id)
         if id.startswith(nodes.NODE):
             return nodes.node_resolution(self._context.nodes, id)
-        if prefix in (stages.BLOCKED, stages.LATE, stages.WARNING) and "@" not in id:
+        if prefix in (stages.BLOCKED, stages.LATE, stages.MISSED, stages.WARNING) and "@" not in id:
             return self._stages.resolution(state, id)
         if prefix == rules.RULE and "@" not in id:
             return rules.rule_resolution(state, self._targets, id, text)

@@ -26,7 +26,7 @@ from headworks.model.keys import names_in, request_in, request_key
 from headworks.model.report_limits import DETAIL_MAX
 from headworks.model.stages import TargetState
 from headworks.model.state import Run, State
-from headworks.names import app_of, instance_of
+from headworks.names import app_of, instance_of, split_app, unit_of
 from headworks.store import Store
 from headworks.system.boot.messages import is_accepted
 from headworks.system.loop.controller import Controller
@@ -39,6 +39,7 @@ from headworks.system.unit_data.shared_data import Writer
 from headworks.system.unit_data.shared_data_files import SharedTables
 from headworks.system.unit_data.stage_incidents import StageIncidents
 from headworks.values import Watch, open_values
+from headworks.values.devices import SNAPSHOT_INTERVAL_S, DeviceTable
 from headworks.values.embedded import Embedded
 
 if TYPE_CHECKING:
@@ -103,6 +104,7 @@ class UnitData:
         self.pushes = Pushes(store)
         self.tables = SharedTables(home / Layout.SHARED_DATA)
         self.values: Embedded
+        self.devices = DeviceTable(home / Layout.STORE_FOLDER)
         self.redis: RedisMirror | None = None  # mirrors values to Redis
         self._redis_problem = ""
         self._config_changed = asyncio.Event()
@@ -118,6 +120,7 @@ class UnitData:
     async def start(self, state: State, meter: Meter) -> None:
         """Load the stored data and subscribe to the loop's commits."""
         self.values = await open_values(self._directory)
+        await self.devices.load()
         await self.incidents.load()
         await self.pushes.load()
         self.pushes.tidy(state)
@@ -125,7 +128,7 @@ class UnitData:
         self._update(state, state.instances)
         self.controller.on_commit.append(self.on_commit)
         start_task(self._mirror_values(), self._tasks)
-        for work in (self.reporter.run(), self._measure(meter)):
+        for work in (self.reporter.run(), self._measure(meter), self._save_devices()):
             start_task(work, self._tasks)
 
     def on_commit(self, state: State, keys: set[str]) -> None:
@@ -136,6 +139,27 @@ class UnitData:
         self.pushes.push_reloads(
             state, [request for request in requests if request is not None and request.status == "open"]
         )
+
+    async def _save_devices(self) -> None:
+        while True:
+            await asyncio.sleep(SNAPSHOT_INTERVAL_S)
+            self.prune_devices()
+            await self.devices.save()
+
+    def prune_devices(self) -> None:
+        """Drop the devices of stages that this node no longer has."""
+        self.devices.prune(lambda stage: self.controller.state.unit(stage) is not None)
+
+    async def forget_device(self, key: str, topic: str = "") -> int:
+        """Remove the live values of a key until its next reading. Returns the number of stages that had the key."""
+        removed = self.devices.forget(key, topic)
+        for device in removed:
+            names = [f"{key}.{reading.field}" for reading in device.readings]
+            names += [f"{split_app(device.stage)[1]}.{name}" for name in (key, *names)]  # as OPC UA names them
+            values = await self.values.get(names)
+            await self.values.forget([value.name for value in values if unit_of(value.by) == device.stage])
+        await self.devices.save()
+        return len(removed)
 
     async def _mirror_values(self) -> None:
         """Keep the Redis mirror in line with the configured `values` engine."""
@@ -285,6 +309,7 @@ class UnitData:
         await self.tables.close()
         if self.redis is not None:
             await self.redis.close()
+        await self.devices.save()
         await self.values.close()
 
 

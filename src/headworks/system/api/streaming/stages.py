@@ -40,6 +40,7 @@ METRICS = {
     "headworks_stage_outcome_records_total": ("counter", "Input records in the current run, by `outcome`"),
     "headworks_stage_pending_records": ("gauge", "Input records in open windows, which have no outcome yet"),
     "headworks_stage_delivered_unmatched_records_total": ("counter", "Delivered records that lacked a lookup row"),
+    "headworks_stage_missed_input_total": ("counter", "Input that a live source missed in the current run, by `cause`"),
 }
 
 
@@ -110,6 +111,8 @@ def samples(context: ApiContext) -> Iterator[Sample]:
             labels = {"instance": instance, "target": target.target}
             for name, value in zip(_TARGET_METRICS, values, strict=True):
                 yield name, labels, value
+            for cause, count in target.missed.items():
+                yield "headworks_stage_missed_input_total", {**labels, "cause": cause}, count
             if target.counts is not None:
                 yield from _count_samples(target.counts, labels)
 

@@ -1,4 +1,4 @@
-"""Conditions of running stages: blocked targets, late backlogs, warnings and fallbacks from a worker.
+"""Conditions of running stages: blocked targets, late backlogs, missed input, warnings and fallbacks from a worker.
 
 A stage's `max_delay` is how long its records may wait before either of the first two counts. Record timestamps may be
 historical or wrong, so a backlog is late only if it has also been observed for that long. A blocked target counts as
@@ -17,8 +17,13 @@ from headworks.model.state import Now, State
 from headworks.names import short, unit_of
 
 BLOCKED, LATE, WARNING = "stage", "stage-delay", "stage-warning"  # prefixes of IDs
+MISSED = "stage-missed"
 FALLBACK = "stage-worker"  # one condition for all stages
 BACKLOG_S = 900.0  # the default `max_delay` of a stage that is not blocked
+_FIXES = {
+    LATE: "speed up the stage or its target, or raise its `max_delay`",
+    MISSED: "if this continues, poll or send less often, or divide the devices among stages with `own_process`",
+}
 StageTargets = Mapping[str, list[TargetState]]
 
 
@@ -49,6 +54,9 @@ class StageConditions:
                         lines[prefix].append(_describe(instance, report, now.wall))
             warnings = dict.fromkeys(report.warning for report in reports if report.warning)
             lines[WARNING] = [f"{instance} warns: {warning}" for warning in warnings]
+            lines[MISSED] = [
+                f"{instance} has missed input ({report.missed_warning})" for report in reports if report.missed_warning
+            ]
             conditions += _conditions(instance, lines)
         return [*conditions, *_fallback_conditions(targets)]
 
@@ -60,6 +68,8 @@ class StageConditions:
             return f"{name} is no longer in the configuration"
         if name not in self._reporting:
             return "" if instance.up and not instance.held else f"{name} was stopped"
+        if prefix == MISSED:
+            return f"{name} no longer misses input"
         return f"{name} no longer warns" if prefix == WARNING else f"{name} is delivering records again"
 
 
@@ -107,7 +117,7 @@ def _conditions(instance: str, lines: Mapping[str, list[str]]) -> Iterator[Condi
             yield Condition(
                 f"{prefix}:{instance}",
                 "; ".join(details),
-                fix="speed up the stage or its target, or raise its `max_delay`" if prefix == LATE else "",
+                fix=_FIXES.get(prefix, ""),
                 command=f"hw why {short(instance)}",
                 affects=(unit_of(instance),),
                 kind=Kind.STAGE if prefix == BLOCKED else Kind.STAGE_WARNING,

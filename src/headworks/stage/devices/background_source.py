@@ -1,0 +1,139 @@
+"""A live source that collects in an event loop on its own thread, so that a slow commit does not interrupt it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+from collections import deque
+from collections.abc import Coroutine, Sequence
+from contextlib import suppress
+
+from headworks.stage.live_source import LiveSource
+from headworks.stage.missed_input import Cause
+from headworks.stage.route import Route
+from headworks.streams.log.record_batch import Record
+
+BUFFER_BYTES_MAX = 16 << 20  # of the record values that wait for the topic
+TAKEN_BYTES_MAX = 2 << 20  # for one commit
+CLOSE_S = 2.0
+NAMES_SHOWN_MAX = 5
+log = logging.getLogger("headworks")
+
+
+class _LoopThread(threading.Thread):
+    def __init__(self, work: Coroutine[None, None, None]) -> None:
+        super().__init__(name="collect", daemon=True)
+        self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+        self._loop = self._runner.get_loop()
+        self._task = self._loop.create_task(work)
+
+    def run(self) -> None:
+        with self._runner, suppress(asyncio.CancelledError):
+            self._loop.run_until_complete(self._task)
+
+    def stop(self) -> None:
+        """A second cancellation interrupts the wait for an unresponsive server."""
+        for _ in range(3):
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._task.cancel)
+            self.join(CLOSE_S)
+
+
+class BackgroundSource(LiveSource):
+    """See `LiveSource`. An outage sets `warning` instead of raising, so downstream windows keep closing."""
+
+    notes_time = True
+    contents = "readings"
+    recovery_message = "polling has recovered"
+
+    def __init__(self, route: Route) -> None:
+        super().__init__(route)
+        self.address, self._report = route.source, route.report
+        self._thread: _LoopThread | None = None
+        self._changed = threading.Condition()  # guards the following attributes
+        self._buffer = deque[Record]()
+        self._buffer_bytes = 0
+        self._losses: set[str] = set()  # causes that are not reported yet
+        self._is_suspended = False
+
+    async def collect(self) -> None:
+        """Call `emit` until cancelled."""
+        raise NotImplementedError
+
+    def current_warning(self) -> str:
+        """Called from the delivery's thread."""
+        raise NotImplementedError
+
+    def emit(self, records: Sequence[Record]) -> None:
+        """Buffer records. An overflow drops the oldest."""
+        dropped = 0
+        with self._changed:
+            for record in records:
+                while self._buffer_bytes >= BUFFER_BYTES_MAX:
+                    self._take()
+                    dropped += 1
+                self._buffer.append(record)
+                self._buffer_bytes += len(record.value or b"")
+            self._changed.notify()
+        if dropped:
+            self.lose(Cause.DROPPED_RECORDS, dropped, "the topic was unavailable or too slow")
+
+    def lose(self, cause: Cause, count: int, reason: str) -> None:
+        """Account for a loss that is also an incident."""
+        self.missed.add(cause, count)
+        with self._changed:
+            self._losses.add(reason)
+
+    @property
+    def is_holding(self) -> bool:
+        return super().is_holding or bool(self._buffer)
+
+    def receive(self, wait_s: float) -> list[Record]:
+        if self._thread is None:
+            self._thread = _LoopThread(self.collect())
+            self._thread.start()
+        if not self._thread.is_alive():
+            raise RuntimeError(f"the thread that reads {self.address.shown} has crashed")
+        self._is_suspended = False
+        records = list[Record]()
+        with self._changed:
+            self._changed.wait_for(lambda: self._buffer, wait_s)
+            floor = -1 if self._stopping.is_set() else self._buffer_bytes - TAKEN_BYTES_MAX
+            while self._buffer and self._buffer_bytes > floor:
+                records.append(self._take())
+        if (warning := self.current_warning()) != self.warning:
+            log.warning("%s", warning or self.recovery_message)
+        self.warning = warning
+        self._report_losses()
+        return records
+
+    def suspend(self) -> None:
+        """See `Suspendable`. Records accumulate in the buffer."""
+        self._is_suspended = True
+        self._report_losses()
+
+    def close(self) -> None:
+        if self._thread is not None:
+            self._thread.stop()
+            self._thread = None
+        if self._is_suspended and (self._pending or self.is_holding):
+            self._losses.add("the stage stopped while its topic was unavailable")
+        self._report_losses()
+
+    def _take(self) -> Record:
+        record = self._buffer.popleft()
+        self._buffer_bytes -= len(record.value or b"")
+        return record
+
+    def _report_losses(self) -> None:
+        with self._changed:
+            losses, self._losses = self._losses, set()
+        for cause in losses:
+            self._report(f"{self.contents} from {self.address.shown} were lost because {cause}")
+
+
+def first_few(entries: Sequence[str]) -> str:
+    """A list for a warning."""
+    more = f" and {len(entries) - NAMES_SHOWN_MAX} more" if len(entries) > NAMES_SHOWN_MAX else ""
+    return f"{', '.join(entries[:NAMES_SHOWN_MAX])}{more}"

@@ -1,0 +1,119 @@
+"""One Modbus stage with many hosts, some of them dead, slow or broken."""
+
+from __future__ import annotations
+
+import json
+import random
+import time
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+from headworks.connectors.device_lists import Row, pack
+from headworks.model.stages import StageSpec
+from headworks.stage.interface import Position
+from support.modbus import modbus_server
+from support.modbus_fleet import modbus_fleet
+from support.ports import free_port
+from support.routes import source_at
+from support.waiting import wait_for
+
+
+class Poller:
+    def __init__(self, rows: Sequence[Row], options: str, **fields: str) -> None:
+        address, fields = f"modbus://*/1?{options}", fields or {"level": "holding 0 uint16"}
+        devices = pack([{"name": f"d{n}", "host": "127.0.0.1", **row} for n, row in enumerate(rows)])
+        self.source = source_at(address, spec=StageSpec(address, ("out",), fields=(*fields.items(),), devices=devices))
+        self.rows = defaultdict[str, list[Any]](list)
+        self.close = self.source.close
+
+    def until(self, condition: Callable[[], object]) -> None:
+        def is_met() -> object:
+            for record in self.source.receive(0.05):
+                self.rows[record.key.decode()].append(json.loads(record.value))
+            return condition()
+
+        wait_for(is_met)
+
+
+def at_ports(ports: Sequence[int]) -> list[Row]:
+    return [{"port": str(port)} for port in ports]
+
+
+def test_a_hundred_silent_devices_delay_none_of_the_others() -> None:
+    with modbus_fleet(300) as fleet, closing(Poller(at_ports(fleet.ports), "every=200ms&timeout=10s")) as poller:
+        fleet.silent = {(device, 1) for device in range(100)}
+        poller.until(lambda: all(len(poller.rows[f"d{device}"]) >= 3 for device in range(100, 300)))
+        assert not poller.rows["d0"], "the others did not wait for the first timeout"
+        assert all(poller.rows[f"d{n}"][-1] == {"level": 1000 + n, "quality": "good"} for n in range(100, 300))
+        assert set(fleet.connections.values()) == {1}
+
+
+def test_dead_devices_are_reported_until_they_recover() -> None:
+    with modbus_fleet(2) as fleet:
+        fleet.silent = {(1, 1)}
+        with closing(Poller(at_ports([*fleet.ports, free_port()]), "every=50ms&timeout=500ms")) as poller:
+            expected = (
+                "cannot poll 2 of 3 devices: d1 (no valid response from unit 1 within 0.5s), d2 (Connection refused)"
+            )
+            poller.until(lambda: poller.source.warning == expected and poller.rows["d1"])
+            assert poller.rows["d1"][0] == poller.rows["d2"][0] == {"level": None, "quality": "bad"}
+            fleet.silent.clear()
+            poller.until(lambda: poller.rows["d1"][-1]["level"] == 1001 and "1 of 3" in poller.source.warning)
+
+
+def test_a_slow_device_is_named_in_the_account_of_missed_input(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("headworks.stage.missed_input.SKIPPED_S_MIN", 0.3)
+    monkeypatch.setattr("headworks.stage.missed_input.CLEAR_S", 1.0)
+    with modbus_fleet(2) as fleet, closing(Poller(at_ports(fleet.ports), "every=100ms")) as poller:
+        fleet.delays_s[1] = 0.35
+        poller.until(lambda: "most recently for d1" in poller.source.missed.warning)
+        fleet.delays_s.clear()
+        poller.until(lambda: not poller.source.missed.warning)
+        assert poller.source.missed.totals["skipped_polls"] >= 3
+
+
+def test_a_dead_unit_behind_a_gateway_is_retried_less_often() -> None:
+    with modbus_fleet(1) as fleet:
+        fleet.silent = {(0, 1)}
+        rows = [{"port": str(fleet.ports[0]), "unit_id": unit} for unit in "12"]
+        with closing(Poller(rows, "every=20ms&timeout=300ms")) as poller:
+            poller.until(lambda: len(poller.rows["d0"]) >= 20 and poller.rows["d1"][-1]["level"] == 2000)
+            assert fleet.requests[0, 1] < fleet.requests[0, 2] / 2
+            fleet.silent.clear()
+            poller.until(lambda: poller.rows["d0"][-1]["level"] == 1000)
+
+
+def test_malformed_responses_fail_only_their_devices() -> None:
+    rng = random.Random(0)
+    with modbus_fleet(130) as fleet:
+        for device in range(1, 129):  # each function code, with a body that is never one register
+            body = bytes([1, device]) + rng.randbytes(rng.choice([0, 1, 9]))
+            fleet.garbage[device] = len(body).to_bytes(4) + body
+        fleet.garbage[129] = rng.randbytes(5000)
+        with closing(Poller(at_ports(fleet.ports), "every=200ms&timeout=1s")) as poller:
+            poller.until(lambda: len(poller.rows) == 130 and poller.rows["d0"][-1]["level"] == 1000)
+            assert {poller.rows[f"d{device}"][0]["quality"] for device in fleet.garbage} == {"bad"}
+
+
+@pytest.mark.parametrize("framing", ["socket", "rtu", "ascii"])
+def test_all_tables_of_a_real_server(framing: str) -> None:
+    fields = {"volts": "holding 0 float32 CDAB", "id": "input 10 uint16", "pump": "coil 3", "door": "discrete 3"}
+    with modbus_server(port := free_port(), framing):
+        row = {"host": f"localhost:{port}", "unit_id": "2", "hall": 7}
+        poller = Poller([row], "" if framing == "socket" else f"framing={framing}", **fields, none="holding 99 int16")
+        (record,), table, _ = poller.source.sample()
+    expected = {"hall": 7, "volts": 230.1, "id": 2, "pump": True, "door": False, "none": None, "quality": "bad"}
+    assert json.loads(record.value) == expected and table[1] == ["d0", "illegal address (exception 2) for none"]
+
+
+def test_the_polls_between_two_runs_are_counted() -> None:
+    with modbus_fleet(2) as fleet, closing(Poller(at_ports(fleet.ports), "every=1h")) as poller:
+        source, stopped_at = poller.source, time.time() - 4.5 * 3600
+        positions = source.resume({0: Position(7, f"at={stopped_at * 1000:.0f}")})
+        (batch,) = wait_for(lambda: source.read(positions, 0.1))
+        assert source.missed.warning == "readings missed while the stage was not running: 6"
+        assert int(batch.following.note.removeprefix("at=")) / 1000 > stopped_at + 4 * 3600

@@ -1,0 +1,113 @@
+"""Our parsers of MQTT messages and OPC UA data changes, against the encoders of paho and asyncua and random bytes."""
+
+from __future__ import annotations
+
+import struct
+from contextlib import suppress
+from datetime import UTC, datetime
+from itertools import pairwise
+
+import pytest
+from asyncua import ua
+from asyncua.common.utils import Buffer
+from asyncua.ua.ua_binary import struct_from_binary, struct_to_binary
+from hypothesis import given
+from hypothesis import strategies as st
+from paho.mqtt.properties import VariableByteIntegers
+
+from headworks.stage.devices.mqtt_packets import Message, PacketStream, acknowledgements
+from headworks.stage.devices.opcua_changes import parse_response
+from headworks.stage.devices.opcua_session import decode
+
+BLOBS = st.binary(max_size=20) | st.sampled_from([120, 127, 128, 16_380, 16_384]).map(bytes)
+MESSAGES = st.tuples(BLOBS, BLOBS, st.integers(0, 0xFFFF), st.booleans())
+CONTROLS = st.sampled_from([b"\xd0\x00", b"\x90\x03\x00\x01\x01", b"\x34\x05\x00\x01a\x00\x01"])
+CUTS = st.lists(st.integers(0, 300))
+
+
+def with_length(data: bytes) -> bytes:
+    return bytes(VariableByteIntegers.encode(len(data))) + data
+
+
+def publish(message: Message, properties: bytes | None) -> bytes:
+    topic, payload, packet_id, is_resent = message
+    body = len(topic).to_bytes(2) + topic + (packet_id.to_bytes(2) if packet_id else b"")
+    body += (b"" if properties is None else with_length(properties)) + payload
+    return bytes([0x30 | 8 * is_resent | 2 * bool(packet_id) | len(topic) % 2]) + with_length(body)
+
+
+def parsed(data: bytes, cuts: list[int], is_v5: bool) -> tuple[list[Message], bytes, bool]:
+    stream = PacketStream(is_v5=is_v5)
+    chunks = [data[start:end] for start, end in pairwise([0, *sorted(cuts), None])]
+    return [message for chunk in chunks for message in stream.feed(chunk)], bytes(stream.control), bool(stream.error)
+
+
+@given(st.lists(MESSAGES | CONTROLS, max_size=8), st.none() | BLOBS, CUTS)
+def test_mqtt_packets_survive_any_fragmentation(
+    packets: list[Message | bytes], properties: bytes | None, cuts: list[int]
+) -> None:
+    data = b"".join(packet if isinstance(packet, bytes) else publish(packet, properties) for packet in packets)
+    messages = [packet for packet in packets if isinstance(packet, tuple)]
+    control = b"".join(packet for packet in packets if isinstance(packet, bytes))
+    assert parsed(data, cuts, properties is not None) == (messages, control, False)
+
+
+@given(st.lists(st.sampled_from([0, 0, 1, 2, 4, 6, 0x30, 0x32, 0x80, 0xFF]), max_size=60).map(bytes), st.booleans())
+def test_random_bytes_never_crash_the_mqtt_parser(data: bytes, is_v5: bool) -> None:
+    whole, bytewise = parsed(data, [], is_v5), parsed(data, list(range(len(data))), is_v5)
+    assert whole[:2] == bytewise[:2]
+
+
+@pytest.mark.parametrize(
+    "bad", ["3000", "3003000561", "3206000161000000", "300400016105", "30ffffffff01", "3003000161"]
+)
+def test_nothing_is_read_after_a_malformed_message(bad: str) -> None:
+    good = publish(message := (b"a", b"1", 1, False), b"")
+    assert parsed(good + bytes.fromhex(bad) + good, [20], True) == ([message], b"", True)
+
+
+def test_acknowledgements_keep_their_order() -> None:
+    assert acknowledgements([258, 1]).hex() == "4002010240020001"
+
+
+TIMES = st.none() | st.datetimes(datetime(1601, 1, 1), timezones=st.just(UTC))
+NUMBERS = st.builds(
+    lambda kind, data: ua.Variant(struct.unpack_from(f"<{'?bBhHiIqQfd'[kind - 1]}", data)[0], ua.VariantType(kind)),
+    st.integers(1, 11),
+    st.binary(min_size=8, max_size=8) | st.just(b"\xff" * 8),
+)
+VALUES = st.builds(
+    ua.DataValue,
+    NUMBERS | st.sampled_from([None, "text", [1.5, 2.5], b"\0"]).map(ua.Variant),
+    st.none() | st.sampled_from([0, 0, 0x480, 0x40000000, 0x808C0000]).map(ua.StatusCode),
+    TIMES,
+    TIMES,
+    st.sampled_from([None, None, None, 7]),
+    st.sampled_from([None, None, None, 7]),
+)
+
+
+def response_with(values: list[ua.DataValue]) -> bytes:
+    response = ua.PublishResponse()
+    response.Parameters.SubscriptionId, response.Parameters.AvailableSequenceNumbers = 5, [8, 9]
+    changes = ua.DataChangeNotification([ua.MonitoredItemNotification(*item) for item in enumerate(values)])
+    response.Parameters.NotificationMessage.SequenceNumber = 9
+    response.Parameters.NotificationMessage.NotificationData = [changes, ua.StatusChangeNotification(), changes]
+    return struct_to_binary(response)
+
+
+@given(st.lists(VALUES, max_size=8))
+def test_opcua_changes_equal_those_of_asyncua(values: list[ua.DataValue]) -> None:
+    data = response_with(values)
+    expected = struct_from_binary(ua.PublishResponse, Buffer(data)).Parameters.NotificationMessage.NotificationData
+    response, changes = parse_response(Buffer(data))
+    assert repr(changes) == repr([(item.ClientHandle, decode(item.Value)) for item in expected[0].MonitoredItems] * 2)
+    message = response.Parameters.NotificationMessage
+    assert (response.Parameters.SubscriptionId, message.SequenceNumber) == (5, 9)
+    assert message.NotificationData[1] == expected[1]
+
+
+@given(st.lists(VALUES, max_size=3), st.integers(0, 200))
+def test_a_truncated_opcua_response_is_never_read_in_part(values: list[ua.DataValue], length: int) -> None:
+    with suppress(ua.UaError):
+        assert len(parse_response(Buffer(response_with(values)[:length]))[1]) == 2 * len(values)

@@ -1,0 +1,94 @@
+"""`hosts` and `tags` from spreadsheets."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from headworks.config.reading.diagnostics import ConfigError
+from headworks.connectors.device_lists import unpack
+from headworks.connectors.modbus import device_address
+from headworks.connectors.table import parse_address
+from support.config import loaded_from
+
+HOSTS = 'from: "modbus://*:503/4", fields: {level: coil 0}, hosts: "csv:list.csv"'
+REGISTERS = 'from: "modbus://plc", tags: "csv:list.csv"'
+NODES = 'from: "opc.tcp://plc", tags: "csv:list.csv"'
+MANY_NODES = "name,node\n" + "".join(f"tag{n},ns=2;s=Line{n // 100}.Tag{n}\n" for n in range(5000))
+
+
+def stage_of(directory: Path, settings: str, content: str = "", encoding: str = "utf-8") -> Any:
+    (directory / "list.csv").write_bytes(content.encode(encoding))
+    text = f"version: 1\nplatform: plant\nstages:\n  poll: {{{settings}, to: readings}}\n"
+    return loaded_from(directory, text).spec.units["main/poll"].stage
+
+
+def addresses(stage: Any) -> dict[str, Any]:
+    return {row["name"]: device_address(parse_address(stage.source), row) for row in unpack(stage.devices)}
+
+
+@pytest.mark.parametrize("encoding", ["windows-1252", "utf-8-sig", "utf-16"])
+def test_a_german_excel_export(tmp_path: Path, encoding: str) -> None:
+    content = "Zähler;;;;\r\n;;;;\r\nName;IP address;Unit ID;Rated kW;Cost centre\r\n"
+    content += "Kühler 1;192.168.100.101;2;7,5;0410\r\n007;gw:1502;;11;4711\r\n;;;;\r\n"
+    stage = stage_of(tmp_path, HOSTS, content, encoding)
+    assert addresses(stage) == {"Kühler 1": ("192.168.100.101", 503, 2), "007": ("gw", 1502, 4)}
+    assert [(row["rated_kw"], row["cost_centre"]) for row in unpack(stage.devices)] == [(7.5, "0410"), (11, "4711")]
+
+
+def test_hosts_in_the_configuration(tmp_path: Path) -> None:
+    stage = stage_of(tmp_path, 'from: "modbus://*", fields: {level: coil 0}, hosts: ["a=[::1]:7/2", plc]')
+    assert addresses(stage) == {"a": ("::1", 7, 2), "plc": ("plc", 502, 1)}
+
+
+def test_a_register_map(tmp_path: Path) -> None:
+    content = "Name;Table;Address;Type;Scale;Offset;Null\nt;Input;0x10;INT16;0,1;-40;0x8000\npump;coil;0;;1;0;\n"
+    registers = [row["register"] for row in unpack(stage_of(tmp_path, REGISTERS, content).tags)]
+    assert registers == ["input 0x10 int16 * 0.1 -40 null=0x8000", "coil 0"]
+
+
+def test_thousands_of_nodes(tmp_path: Path) -> None:
+    assert unpack(stage_of(tmp_path, NODES, MANY_NODES).tags)[-1] == {
+        "name": "tag4999",
+        "node": "ns=2;s=Line49.Tag4999",
+    }
+
+
+ERRORS = [
+    (HOSTS, "name,hall\na,1", "it has no column `host`"),
+    (HOSTS, "name,host\n", "it has no rows"),
+    (HOSTS, "name,host\na,x\nb,", "line 3 has no `host`"),
+    (HOSTS, "name,host\na,x\na,y", "the name `a` is also in line 2"),
+    (HOSTS, "name,host\na,x\nb,X:503", "`a` has the same host"),
+    (HOSTS, "name,host\na,192168100101", "format the column as text"),
+    (HOSTS, "name,host\na,10.0.0.010", "not a valid IP address"),
+    (HOSTS, "name,host,port\na,x,70000", "not a valid host and port"),
+    (HOSTS, "name,host,slave\na,x,256", "`unit_id` must be an integer"),
+    (HOSTS, "name,host\n<b>,x", "invalid device name"),
+    (HOSTS, "name,host,Level\na,x,1", "the name of another field"),
+    (HOSTS, "PK\x03\x04", "export the sheet as CSV"),
+    (HOSTS.replace("list", "none"), "", "no such file"),
+    (HOSTS.replace("csv:", ""), "", "write `csv:list.csv`"),
+    (HOSTS.replace("*", "plc"), "", "with the host `*`"),
+    ('from: "modbus://*", fields: {level: coil 0}', "", "requires `hosts`"),
+    (REGISTERS, "name,table,address\na,holding,1", "a register needs a type (line 2 of list.csv)"),
+    (NODES, "name,node\na,i=1\nb,Tank", "invalid node id (line 3 of list.csv)"),
+    (NODES.replace("plc", "plc?subtree=i=85"), "name,node\na,i=1", "cannot be combined"),
+    (NODES.replace("plc", "plc?sample=1s"), MANY_NODES, "add a column `device`"),
+    (
+        NODES,
+        "name,node\n" + "".join(f"t{n},s={random.Random(n).randbytes(999).hex()}\n" for n in range(99)),
+        "limit is",
+    ),
+    (NODES.replace("opc.tcp://plc", "mqtt://hub/#"), "", "requires a Modbus or OPC UA source"),
+]
+
+
+@pytest.mark.parametrize(("settings", "content", "message"), ERRORS, ids=[case[2] for case in ERRORS])
+def test_errors(tmp_path: Path, settings: str, content: str, message: str) -> None:
+    with pytest.raises(ConfigError) as raised:
+        stage_of(tmp_path, settings, content)
+    assert message in str(raised.value.to_dict())

@@ -1,0 +1,91 @@
+"""The latest readings by device, from a stage's feed to the table of the system process."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from headworks.stage.live_delivery import DeviceFeed
+from headworks.streams.log.record_batch import Record
+from headworks.system.api.data.devices import Devices
+from headworks.values.devices import Device, DeviceFilter, DeviceTable
+
+
+def filled(directory: Path, *pairs: tuple[str, bytes], source: str = "mqtt") -> tuple[DeviceFeed, DeviceTable]:
+    feed, table = DeviceFeed("readings", source, {"celsius": "°C"}), DeviceTable(directory)
+    feed.add([Record(key.encode(), value, (), 1000 * n) for n, (key, value) in enumerate(pairs, 1)])
+    table.update("main/in", feed.update_after(0))
+    return feed, table
+
+
+def devices(table: DeviceTable, **chosen: Any) -> list[Device]:
+    return table.select(DeviceFilter(**chosen), slice(None), ())[0]
+
+
+def keys(table: DeviceTable, **chosen: Any) -> list[str]:
+    return [device.key for device in devices(table, **chosen)]
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        (b"21.5", [("value", 21.5, "", "good")]),
+        (b"ON\xff", [("value", "ON\ufffd", "", "good")]),
+        (b'{"a": {"b": [true]}, "quality": 3}', [("a.b.0", True, "", "good"), ("quality", 3, "", "good")]),
+        (b'{"celsius": 2, "x": null, "quality": "bad"}', [("celsius", 2, "°C", "good"), ("x", None, "", "bad")]),
+        (b'{"value":2,"text":null,"status":"Good","unit":"bar"}', [("value", 2, "bar", "good")]),
+        (b'{"x": 2, "quality": "uncertain"}', [("x", 2, "", "uncertain")]),
+        pytest.param(b'{"a":' * 10_000, [("value", '{"a":' * 40, "", "good")], id="deep"),
+    ],
+)
+def test_payloads_become_readings(tmp_path: Path, value: bytes, expected: list[Any]) -> None:
+    (device,) = devices(filled(tmp_path, ("pump", value), source="opc.tcp")[1])
+    assert [(item.field, item.value, item.unit, item.quality) for item in device.readings] == expected
+
+
+def test_fields_from_different_messages_keep_their_own_times(tmp_path: Path) -> None:
+    (device,) = devices(filled(tmp_path, ("pump", b'{"a":1}'), ("pump", b'{"a":2,"b":2}'), ("pump", b'{"a":3}'))[1])
+    assert [(item.field, item.value, item.at) for item in device.readings] == [("a", 3, 3), ("b", 2, 2)]
+
+
+def test_filters_and_pages_across_nodes(tmp_path: Path) -> None:
+    _, table = filled(tmp_path, ("b[1]", b"1"), ("Pump", b'{"quality":"bad"}'), ("a", b"1"))
+    assert keys(table, search="pU") == keys(table, only_bad=True) == keys(table, keys=["P*"]) == ["Pump"]
+    assert keys(table, keys=["b[1]"]) == ["b[1]"] and not keys(table, topic="other")
+    assert keys(table, search="readings") == ["Pump", "a", "b[1]"]
+    part, query = Devices(devices(table), 3, 0, 0.0), {"offset": "1", "limit": "2"}
+    merged = Devices.joined({"hub": part, "edge": part}, "hub", query)
+    assert [(device.key, device.node) for device in merged.devices] == [("Pump", "edge"), ("a", "")]
+    assert merged.total == 6 and Devices.part_of(query) == {"offset": 0, "limit": 3}
+
+
+def test_a_crash_loses_no_device_and_revives_no_retired_one(tmp_path: Path) -> None:
+    feed, table = filled(tmp_path, ("kept", b"1"), ("retired", b"1"))
+    assert not table.forget("kept", "other") and table.forget("retired")
+    asyncio.run(table.save())
+    feed.add([Record(b"unsaved", b"1")])
+    confirmed = table.update("main/in", feed.update_after(2))
+    feed.add([Record(b"later", b"1")])
+    asyncio.run((table := DeviceTable(tmp_path)).load())
+    for _ in range(2):
+        confirmed = table.update("main/in", feed.update_after(confirmed))
+    assert keys(table) == ["kept", "later", "unsaved"]
+    restarted = DeviceFeed("readings", "mqtt", {})
+    restarted.add([Record(b"new", b"1")])
+    assert table.update("main/in", restarted.update_after(0)) == 1 and len(keys(table)) == 4
+    table.prune(lambda _: False)
+    assert not keys(table)
+
+
+@pytest.mark.parametrize(("limit", "size"), [("RECORDS_MAX", 2), ("BYTES_MAX", 4)])
+def test_the_least_recent_devices_are_evicted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit: str, size: int
+) -> None:
+    monkeypatch.setattr(f"headworks.model.device_readings.{limit}", size)
+    feed, table = filled(tmp_path, ("a", b"1"), ("b", b"1"), ("a", b"2"))
+    feed.add([Record(b"c", b"1")])
+    table.update("main/in", feed.update_after(3))
+    assert (keys(table), table.evicted) == (["a", "c"], 1)
