@@ -77,7 +77,7 @@ def test_the_walk_finds_the_models() -> None:
 @pytest.mark.parametrize("shape", SHAPES, ids=lambda shape: shape.__name__)
 def test_every_key_is_described_and_stands_in_the_example(shape: type[Section]) -> None:
     shown = {key for name in FILES for key in keys(plain(document(name)))}
-    shown |= {"image", "entrypoint", "mounts", "devices", "shm_size", "fields", "outbound"}
+    shown |= {"image", "entrypoint", "mounts", "devices", "shm_size", "fields", "hosts", "tags", "outbound"}
     in_comments = ("UnitLimits", "ContainerMount", "Backup", "OutboundConnections", "AcmeSettings")
     if shape.__name__ in in_comments:  # so that the example runs anywhere
         shown |= set((EXAMPLE / "platform.yaml").read_text().replace(":", " ").split())

@@ -20,10 +20,12 @@ BLOCKED, LATE, WARNING = "stage", "stage-delay", "stage-warning"  # prefixes of 
 MISSED = "stage-missed"
 FALLBACK = "stage-worker"  # one condition for all stages
 BACKLOG_S = 900.0  # the default `max_delay` of a stage that is not blocked
+RULE_BACKLOG_S = 30.0  # including the usual delay of a batch
 _FIXES = {
     LATE: "speed up the stage or its target, or raise its `max_delay`",
     MISSED: "if this continues, poll or send less often, or divide the devices among stages with `own_process`",
 }
+_RULE_FIXES = {LATE: "narrow the rule, or move it to a quieter topic"}
 StageTargets = Mapping[str, list[TargetState]]
 
 
@@ -42,13 +44,19 @@ class StageConditions:
         for instance, reports in targets.items():
             spec = state.unit(unit_of(instance))
             limit_s = spec.max_delay_s if spec is not None else 0.0
+            is_rule = bool(spec and spec.stage and spec.stage.rule)
             lines: dict[str, list[str]] = {BLOCKED: [], LATE: []}
             for report in reports:
                 if report.problem or report.waiting:
                     prefix = BLOCKED if report.problem else LATE
                     key = (prefix, instance, report.target)
                     self._since[key] = previous.get(key, now.steady)
-                    if (left_s := _tolerated_s(report, limit_s, now.steady - self._since[key], now.wall)) > 0:
+                    observed_s = now.steady - self._since[key]
+                    if is_rule and prefix == LATE:  # its `since` is when it first saw the unread records
+                        left_s = RULE_BACKLOG_S - min(observed_s, now.wall - (report.since or now.wall))
+                    else:
+                        left_s = _tolerated_s(report, limit_s, observed_s, now.wall)
+                    if left_s > 0:
                         self.due_at = min(self.due_at, now.steady + left_s)
                     else:
                         lines[prefix].append(_describe(instance, report, now.wall))
@@ -57,7 +65,7 @@ class StageConditions:
             lines[MISSED] = [
                 f"{instance} has missed input ({report.missed_warning})" for report in reports if report.missed_warning
             ]
-            conditions += _conditions(instance, lines)
+            conditions += _conditions(instance, lines, _RULE_FIXES if is_rule else _FIXES)
         return [*conditions, *_fallback_conditions(targets)]
 
     def resolution(self, state: State, id: str) -> str:
@@ -111,13 +119,13 @@ def _describe(instance: str, report: TargetState, now: float) -> str:
     return f"{instance} is {span(now - report.since)} behind on {report.target}{lag}"
 
 
-def _conditions(instance: str, lines: Mapping[str, list[str]]) -> Iterator[Condition]:
+def _conditions(instance: str, lines: Mapping[str, list[str]], fixes: Mapping[str, str]) -> Iterator[Condition]:
     for prefix, details in lines.items():
         if details:
             yield Condition(
                 f"{prefix}:{instance}",
                 "; ".join(details),
-                fix=_FIXES.get(prefix, ""),
+                fix=fixes.get(prefix, ""),
                 command=f"hw why {short(instance)}",
                 affects=(unit_of(instance),),
                 kind=Kind.STAGE if prefix == BLOCKED else Kind.STAGE_WARNING,
