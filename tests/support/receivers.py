@@ -122,6 +122,8 @@ class HttpServer(ThreadingHTTPServer):
         self.posts: list[Post] = []
         self.refusals: list[int] = []  # status codes
         self.pings: list[str] = []  # the paths of GET requests
+        self.ping_reply = b""
+        self.filtered: list[bytes] = []  # a POST that contains one of these is refused, and not recorded
 
     def alerts(self, path: str = "/") -> list[tuple[str, str]]:
         """The kind and subject of each entry that was posted to this path."""
@@ -133,11 +135,15 @@ class _Request(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         self.server.pings.append(self.path)
-        self.send_response(204)
+        self.send_response(200 if self.server.ping_reply else 204)
         self.end_headers()
+        self.wfile.write(self.server.ping_reply)
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))
+        if any(word in body for word in self.server.filtered):
+            self.send_error(400)
+            return
         content = body.decode() if self.headers["Content-Type"].startswith("text/") else json.loads(body)
         self.server.posts.append(Post(self.path, dict(self.headers), content))
         status = self.server.refusals.pop(0) if self.server.refusals else 200

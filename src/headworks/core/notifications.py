@@ -16,16 +16,16 @@ from collections.abc import Callable, Container, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from headworks.core.alerts import raised_text, reminder_text, resolved_text
+from headworks.core.alerts import GROUPED_MAX, raised_text, reminder_text, resolved_text
 from headworks.model.alerts import Alert
 from headworks.model.conditions import Condition
 from headworks.model.notifications import Declarations, Notice, Outbox, PeerOutbox, Receipt
-from headworks.model.specs import AlertSettings
-from headworks.names import split_node
+from headworks.model.specs import AlertRoute, AlertSettings
+from headworks.names import on_node, split_node
 
 BATCH_MAX = 10  # notices in one message; chat formats show no more
-QUEUE_MAX = 3000  # per destination: more than two for each possible alert
-RECEIPTS_MAX = 2000
+QUEUE_MAX = 3000 + 2 * GROUPED_MAX  # per destination: more than two for each possible alert
+RECEIPTS_MAX = 2000 + GROUPED_MAX
 SKEW_S = 60.0  # between the clocks of servers
 
 
@@ -48,7 +48,11 @@ def inherited_settings(own: AlertSettings, inherited: Declarations, usable: Cont
         for name in ("after_s", "failed_after_s", "remind_s")
         if getattr(own, name) == getattr(AlertSettings(), name)
     }
-    return replace(own, to=urls, **delays)
+    routes = [route for settings in declared for route in settings.routes]
+    unfiltered = [url for item in declared for url in item.to if not any(url in route.to for route in item.routes)]
+    if routes and unfiltered:  # another server may have a route for the same URL
+        routes.append(AlertRoute(tuple(unfiltered)))
+    return replace(own, to=urls, routes=tuple(routes), **delays)
 
 
 def as_reported(alert: Alert, node: str) -> Alert:
@@ -57,7 +61,7 @@ def as_reported(alert: Alert, node: str) -> Alert:
         return alert
     seen = Condition(alert.problem.about, alert.problem.text).reported_by(node)
     problem = replace(alert.problem, about=seen.id, text=seen.text, command=seen.command, run="", shared=True)
-    return replace(alert, problem=problem)
+    return replace(alert, problem=replace(problem, group=problem.group and on_node(problem.group, node)))
 
 
 def as_local(alert: Alert, node: str) -> Alert:
@@ -66,28 +70,54 @@ def as_local(alert: Alert, node: str) -> Alert:
     return replace(alert, problem=replace(alert.problem, about=id)) if owner == node else alert
 
 
-def enqueue(outbox: Outbox, alerts: Mapping[str, Alert], resolution: Callable[[Alert], str], now: float) -> bool:
-    """Queue a notice for each change of the open alerts, and return whether the outbox has changed."""
-    before = dict(outbox.announced)
+def enqueue(
+    outbox: Outbox,
+    alerts: Mapping[str, Alert],
+    resolution: Callable[[Alert], str],
+    now: float,
+    withheld: Container[str] = (),
+) -> bool:
+    """Queue a notice for each change of the open alerts, and return whether the outbox has changed.
+
+    A destination hears nothing of a `withheld` alert, except for the recovery of one that it already knows.
+    """
+    before, notices = dict(outbox.announced), list[Notice]()
+    queued = {notice.id for notice in outbox.queue}
     for id, alert in before.items():
         if id not in alerts and (reason := resolution(alert)):
             del outbox.announced[id]
-            _append(outbox, Notice("AlertSolved", alert, resolved_text(alert, reason, now), now))
+            notices.append(Notice("AlertSolved", alert, resolved_text(alert, reason, now), now))
     for id, alert in alerts.items():
+        known = before.get(id)
+        if id in withheld:
+            if known is not None:
+                outbox.announced[id] = replace(alert, problem=known.problem, told_at=known.told_at)
+            continue
         outbox.announced[id] = alert
-        if id not in before:
-            _append(outbox, Notice("AlertRaised", alert, raised_text(alert.problem), now))
-        elif alert.told_at != before[id].told_at and not any(notice.id == id for notice in outbox.queue):
-            _append(outbox, Notice("AlertRepeated", alert, reminder_text(alert, now), now))
+        if known is None or (known.problem.group and not alert.problem.group):
+            notices.append(Notice("AlertRaised", alert, raised_text(alert.problem), now))
+        elif alert.told_at != known.told_at and id not in queued:
+            notices.append(Notice("AlertRepeated", alert, reminder_text(alert, now), now))
+    if notices:
+        _append(outbox, notices)
     return outbox.announced != before
 
 
-def _append(outbox: Outbox, notice: Notice) -> None:
+def _append(outbox: Outbox, notices: Sequence[Notice]) -> None:
     """While a destination is unreachable, keep only the first and latest episode of a flapping alert."""
-    episodes = [queued for queued in outbox.queue if queued.id == notice.id]
-    if notice.kind == "AlertRaised" and len(episodes) >= 4:
-        outbox.queue = [queued for queued in outbox.queue if all(queued is not last for last in episodes[-2:])]
-    outbox.queue = [*outbox.queue, notice][-QUEUE_MAX:]
+    episodes: dict[str, list[Notice]] = {notice.id: [] for notice in notices if notice.kind == "AlertRaised"}
+    for notice in outbox.queue:
+        if notice.id in episodes:
+            episodes[notice.id].append(notice)
+    _remove(outbox, [notice for queued in episodes.values() if len(queued) >= 4 for notice in queued[-2:]])
+    outbox.queue += notices
+    if (excess := len(outbox.queue) - QUEUE_MAX) > 0:  # the members of a flood go first
+        _remove(outbox, sorted(outbox.queue, key=lambda notice: not notice.alert.problem.group)[:excess])
+
+
+def _remove(outbox: Outbox, notices: Sequence[Notice]) -> None:
+    identities = set(map(id, notices))
+    outbox.queue = [notice for notice in outbox.queue if id(notice) not in identities]
 
 
 def has_shared(outbox: Outbox) -> bool:
@@ -95,17 +125,20 @@ def has_shared(outbox: Outbox) -> bool:
     return any(notice.alert.problem.shared for notice in outbox.queue)
 
 
-def next_batch(outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float, listed: Container[str]) -> list[Notice]:
+def next_batch(
+    outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float, listed: Container[str], deferred: Container[str] = ()
+) -> list[Notice]:
     """Drop the notices that another server has delivered, and return those to send now, at most one per alert.
 
     `listed`: the IDs of the current conditions. An alert stays open for a while after its condition has ended.
+    The members of one group form a batch of their own, a digest, which follows the other notices.
     """
     for peer in peers:
         for id, receipt in peer.receipts.items():
             outbox.receipts[id] = max(receipt, outbox.receipts.get(id, receipt))
     _prune_receipts(outbox)
     is_contended = any(peer.is_sending for peer in peers)
-    open_elsewhere = {id for peer in peers for id in peer.open}
+    open_elsewhere = {id for peer in peers for id in peer.open} - outbox.announced.keys()
     batch, remaining, seen = list[Notice](), list[Notice](), set[str]()
     for notice in outbox.queue:
         is_shared = notice.alert.problem.shared and bool(peers or outbox.receipts)
@@ -115,12 +148,18 @@ def next_batch(outbox: Outbox, peers: Sequence[PeerOutbox], remind_s: float, lis
         seen.add(notice.id)
         remaining.append(notice)
         # A recovery waits for the other servers, unless the alert is open here again and a notice is queued behind it.
-        is_early = notice.kind == "AlertSolved" and notice.id in open_elsewhere - outbox.announced.keys()
+        is_early = notice.kind == "AlertSolved" and notice.id in open_elsewhere
         awaits_peers = is_shared and (is_contended or is_early)
-        if is_first and len(batch) < BATCH_MAX and not awaits_peers:
+        if is_first and notice.id not in deferred and not awaits_peers:
             batch.append(notice)
     outbox.queue = remaining
-    return batch
+    single = [notice for notice in batch if not notice.alert.problem.group]
+    return single[:BATCH_MAX] or [item for item in batch if item.alert.problem.group == batch[0].alert.problem.group]
+
+
+def needs_message(batch: Sequence[Notice]) -> bool:
+    """The recoveries within a flood are not sent. They are queued only to close their receipts."""
+    return any(notice.kind != "AlertSolved" or not notice.alert.problem.group for notice in batch)
 
 
 def _is_delivered(
@@ -134,6 +173,8 @@ def _is_delivered(
         return _is_covered_by_recovery(notice, receipt, listed)
     if notice.kind == "AlertSolved":
         return _has_reopened(notice, outbox, peers)
+    if receipt.at < notice.alert.resumed_at:
+        return False
     if notice.kind == "AlertRepeated":
         is_recent = 0 <= notice.at - receipt.at + SKEW_S < remind_s / 2 + SKEW_S
         is_acknowledged = any(notice.id in peer.acknowledged for peer in peers)
@@ -166,7 +207,7 @@ def _is_same_episode(notice: Notice, receipt: Receipt, peers: Sequence[PeerOutbo
 
 def record_delivery(outbox: Outbox, batch: Sequence[Notice], now: float) -> None:
     """Remove delivered notices from the queue."""
-    outbox.queue = [notice for notice in outbox.queue if all(notice is not sent for sent in batch)]
+    _remove(outbox, batch)
     for notice in batch:
         if notice.alert.problem.shared:
             previous = outbox.receipts.get(notice.id)

@@ -63,6 +63,7 @@ class Declaration(Struct, frozen=True):
 
     serial: int
     settings: AlertSettings
+    console_url: str = ""
 
 
 Declarations = dict[str, Declaration]  # by server

@@ -16,13 +16,16 @@ ATTEMPT_TIMEOUT_S = 20.0  # without a response
 
 
 class Undelivered(Error):
-    """The message did not arrive. `again`: the next attempt may succeed."""
+    """The message did not arrive. `again`: the next attempt may succeed. `is_refusal`: another message may."""
 
     code = "undelivered"
 
-    def __init__(self, message: str, *, hint: str = "", again: bool = False, wait_s: float = 0.0) -> None:
+    def __init__(
+        self, message: str, *, hint: str = "", again: bool = False, wait_s: float = 0.0, is_refusal: bool = False
+    ) -> None:
         super().__init__(message, hint=hint)
         self.again, self.wait_s = again, wait_s
+        self.is_refusal = is_refusal
 
 
 def deliver(attempt: Callable[[float], None], limit_s: float) -> None:

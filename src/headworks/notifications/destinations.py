@@ -3,6 +3,7 @@
 https://[USER:PASSWORD@]HOST/PATH[#format=slack&token=TOKEN&ca=FILE]
 smtp://[USER:PASSWORD@]HOST[:PORT]?to=ADDRESS,ADDRESS[&from=ADDRESS&starttls=false&ca=FILE]
 smtps://…
+apprise:APPRISE_URL
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ FORMAT_NAMES = ("slack", "teams", "discord", "text", "json")
 SERVICES = {"hooks.slack.com": "slack", "webhook.office.com": "teams", "logic.azure.com": "teams"}
 SERVICES |= {"powerplatform.com": "teams", "discord.com": "discord", "discordapp.com": "discord", "ntfy.sh": "text"}
 URL_CHARS_MAX = 4000
+APPRISE = "apprise:"
 SYNTAX = "write https://HOST/PATH or smtp://HOST?to=ADDRESS"
 
 
@@ -56,12 +58,20 @@ class WebDestination(NamedTuple):
     ca: str = ""
 
 
-def parse_destination(url: str) -> MailDestination | WebDestination:
+class AppriseDestination(NamedTuple):
+    """A URL that only Apprise interprets."""
+
+    url: str
+
+
+def parse_destination(url: str) -> MailDestination | WebDestination | AppriseDestination:
     """Raise Refused for an invalid URL."""
     if len(url) > URL_CHARS_MAX:
         raise Refused(f"the URL is longer than {URL_CHARS_MAX} characters")
     if not url.isascii() or not url.isprintable() or " " in url:
         raise Refused("the URL contains characters that must be percent-encoded")
+    if url.startswith(APPRISE):
+        return AppriseDestination(url.removeprefix(APPRISE))
     try:
         parts = urlsplit(url)
         is_valid = bool(parts.hostname) and parts.port != 0 and bool((parts.hostname or "").encode("idna"))

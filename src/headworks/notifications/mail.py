@@ -23,6 +23,7 @@ from headworks.notifications.message import Alert, text_of
 from headworks.notifications.trust import client_context, untrusted
 
 AUTH_CONTINUE, AUTH_SUCCEEDED = 334, 235
+LOGIN_RETRY_S = 900.0  # frequent attempts with a wrong password can lock the account
 
 
 class Mail:
@@ -80,6 +81,8 @@ class Mail:
                 f"{server.host} rejected the message: {_reply_text(error.smtp_code, error.smtp_error)}",
                 hint=hint,
                 again=400 <= error.smtp_code < 500,
+                wait_s=LOGIN_RETRY_S if hint and error.smtp_code >= 500 else 0.0,
+                is_refusal=isinstance(error, smtplib.SMTPDataError) and error.smtp_code >= 500,
             ) from None
         except (OSError, smtplib.SMTPException) as error:
             reason = getattr(error, "strerror", None) or str(error) or type(error).__name__

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any
@@ -56,6 +57,9 @@ class Item(msgspec.Struct, frozen=True):
     output: list[str] = []
     commands: list[str] = []  # that show details
     fix: str = ""  # advice for the operator
+    severity: str | msgspec.UnsetType = msgspec.UNSET
+    link: str | msgspec.UnsetType = msgspec.UNSET  # to the console
+    keys: list[str] | msgspec.UnsetType = msgspec.UNSET  # all new devices of a digest
 
 
 class Alert(msgspec.Struct, frozen=True):
@@ -136,7 +140,30 @@ def _summarize_events(records: Sequence[Record], home: str) -> Item:
         else [_sanitized(last_state(str(line))) for line in output[-LINES_MAX:]],
         commands=commands,
         fix=_sanitized(str(advice.get("fix", ""))) if kind in OPEN_ALERTS else "",
+        severity=advice.get("severity", msgspec.UNSET),
+        link=newest.get("link") or msgspec.UNSET,
     )
+
+
+def digest_item(group: str, source: str, names: Sequence[str], at: float) -> Item:
+    """One item for the new alerts of a flood. `source` is their rule or node."""
+    keys = [_sanitized(name) for name in names]
+    title = f"{source}: {len(keys):,} more in alarm: {', '.join(keys)}"
+    lines = textwrap.wrap(
+        title, CHAT_CHARACTERS_MAX, max_lines=1 + CHAT_LINES_MAX, placeholder=" …", break_on_hyphens=False
+    )
+    return Item(lines[0], group, kind="AlertDigest", at=at, output=lines[1:], commands=["hw alert ls --all"], keys=keys)
+
+
+def brief_form(alert: Alert) -> Alert:
+    """Only titles and links, for a receiver that has refused the full message."""
+    items = [
+        msgspec.structs.replace(
+            item, title=item.title[:CHAT_CHARACTERS_MAX], output=[], commands=[], fix="", keys=msgspec.UNSET
+        )
+        for item in alert.items
+    ]
+    return msgspec.structs.replace(alert, items=items)
 
 
 def title_of(event: Mapping[str, Any]) -> str:
@@ -167,9 +194,12 @@ def _summarize_data(topic: str, records: Sequence[Record]) -> Item:
     )
 
 
-def text_of(alert: Alert) -> str:
+def text_of(alert: Alert, *, with_links: bool = True) -> str:
     """The message as plain text."""
-    parts = [f"{item.title}\n{details(item)}" for item in alert.items]
+    parts = [
+        f"{item.title}\n{details(item)}" + (f"\n  {item.link}" if with_links and item.link else "")
+        for item in alert.items
+    ]
     if alert.more:
         parts.append(f"… and {alert.more} more units; see `hw events`")
     return "\n\n".join([*parts, f"Sent by Headworks: platform {alert.platform} on {alert.host}."]) + "\n"

@@ -23,18 +23,26 @@ from headworks.notifications.trust import TRUST_HINT, client_context
 
 RESPONSE_BYTES_MAX = 300
 TEMPORARY = {408, 425, 429}
+REFUSALS = {400, 403, 406, 413, 415, 422, 451}  # may depend on the content, as with a size limit or a filter
 WAIT_S_MAX = 60.0
+_UNKNOWN_CHECK = re.compile(rb'\s*(OK \(not found\)|\{\s*"ok"\s*:\s*false)')  # of Healthchecks and Uptime Kuma
 
 
 def _escaped(text: str) -> str:
     return text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
 
 
+def _title(text: str) -> str:
+    """Mattermost reads mentions and Markdown links in this format. A zero-width space disarms them."""
+    return re.sub(r"((?<!\w)@(?=\w)|\](?=\())", "\\1\u200b", _escaped(text))
+
+
 def _slack_payload(alert: Alert) -> dict[str, Any]:
-    parts = [f"*{_escaped(alert.subject)}*"]
+    parts = [f"*{_title(alert.subject)}*"]
     for item in alert.items:
         lines = _escaped(details(item)).replace("```", "` ` `")  # which would end the block
-        parts.append(f"*{_escaped(item.title)}*\n```{lines}```")
+        parts.append(f"*{_title(item.title)}*\n```{lines}```")
+        parts += [f"<{_escaped(item.link)}|Open in the console>"] if item.link else []
     parts += [f"… and {alert.more} more units"] if alert.more else []
     return {"text": "\n".join(parts)}
 
@@ -47,6 +55,9 @@ def _teams_payload(alert: Alert) -> dict[str, Any]:
     for item in alert.items:
         body.append({**_line(item.title, weight="Bolder"), "spacing": "Medium"})
         body += [{**_line(line, fontType="Monospace"), "spacing": "None"} for line in details(item).splitlines()]
+        if item.link:
+            action = {"type": "Action.OpenUrl", "title": "Open in the console", "url": item.link}
+            body.append({"type": "ActionSet", "actions": [action]})
     body += [_line(f"… and {alert.more} more units")] if alert.more else []
     card = {"type": "AdaptiveCard", "$schema": "http://adaptivecards.io/schemas/adaptive-card.json", "version": "1.4"}
     content = {"contentType": "application/vnd.microsoft.card.adaptive", "content": {**card, "body": body}}
@@ -63,8 +74,9 @@ def _json_payload(alert: Alert) -> dict[str, Any]:
 
 def _discord_payload(alert: Alert) -> dict[str, Any]:
     """Use a code block and disable mentions, so that output can neither format the message nor notify anyone."""
-    text = re.sub("`(?=`)", "` ", text_of(alert))
-    return {"content": f"```\n{text}```", "allowed_mentions": {"parse": []}}
+    text = re.sub("`(?=`)", "` ", text_of(alert, with_links=False))
+    links = "".join(f"\n<{item.link}>" for item in alert.items if item.link)
+    return {"content": f"```\n{text}```{links}", "allowed_mentions": {"parse": []}}
 
 
 class Format(NamedTuple):
@@ -76,12 +88,16 @@ class Format(NamedTuple):
 
     def encode(self, alert: Alert) -> bytes:
         """Return the most detailed request body that fits the limit."""
+        return self.fit(alert)[1]
+
+    def fit(self, alert: Alert) -> tuple[Alert, bytes]:
+        """Return the most detailed version that fits the limit, and its request body."""
         for version in short_forms(alert) if self.bytes_max else [alert]:
             payload = self.render(version)
             body = payload.encode(errors="replace") if isinstance(payload, str) else msgspec.json.encode(payload)
             if self.bytes_max is None or len(body) <= self.bytes_max:
                 break
-        return body
+        return version, body
 
 
 FORMATS: Mapping[str, Format] = {
@@ -132,6 +148,9 @@ class Webhook:
             raise Undelivered(message, hint=error.hint, again=not isinstance(error, Untrusted)) from None
         if response.status >= 300:
             raise self._refused(response)
+        if self._body is None and _UNKNOWN_CHECK.match(response.body):
+            hint = "copy the URL of an existing check to `alerts.heartbeat`"
+            raise Undelivered(f"{self._host} does not recognise this check", hint=hint)
 
     def _refused(self, response: Response) -> Undelivered:
         status = response.status
@@ -145,5 +164,6 @@ class Webhook:
         return Undelivered(
             f"{self._host} returned HTTP {status} {excerpt or responses.get(status, '')}".rstrip(),
             again=status >= 500 or status in TEMPORARY,
+            is_refusal=status in REFUSALS,
             wait_s=min(WAIT_S_MAX, float(after)) if after.isdecimal() else 0.0,
         )

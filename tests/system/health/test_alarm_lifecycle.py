@@ -27,7 +27,9 @@ def alarms(here: Site) -> dict[str, dict]:
 
 def send(here: Site, readings: dict[str, float]) -> None:
     bootstrap = wait_for(lambda: Client(here.home).platform()["bootstrap"], "the broker")
-    produce(bootstrap, "readings", [{"key": "hall", "device": key, "celsius": value} for key, value in readings.items()])
+    produce(
+        bootstrap, "readings", [{"key": "hall", "device": key, "celsius": value} for key, value in readings.items()]
+    )
 
 
 def test_each_alarm_of_a_flood_has_its_own_lifecycle():
@@ -45,6 +47,12 @@ def test_each_alarm_of_a_flood_has_its_own_lifecycle():
         here.hw("alert", "retire", "p0600").good()
         wait_for(lambda: alarms(here)["p0500"]["reading"]["value"] == 97.5, "the current value")
         wait_for(lambda: "late" in alarms(here) and "p0600" not in alarms(here), "the new and the retired device")
+
+        def digests() -> list[list[str]]:
+            return [item["keys"] for post in chat.posts for item in post.body["items"] if item["kind"] == "AlertDigest"]
+
+        wait_for(lambda: ["late"] in digests(), "the digest of the new device")
+        assert sum(map(len, digests())) == 981 and len(chat.posts) < 20
 
         here.hw("stop", "alert-hot").good()
         os.kill(here.pid("system"), signal.SIGKILL)
@@ -67,6 +75,46 @@ def test_each_alarm_of_a_flood_has_its_own_lifecycle():
         send(here, {"p0600": 99})
         wait_for(lambda: "p0600" in alarms(here), "the return of a retired device")
         history = here.hw("alert", "history", "p0*", "--json").json
-        assert history["total"] == 1001 and (history["ranking"][0]["key"], history["ranking"][0]["count"]) == ("p0600", 2)
+        assert history["total"] == 1001 and (history["ranking"][0]["key"], history["ranking"][0]["count"]) == (
+            "p0600",
+            2,
+        )
         here.hw("alert", "ack", "rule:hot:*").good()
         assert all(item["taken_by"] for item in alarms(here).values())
+
+
+ROUTES = """
+topics: {readings: {}}
+console: {url: "https://plant.example"}
+alerts:
+  after: 0s
+  to: CHAT/
+  routes:
+    - {to: PAGER/, severity: critical, escalate_after: 2s}
+    - {to: PAGER/discord#format=discord, rules: cold}
+  rules:
+    hot: {topic: readings, by: device, when: celsius > 90, severity: critical}
+    cold: {topic: readings, by: device, when: celsius < 5}
+"""
+
+
+def test_alarms_are_routed_and_escalated_and_a_refused_one_blocks_no_other():
+    with http_server() as chat, http_server() as pager, site() as here:
+        chat.filtered = [b"spam", b"ack rule:hot:long"]
+        here.up(ROUTES.replace("CHAT", chat.url).replace("PAGER", pager.url))
+        send(here, {"spam": 95, "long": 95})
+        wait_for(lambda: "cannot send alerts" in here.hw("status").out, "the refusals")
+        wait_for(lambda: ("AlertRaised", "rule:hot:long") in chat.alerts(), "the brief form")
+        wait_for(lambda: len(pager.alerts()) == 2, "the escalation")
+        assert "https://plant.example/#/alerts/rule%3Ahot%3Aspam" in str(pager.posts)
+
+        send(here, {f"tank-{number}": 0 for number in range(10)})
+        wait_for(lambda: ("AlertRaised", "rule:cold:tank-9") in chat.alerts(), "the later alarms")
+        wait_for(lambda: all(f"tank-{number} has" in str(pager.posts) for number in range(10)), "the split message")
+
+        here.hw("alert", "ack", "rule:hot:long").good()
+        here.hw("alert", "silence", "long", "--for", "4s").good()
+        wait_for(lambda: ("AlertRepeated", "rule:hot:long") in chat.alerts(), "the expiry")
+        assert not alarms(here)["long"]["taken_by"]
+        wait_for(lambda: "refused the message about rule:hot:spam" in here.hw("status", "--json").out, "the report")
+        assert {about for _, about in pager.alerts()} == {"rule:hot:spam", "rule:hot:long"}

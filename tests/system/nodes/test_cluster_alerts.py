@@ -6,10 +6,12 @@ import json
 
 import pytest
 
+from headworks.client import Client
 from support.background import settle
 from support.cli import Site
 from support.machines import machines, power_off
 from support.receivers import http_server
+from support.stages import produce
 from support.tunnels import with_openssh
 from support.waiting import wait_for
 
@@ -108,6 +110,49 @@ def test_each_alert_is_sent_once_also_after_the_loss_of_a_server() -> None:
         assert_announced((a, b, c), set())
         for subject in ("main/pump@box", "node:c", "store:shared"):
             assert kinds(subject) == [RAISED, SOLVED], hook.alerts()
+
+
+@pytest.mark.nightly
+def test_the_alarms_of_an_edge_node_are_handled_on_any_server() -> None:
+    with with_openssh(), http_server() as hook, machines("a", "b", "box", edges=["box"]) as (a, b, box):
+
+        def alarms(node: Site) -> dict[str, dict]:
+            listed = Client(node.home).call("GET", "/v1/alerts?all=1")["alerts"]
+            return {alert["key"]: alert for alert in listed if alert["rule"]}
+
+        def notified() -> list[str]:
+            items = [item for post in hook.posts for item in post.body["items"] if item["kind"] != SOLVED]
+            single = [item["unit"][len("rule:hot:") : -len("@box")] for item in items if "rule:hot:p" in item["unit"]]
+            return single + [key for item in items for key in item.get("keys", ())]
+
+        a.up(f"alerts: {{after: 1s, to: '{hook.url}/'}}")
+        box.up("topics: {readings: {}}\nalerts: {after: 1s, rules: {hot: {topic: readings, when: celsius > 90}}}")
+        b.hw("alert", "silence", "p01", "--for", "1h").good()
+        box.hw("alert", "silence", "p40", "--for", "1h").good()
+        wait_for(lambda: "p40@box" in a.hw("alert", "silences").out, "the silence of the edge node")
+        bootstrap = wait_for(lambda: Client(box.home).platform()["bootstrap"], "the broker")
+        keys = [f"p{number:02}" for number in range(50)]
+        produce(bootstrap, "readings", [{"key": key, "celsius": 95} for key in keys])
+        wait_for(lambda: len(notified()) >= 48, "the notifications")
+        assert alarms(a)["p30"]["reading"]["value"] == 95 and sorted(alarms(a)) == keys
+
+        b.hw("alert", "ack", "rule:hot:p30@box", "--note", "from b").good()
+        assert alarms(box)["p30"]["note"] == "from b"
+        box.hw("alert", "ack", "rule:hot:p02", "--note", "on site").good()
+        wait_for(lambda: "on site" in a.hw("alert", "ls").out, "the acknowledgement of the edge node")
+        assert a.hw("alert", "history", "p*", "--json").json["total"] == 50
+        assert sorted(notified()) == sorted(set(keys) - {"p01", "p40"})
+
+        box.hw("down").good()
+        wait_for(lambda: alarms(a)["p31"]["state"] == "stale", "the last known alarms")
+        a.hw("alert", "ack", "rule:hot:p31@box", "--note", "offline").good()
+        assert "box does not have this change yet" in a.hw("alert", "retire", "p32").good().out
+        box.hw("up", "-d").good()
+        wait_for(lambda: alarms(box)["p31"]["note"] == "offline" and "p32" not in alarms(box), "the reconnection")
+        b.hw("alert", "silence", "p02", "--for", "4s").good()
+        wait_for(lambda: notified().count("p02") == 2, "the expiry")
+        settle(a.home, b.home)
+        assert notified().count("p02") == 2
 
 
 def assert_announced(servers, announced: set[str]) -> None:

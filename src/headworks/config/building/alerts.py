@@ -9,7 +9,7 @@ from headworks.config.building.declared import Declared
 from headworks.config.schema.alerts import Alerts
 from headworks.errors import Refused
 from headworks.model.specs import AlertRoute, AlertSettings
-from headworks.notifications.destinations import WebDestination, parse_destination
+from headworks.notifications.destinations import APPRISE, WebDestination, parse_destination
 
 HEARTBEAT_S_MIN = 1.0
 DESTINATIONS_MAX = 20
@@ -54,6 +54,10 @@ def _url(declared: Declared, written: str, *key: str | int) -> str:
     path = ("alerts", *key)
     url = declared.text(written, *path, secrets=True).strip()
     if _REFERENCE.match(url):  # the secret holds the URL
+        return url
+    if url.startswith(APPRISE) and not _REFERENCE.search(url):
+        hint = "run `hw secret set NAME`, and write apprise:${secret:NAME}"
+        declared.refuse(path, "an Apprise URL must use a secret, because it usually contains a token", hint)
         return url
     if _LITERAL_CREDENTIAL.search(url):
         message = "a literal password is not allowed because the configuration is stored and displayed"

@@ -84,6 +84,17 @@ class ClusterDestinations:
         return inherited_settings(self._own, self.inherited, self._usable)
 
     @property
+    def _own_console_url(self) -> str:
+        spec = self._context.controller.state.spec
+        return spec.console.url.rstrip("/") if spec is not None and spec.console is not None else ""
+
+    @property
+    def console_url(self) -> str:
+        """The address for links: this node's `console.url`, or else that of another server."""
+        declared = (item.console_url for item in self._stored.declarations.values())
+        return next(filter(None, (self._own_console_url, *declared)), "")
+
+    @property
     def unusable(self) -> set[str]:
         """The inherited URLs for which this server lacks a secret or a file."""
         return self._urls(self.inherited) - self._usable
@@ -133,12 +144,15 @@ class ClusterDestinations:
         """Declare this server's destinations, or withdraw them. A new machine with a former name withdraws nothing."""
         own, known = self._own, self._stored.declarations
         declared = replace(own, heartbeat="") if own.to else AlertSettings()
-        is_current = self._node in known and known[self._node].settings == declared
+        url = self._own_console_url
+        is_current = (
+            self._node in known and known[self._node].settings == declared and known[self._node].console_url == url
+        )
         if own.to and is_current and self._stored.has_declared:
             return
         if own.to or self._stored.has_declared:
             serial = max([int(time.time() * 1e3), *(item.serial + 1 for item in known.values())])
-            await self._merge({self._node: Declaration(serial, declared)}, has_declared=bool(own.to))
+            await self._merge({self._node: Declaration(serial, declared, url)}, has_declared=bool(own.to))
 
     async def _exchange(self, nodes: Collection[str], share: Sequence[str] = ()) -> list[str]:
         """Returns the servers that were unreachable. One with an older version rejects the request."""

@@ -15,12 +15,15 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from math import inf
 from pathlib import Path
 
 import msgspec
 
 from headworks.config.known_secrets import KnownSecrets
 from headworks.core import notifications
+from headworks.core.notification_routes import withheld
+from headworks.core.refused_notices import Refusals
 from headworks.errors import Error
 from headworks.foundation import files
 from headworks.foundation.durations import backoff_s
@@ -43,6 +46,8 @@ CONNECT_S = 15.0
 STANDBY_S = 15.0  # the head start of the declaring server, which learns of an alert from a check-in
 SAVE_RETRY_S = 5.0
 FAILURES_TOLERATED = 2
+DROPPED_S = 3600.0  # how long a dropped message is reported
+DIGEST_S_MAX = 60.0
 ID_PREFIX = "notification:"
 UNUSABLE = "this server lacks a secret or file of the cluster's destination"
 UNUSABLE_HINT = "share the secret with `hw secret set NAME --force`, or copy the file to this server"
@@ -59,6 +64,11 @@ class _Destination:
     error: Undelivered | None = None
     batch: list[Notice] = field(default_factory=list)  # of the last attempt
     reached: set[str] = field(default_factory=set)  # the mail recipients that have that batch
+    refusals: Refusals = field(default_factory=Refusals)
+    parked_until: float = 0.0
+    digest_at: float = 0.0  # the earliest time for the next digest
+    dropped: str = ""  # describes the last message that was given up
+    dropped_until: float = 0.0
 
 
 class Notifier:
@@ -105,11 +115,14 @@ class Notifier:
         has_queued = any(destination.outbox.queue for destination in self._destinations.values())
         return has_queued or self._unsaved.is_set() or self._is_saving
 
-    def update(self, alerts: Mapping[str, Alert], resolution: Callable[[Alert], str]) -> None:
-        """Queue the notices for the open alerts. `resolution` explains why an alert is no longer among them."""
+    def update(self, alerts: Mapping[str, Alert], resolution: Callable[[Alert], str]) -> float | None:
+        """Queue the notices for the open alerts. `resolution` explains why an alert is no longer among them.
+
+        Returns the delay after which it must be called again, as for an escalation.
+        """
         self._configure()
         node = self._standby_node
-        alerts = {id: alert for id, alert in alerts.items() if not alert.is_quiet}
+        delays = [item.dropped_until - time.monotonic() for item in self._destinations.values()]
 
         def local_resolution(alert: Alert) -> str:
             return resolution(notifications.as_local(alert, node) if node else alert)
@@ -121,9 +134,12 @@ class Notifier:
             if node:
                 reported = (notifications.as_reported(alert, node) for alert in own_alerts.values())
                 own_alerts = {alert.problem.about: alert for alert in reported}
-            if notifications.enqueue(destination.outbox, own_alerts, local_resolution, time.time()):
+            waiting = withheld(own_alerts, self._settings, destination.url, time.time())
+            delays += waiting.values()
+            if notifications.enqueue(destination.outbox, own_alerts, local_resolution, time.time(), waiting):
                 self._unsaved.set()
                 destination.wake.set()
+        return min((delay_s for delay_s in delays if 0 < delay_s < inf), default=None)
 
     def _configure(self) -> None:
         urls = {destination_id(url): url for url in self._settings.to}
@@ -147,7 +163,7 @@ class Notifier:
     def _is_responsible(self, destination: str, problem: Problem) -> bool:
         """Leave a node's alerts to it if it notifies this destination itself. Only servers send cluster alerts."""
         nodes, node = self._context.nodes, split_node(problem.about)[1]
-        if problem.about == ID_PREFIX + destination:
+        if problem.about.startswith(ID_PREFIX + destination):
             return False
         if nodes.identity is None or nodes.apps is None or not problem.shared:
             return True
@@ -194,7 +210,9 @@ class Notifier:
             peers = await self._query_servers(id) if destination.is_sending else []
             listed = {condition.id for condition in self._context.controller.conditions.all()}
             listed |= {on_node(id, self._standby_node) for id in listed}
-            queued, batch = len(outbox.queue), notifications.next_batch(outbox, peers, self._settings.remind_s, listed)
+            listed |= {id for id, alert in outbox.announced.items() if alert.problem.group}
+            queued = len(outbox.queue)
+            batch = self._next_batch(destination, peers, listed)
             if self.cluster.is_declarer_up and all(0 <= time.time() - notice.at < STANDBY_S for notice in batch):
                 batch = []
             if batch:
@@ -208,6 +226,16 @@ class Notifier:
             self._untested.discard(id)
             self._report()
         return 0.0 if batch or not outbox.queue else random.uniform(CONTENDED_S / 10, CONTENDED_S)
+
+    def _next_batch(self, destination: _Destination, peers: Sequence[PeerOutbox], listed: set[str]) -> list[Notice]:
+        """Digests are spaced out, and refused notices wait until no other is due."""
+        outbox, now, remind_s = destination.outbox, time.monotonic(), self._settings.remind_s
+        deferred = {notice.id for notice in outbox.queue if notice.alert.problem.group and now < destination.digest_at}
+        parked = destination.refusals.parked
+        batch = notifications.next_batch(outbox, peers, remind_s, listed, deferred | parked)
+        if parked and not batch and now >= destination.parked_until:
+            batch = notifications.next_batch(outbox, peers, remind_s, listed, deferred)
+        return destination.refusals.narrow(batch)
 
     def _is_connecting(self) -> bool:
         """Whether this process has just started, and does not know yet which servers are up."""
@@ -230,26 +258,40 @@ class Notifier:
     async def _send(self, destination: _Destination, batch: list[Notice]) -> None:
         if destination.reached:  # finish the mail that some recipients already have
             batch = destination.batch
+        elif not notifications.needs_message(batch):
+            notifications.record_delivery(destination.outbox, batch, time.time())
+            return
         destination.batch = batch
-        destination.error = error = await self._attempt(destination.url, batch, destination.reached)
+        is_brief = destination.refusals.needs_brief(batch)
+        destination.error = error = await self._attempt(destination.url, batch, destination.reached, is_brief=is_brief)
         if error is None or (destination.reached and not error.again):  # a rejected recipient blocks no other
             notifications.record_delivery(destination.outbox, batch, time.time())
             destination.failures, destination.reached = 0 if error is None else FAILURES_TOLERATED + 1, set()
+            destination.refusals.accepted(batch)
+            destination.parked_until = 0.0
+            if batch[0].alert.problem.group:
+                destination.digest_at = time.monotonic() + min(self._settings.after_s, DIGEST_S_MAX)
         else:
-            destination.failures += 1
-            delay_s = max(error.wait_s, backoff_s(destination.failures, FIRST_RETRY_S, LAST_RETRY_S))
-            destination.retry_at = time.monotonic() + delay_s
+            _record_failure(destination, batch, error)
         self._report()
 
-    async def _attempt(self, url: str, batch: Sequence[Notice], reached: set[str]) -> Undelivered | None:
+    async def _attempt(
+        self, url: str, batch: list[Notice], reached: set[str], *, is_brief: bool = False
+    ) -> Undelivered | None:
+        """Send a batch, after removing the notices for which the destination's format has no room."""
         spec, identity = self._context.controller.state.spec, self._context.nodes.identity
         platform = spec.name if spec else identity.platform if identity else ""
+        links = {"console": self.cluster.console_url, "node": identity.name if identity else ""}
 
         def work() -> None:
+            from headworks.notifications.message import brief_form
             from headworks.system.notifications import sender
 
-            message = sender.compose(self._home, platform, batch, self._secrets.redactor())
-            sender.send(self._home, url, message, reached)
+            message = sender.compose(self._home, platform, batch, self._secrets.redactor(), **links)
+            if (count := sender.items_that_fit(self._home, url, message)) < len(message.items):
+                del batch[count:]
+                message = sender.compose(self._home, platform, batch, self._secrets.redactor(), **links)
+            sender.send(self._home, url, brief_form(message) if is_brief else message, reached)
 
         if (error := await attempt(work)) is None:
             self._untested.discard(destination_id(url))
@@ -269,6 +311,7 @@ class Notifier:
             destination.error = error
             if error is None:
                 destination.failures, destination.retry_at = 0, 0.0
+                destination.parked_until = destination.dropped_until = 0.0
                 destination.wake.set()
         self._report()
         return [*errors, *(Undelivered(UNUSABLE, hint=UNUSABLE_HINT) for _ in self.cluster.unusable)]
@@ -299,9 +342,37 @@ class Notifier:
             )
             for id, error in failing.items()
         ]
+        conditions += [
+            Condition(
+                f"{ID_PREFIX}{id}:refused",
+                f"destination {numbers.get(id, '?')} of `alerts.to` has refused {destination.dropped}",
+                "check the receiver's limits and filters; it accepts other messages",
+                "hw alert test",
+                kind=Kind.NOTIFICATION,
+            )
+            for id, destination in self._destinations.items()
+            if time.monotonic() < destination.dropped_until
+        ]
         untested = [Condition(ID_PREFIX + id, "", kind=Kind.NOTIFICATION) for id in self._untested]
         self._context.controller.conditions.set("notifications", conditions)
         self._context.controller.conditions.set("untested notifications", untested, stale=True)
+
+
+def _record_failure(destination: _Destination, batch: list[Notice], error: Undelivered) -> None:
+    """An outage delays all notices, and a refusal only those that were refused."""
+    now = time.monotonic()
+    destination.failures += 1
+    destination.retry_at = now + max(error.wait_s, backoff_s(destination.failures, FIRST_RETRY_S, LAST_RETRY_S))
+    if not error.is_refusal:
+        return
+    destination.parked_until = destination.retry_at
+    destination.retry_at = now + FIRST_RETRY_S
+    if destination.refusals.refused(batch) and not error.again:
+        notifications.record_delivery(destination.outbox, batch, time.time())
+        destination.refusals.forget(batch)
+        destination.dropped = f"the message about {batch[0].id}: {error.message}"
+        destination.dropped_until = now + DROPPED_S
+        destination.failures, destination.error = 0, None
 
 
 def _load(home: Path) -> dict[str, Outbox]:

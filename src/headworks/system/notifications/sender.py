@@ -8,24 +8,44 @@ from __future__ import annotations
 import socket
 from collections.abc import Sequence
 from pathlib import Path
+from urllib.parse import quote
+
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from headworks.config.outbound import read_outbound
 from headworks.config.secrets import expand_url
 from headworks.core.alerts import event_data
 from headworks.errors import Refused
 from headworks.foundation.redact import Redactor
+from headworks.model.alert_rules import others_id, split_alarm_id
+from headworks.model.alerts import SEVERITIES
+from headworks.model.fleet import OMITTED_CONDITIONS
 from headworks.model.notifications import Notice
 from headworks.model.trigger_input import EVENTS_TOPIC
+from headworks.names import on_node, short, split_node
+from headworks.notifications import apprise_service
 from headworks.notifications.delivery import ATTEMPT_TIMEOUT_S, Undelivered
-from headworks.notifications.destinations import MailDestination, WebDestination, parse_destination
+from headworks.notifications.destinations import (
+    APPRISE,
+    AppriseDestination,
+    MailDestination,
+    WebDestination,
+    parse_destination,
+)
 from headworks.notifications.mail import Mail
-from headworks.notifications.message import Alert, alert_of
-from headworks.notifications.webhook import Webhook
+from headworks.notifications.message import Alert, Item, alert_of, brief_form, digest_item
+from headworks.notifications.webhook import FORMATS, Webhook
 from headworks.system.runs.causes import last_output
 
 
-def compose(home: Path, platform: str, notices: Sequence[Notice], redactor: Redactor) -> Alert:
-    """Build the same message as `hw alert` does for the corresponding events."""
+def compose(
+    home: Path, platform: str, notices: Sequence[Notice], redactor: Redactor, *, console: str, node: str
+) -> Alert:
+    """Build the same message as `hw alert` does for the corresponding events, with links to a `console` URL."""
+    if notices[0].alert.problem.group:
+        digest = replace(_digest(notices, redactor), link=f"{console}/#/overview" if console else UNSET)
+        return alert_of([], platform, socket.gethostname(), otherwise=[digest])
     records = []
     for notice in notices:
         at = notice.alert.raised_at if notice.kind == "AlertRaised" else notice.at
@@ -33,8 +53,33 @@ def compose(home: Path, platform: str, notices: Sequence[Notice], redactor: Reda
         run = notice.alert.problem.run if notice.kind != "AlertSolved" else ""
         value = redactor.cleaned({**event, "data": event_data(notice.alert)})
         output = last_output(home, notice.id, run, redactor) if run else []
-        records.append({"topic": EVENTS_TOPIC, "value": value, "output": output})
+        id = notice.id if notice.alert.problem.shared else on_node(notice.id, node)
+        link = console and f"{console}/#/{_console_page(notice, id)}"
+        records.append({"topic": EVENTS_TOPIC, "value": value, "output": output, "link": link})
     return alert_of(records, platform, socket.gethostname(), home=str(home))
+
+
+def _console_page(notice: Notice, id: str) -> str:
+    is_group = split_node(id)[0] in (OMITTED_CONDITIONS, others_id(split_alarm_id(id)[0]))
+    return "overview" if is_group or notice.kind == "AlertSolved" else f"alerts/{quote(id, safe='')}"
+
+
+def _digest(notices: Sequence[Notice], redactor: Redactor) -> Item:
+    problems = [notice.alert.problem for notice in notices if notice.kind != "AlertSolved"]
+    group = problems[0].group
+    rule, node = split_alarm_id(group)[0], split_node(group)[1]
+    names = [split_alarm_id(problem.about)[1] or short(problem.about) for problem in problems]
+    item = digest_item(group, f"rule {rule}" if rule else f"node {node}", redactor.cleaned(names), notices[-1].at)
+    severities = {problem.severity for problem in problems}
+    return replace(item, severity=next(filter(severities.__contains__, SEVERITIES), "warning"))
+
+
+def items_that_fit(home: Path, url: str, message: Alert) -> int:
+    """How many items of a message the destination's format can show, but at least one."""
+    destination = _resolve(home, url)
+    if isinstance(destination, WebDestination):
+        message = FORMATS[destination.format].fit(message)[0]
+    return max(1, len(message.items))
 
 
 def send(home: Path, url: str, message: Alert, reached: set[str]) -> None:
@@ -45,6 +90,9 @@ def send(home: Path, url: str, message: Alert, reached: set[str]) -> None:
     destination = _resolve(home, url)
     if isinstance(destination, WebDestination):
         _call_webhook(home, destination, message)
+        return
+    if isinstance(destination, AppriseDestination):
+        apprise_service.send(destination.url, brief_form(message), read_outbound(home), 2 * ATTEMPT_TIMEOUT_S)
         return
     mail = Mail(destination.server, destination.sender, destination.recipients, message, outbound=read_outbound(home))
     mail.leave_out(reached)
@@ -68,9 +116,10 @@ def _call_webhook(home: Path, destination: WebDestination, message: Alert | None
     Webhook(url, headers, form, message, ca=destination.ca, outbound=read_outbound(home)).send(ATTEMPT_TIMEOUT_S)
 
 
-def _resolve(home: Path, url: str) -> MailDestination | WebDestination:
+def _resolve(home: Path, url: str) -> MailDestination | WebDestination | AppriseDestination:
     """Secrets are read for each attempt, so a rotation needs no restart."""
+    prefix = APPRISE if url.startswith(APPRISE) else ""
     try:
-        return parse_destination(expand_url(str(home), url))
+        return parse_destination(prefix + expand_url(str(home), url.removeprefix(prefix)))
     except Refused as error:
         raise Undelivered(error.message, hint=error.hint) from None

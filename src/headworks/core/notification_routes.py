@@ -1,0 +1,36 @@
+"""Decides which alerts a destination receives, and when: silences, routes and escalation. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from fnmatch import fnmatchcase
+from math import inf
+
+from headworks.core.alerts import attended_groups
+from headworks.model.alert_rules import split_alarm_id
+from headworks.model.alerts import Alert, Problem
+from headworks.model.specs import AlertRoute, AlertSettings
+from headworks.names import short
+
+
+def withheld(alerts: Mapping[str, Alert], settings: AlertSettings, url: str, now: float) -> dict[str, float]:
+    """The alerts that are not due at a destination, with the seconds until they escalate to it, or infinity."""
+    routes = [route for route in settings.routes if url in route.to] or [AlertRoute((url,))]
+    attended, waiting = attended_groups(alerts), dict[str, float]()
+    for id, alert in alerts.items():
+        delay_s = min((route.escalate_after_s for route in routes if _matches(route, alert.problem)), default=inf)
+        age_s = now - max(alert.raised_at, alert.resumed_at)
+        if alert.is_silenced or (delay_s and (alert.taken_by or id in attended)):
+            waiting[id] = inf
+        elif abs(age_s) < delay_s:  # after a large clock step back, it is due at once
+            waiting[id] = delay_s - age_s
+    return waiting
+
+
+def _matches(route: AlertRoute, problem: Problem) -> bool:
+    if route.severity and problem.severity not in route.severity:
+        return False
+    if not route.rules:
+        return True
+    rule = split_alarm_id(problem.about)[0]
+    return bool(rule) and any(fnmatchcase(rule, short(pattern)) for pattern in route.rules)

@@ -1,0 +1,239 @@
+"""Silences, floods, routes, refusals and the exchange between nodes, on a fake clock."""
+
+from __future__ import annotations
+
+from math import inf
+
+import pytest
+from msgspec.structs import replace
+
+from headworks.core import notifications
+from headworks.core.alert_history import episodes_of, rank
+from headworks.core.alerts import GROUPED_MAX, Findings, Memory, judge
+from headworks.core.cluster import alert_exchange
+from headworks.core.health.consequences import consequences
+from headworks.core.notification_routes import withheld
+from headworks.core.refused_notices import Refusals
+from headworks.core.turn import step
+from headworks.model import codec
+from headworks.model.alert_controls import AlertControlsChanged, Retirement, Silence, SilenceIndex, silences_in
+from headworks.model.alerts import Alert, AlertAcknowledged, Problem
+from headworks.model.conditions import Condition, Kind
+from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY
+from headworks.model.notifications import Notice, Outbox
+from headworks.model.specs import AlertRoute, AlertSettings, PlatformSpec, UnitSpec
+from headworks.model.state import Now, State
+
+START = 1_790_000_000.0
+HOT = Problem("rule:hot:pump-1", "too hot", final=True, severity="critical")
+OTHERS = replace(HOT, about="rule:hot:+")
+SETTINGS = AlertSettings(after_s=0.0, remind_s=100.0)
+
+
+class Node:
+    """The alerts of one node. Its state is reloaded from the stored entries after each turn."""
+
+    def __init__(self, name: str = "") -> None:
+        self.name = name
+        self.state, self.memory, self.outbox = State(), Memory(), Outbox()
+        self.now = Now(0.0, START)
+        self.stored, self.events = {}, []
+
+    def fold(self, *events) -> list[str]:
+        turn = step(self.state, list(events), self.now)
+        self.stored |= {
+            key: codec.encode_entry(turn.state, key) for key in turn.writes & {ALERTS_KEY, ALERT_CONTROLS_KEY}
+        }
+        self.state = codec.decode_state((key, value) for key, value in self.stored.items() if value)
+        self.events += turn.events
+        return [event.kind for event in turn.events]
+
+    def check(self, at_s: float, *problems: Problem) -> list[str]:
+        self.now = Now(at_s, START + at_s)
+        ended = dict.fromkeys(self.state.alerts.keys() - {problem.about for problem in problems}, "resolved")
+        indexes = (
+            silences_in(state, self.state.alert_controls, self.now.wall, self.name) for state in ("active", "expired")
+        )
+        seen = judge(self.state.alerts, Findings(problems, ended, *indexes), self.memory, SETTINGS, self.now)
+        return self.fold(seen) if seen else []
+
+    def silence(self, pattern: str, from_s: float, until_s: float, **fields) -> None:
+        self.fold(AlertControlsChanged((Silence(pattern, pattern, START + from_s, START + until_s, **fields),)))
+
+    def notices(self, settings: AlertSettings = SETTINGS) -> list[str]:
+        waiting = withheld(self.state.alerts, settings, "url", self.now.wall)
+        notifications.enqueue(self.outbox, self.state.alerts, lambda _: "resolved", self.now.wall, waiting)
+        batch = notifications.next_batch(self.outbox, [], settings.remind_s, self.state.alerts)
+        notifications.record_delivery(self.outbox, batch, self.now.wall)
+        return [notice.kind for notice in batch]
+
+    def receive(self, sender: Node, *, is_edge: bool = False) -> None:
+        offer = alert_exchange.offer(sender.state, sender.name)
+        if is_edge:
+            offer = alert_exchange.confined(offer, sender.name, is_incoming=True)
+        acknowledgements = alert_exchange.accepted_acknowledgements(self.state.alerts, offer, self.name, sender.name)
+        self.fold(alert_exchange.accepted_controls(self.state, offer, self.now.wall), *acknowledgements)
+
+
+def member(key: object) -> Problem:
+    return replace(HOT, about=f"rule:hot:{key}", group=OTHERS.about)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "id", "matches"),
+    [
+        ("pump-1", "rule:hot:pump-1", True),
+        ("pump-1", "rule:hot:pump-10", False),
+        ("pump-*", "rule:shop/silent:pump-1@box", True),
+        ("rule:hot:*", "rule:cold:pump-1", False),
+        ("tank [1] @a", "rule:hot:tank%20%5B1%5D%20%40a", True),
+        ("web", "crashes:main/web", True),
+        ("web", "shop/web", False),
+        ("*@here", "storage:/var", True),
+        ("*@here", "storage:/var@box", False),
+    ],
+)
+def test_a_pattern_selects_an_id_a_device_or_a_unit(pattern, id, matches):
+    assert bool(SilenceIndex([Silence("1", pattern, 0, 1)], "here").find(id)) == matches
+
+
+def test_an_exact_silence_has_no_wildcards():
+    index = SilenceIndex([Silence("1", "*", 0, 1, exact=True)])
+    assert index.find("rule:hot:%2A") and not index.find(HOT.about)
+
+
+@pytest.mark.parametrize("shared", [False, True])
+def test_a_planned_silence_ends_with_a_new_notification_despite_an_acknowledgement(shared):
+    node, problem = Node(), replace(HOT, shared=shared)
+    node.silence("pump-1", 10, 20)
+    assert node.check(0, problem) == node.notices() == ["AlertRaised"]
+    node.fold(AlertAcknowledged(HOT.about, "ann"))
+    assert node.check(10, problem) == node.notices() == []
+    assert node.check(20, problem) == node.notices() == ["AlertRepeated"]
+    assert not node.state.alerts[HOT.about].taken_by
+
+
+def test_silenced_episodes_send_nothing_but_are_in_the_history():
+    node = Node()
+    node.silence("pump-*", 0, 1000)
+    assert node.check(0, HOT) == ["QuietAlertRaised"]
+    assert node.check(500, HOT) == node.notices() == []
+    assert node.check(600) == ["QuietAlertSolved"] and not node.notices()
+    node.check(900, HOT)
+    assert node.check(1000, HOT) == node.notices() == ["AlertRaised"]
+    node.fold(AlertAcknowledged(HOT.about, "ann", "valve"))
+    episodes = episodes_of(event for event in node.events if "Alert" in event.kind)
+    assert [(item.resolved_at, item.note, item.silenced) for item in episodes] == [
+        (None, "valve", True),
+        (START + 600, "", True),
+    ]
+    assert [(item.key, item.count, item.total_s) for item in rank(episodes, START + 1000)] == [("pump-1", 2, 700)]
+
+
+def test_the_shared_alert_follows_its_members():
+    node, flood = Node(), (OTHERS, member("a"), member("b"))
+    node.silence("a", 0, 1000)
+    node.check(0, *flood[:2])
+    assert not node.notices()
+    assert node.check(1, *flood) == ["QuietAlertRaised", "AlertRaised"]
+    assert node.check(200, *flood) == ["AlertRepeated"]
+    node.fold(AlertAcknowledged("rule:hot:b", "ann"))
+    assert node.check(400, *flood) == []
+
+
+def test_a_flood_neither_displaces_nor_delays_other_alerts():
+    node = Node()
+    node.check(0, *map(member, range(GROUPED_MAX + 1)), HOT)
+    assert [len(node.notices()), len(node.notices())] == [1, GROUPED_MAX]
+
+
+def test_only_a_matching_and_unacknowledged_alert_escalates():
+    settings = replace(SETTINGS, routes=(AlertRoute(("url",), ("critical",), ("h*",), 60.0),))
+    taken, cold = replace(HOT, about="rule:hot:taken"), replace(HOT, about="rule:cold:a")
+    problems = (HOT, taken, cold, replace(HOT, about="rule:humid:a", severity="info"), replace(HOT, about="hall/db"))
+    node = Node()
+    node.check(0, *problems)
+    node.fold(AlertAcknowledged(taken.about, "ann"))
+    assert list(withheld(node.state.alerts, settings, "url", START + 45).values()) == [15, inf, inf, inf, inf]
+    assert not withheld(node.state.alerts, settings, "another url", START)
+    node.check(60, *problems)
+    assert node.notices(settings) == ["AlertRaised"]
+    node.fold(AlertAcknowledged(HOT.about, "ann"))
+    assert not node.notices(settings)
+    node.check(70)
+    assert node.notices(settings) == ["AlertSolved"]
+
+
+def test_a_refused_notice_is_dropped_only_after_the_destination_has_accepted_another():
+    bad, good, new = (Notice("AlertRaised", Alert(Problem(id, ""), 0, 0, 0), "", 0) for id in ("bad", "good", "new"))
+    refusals = Refusals()
+    assert not refusals.refused([bad, good]) and not refusals.needs_brief([bad])
+    assert refusals.narrow([bad, good]) == [bad] and refusals.narrow([bad, good, new]) == [new]
+    assert not refusals.refused([bad]) and refusals.needs_brief([bad]) and not refusals.parked
+    assert not any(refusals.refused([bad]) for _ in range(10)) and refusals.parked == {"bad"}
+    refusals.accepted([good])
+    assert refusals.refused([bad])
+    refusals.accepted([bad, new])
+    assert not refusals.parked and not refusals.needs_brief([bad])
+
+
+def test_a_refused_digest_is_shortened_instead_of_split():
+    digest = [Notice("AlertRaised", Alert(member(key), 0, 0, 0), "", 0) for key in "ab"]
+    refusals = Refusals()
+    refusals.refused(digest)
+    assert refusals.narrow(digest) == digest and refusals.needs_brief(digest)
+
+
+def test_an_outdated_copy_does_not_restore_an_ended_silence():
+    a, b = Node("a"), Node("b")
+    a.silence("pump-1", 0, 1000)
+    b.receive(a)
+    assert b.check(0, HOT) == ["QuietAlertRaised"]
+    a.silence("pump-1", 0, 1000, ended_at=START + 1)
+    a.receive(b)
+    b.receive(a)
+    assert a.check(2, HOT) == b.check(2, HOT) == ["AlertRaised"]
+    a.check(10_000)
+    a.receive(b)
+    assert not a.state.alert_controls.silences
+
+
+def test_an_edge_node_controls_only_its_own_alerts():
+    server, box = Node("a"), Node("box")
+    common, copy = (replace(HOT, about=id, shared=True) for id in ("node:b", f"{HOT.about}@box"))
+    box.check(0, HOT, common)
+    box.silence("*", 0, 1000, node="box")
+    box.silence("node:*", 0, 1000)
+    box.fold(AlertAcknowledged(HOT.about, "ann"), AlertAcknowledged("node:b", "ann"))
+    box.fold(AlertControlsChanged(retirements=(Retirement("1", "pump-1", START),)))
+    server.check(0, HOT, common, copy)
+    server.receive(box, is_edge=True)
+    server.check(1, HOT, common, copy)
+    states = [(alert.is_silenced, alert.taken_by) for alert in server.state.alerts.values()]
+    assert states == [(False, ""), (False, ""), (True, "ann")] and not server.state.alert_controls.retirements
+
+
+def test_an_acknowledgement_reaches_the_original_but_not_its_next_episode():
+    server, box = Node("a"), Node("box")
+    box.check(0, HOT)
+    server.check(5, replace(HOT, about=f"{HOT.about}@box", shared=True))
+    server.fold(AlertAcknowledged(f"{HOT.about}@box", "ann"))
+    box.receive(server)
+    assert box.state.alerts[HOT.about].taken_by == "ann"
+    box.check(10)
+    box.check(20, HOT)
+    box.receive(server)
+    assert not box.state.alerts[HOT.about].taken_by
+
+
+@pytest.mark.parametrize(
+    ("cause", "explains"), [("main/db", True), ("hung:main/db", True), ("topics:broker", True), ("main/web", False)]
+)
+def test_a_blocked_stage_leaves_the_alert_to_its_cause(cause, explains):
+    unit = UnitSpec(
+        app="main", name="copy", kind="service", command=("true",), directory="/", depends_on={"main/db": "ready"}
+    )
+    state = State(spec=PlatformSpec("p", {"main/copy": unit}))
+    blocked = Condition("stage:main/copy", "", affects=("main/copy",), kind=Kind.STAGE)
+    assert consequences(state, [blocked, Condition(cause, "")]) == ({blocked.id} if explains else set())
+    assert not consequences(state, [blocked, Condition(cause, "", pending=True)])

@@ -1,0 +1,59 @@
+"""Links, Apprise and heartbeats, against receivers on the loopback interface."""
+
+from __future__ import annotations
+
+import pytest
+
+from headworks.foundation.redact import Redactor
+from headworks.model.alerts import Alert, Problem
+from headworks.model.notifications import Notice
+from headworks.notifications.delivery import Undelivered
+from headworks.notifications.webhook import FORMATS
+from headworks.system.notifications import sender
+from support.receivers import http_server
+
+LINK = "https://plant.example/#/alerts/rule%3Ahot%3Apump%25201%40box"
+
+
+def message(home, text="pump 1 is hot"):
+    alert = Alert(Problem("rule:hot:pump%201", text, severity="critical"), 1, 1, 1)
+    notices = [Notice("AlertRaised", alert, text, 1)]
+    return sender.compose(home, "plant", notices, Redactor([]), console="https://plant.example", node="box")
+
+
+@pytest.mark.parametrize("name", FORMATS)
+def test_every_format_links_to_the_alert_outside_code_blocks(tmp_path, name):
+    assert LINK in FORMATS[name].encode(message(tmp_path)).decode().rpartition("```")[2]
+
+
+def test_a_device_cannot_mention_or_link_in_a_chat(tmp_path):
+    body = FORMATS["slack"].encode(message(tmp_path, "@channel [a](b)")).decode()
+    assert "channel" in body and "@channel" not in body and "](" not in body
+
+
+def test_apprise_sends_to_the_url_in_a_file(tmp_path):
+    path = tmp_path / "url"
+    path.touch(0o600)
+    url = f"apprise:${{file:{path}}}"
+    with http_server() as receiver:
+        path.write_text(receiver.url.replace("http", "json") + "/token\n")
+        sender.send(tmp_path, url, message(tmp_path), set())
+        (post,) = receiver.posts
+        assert (post.path, post.body["type"]) == ("/token", "failure")
+        assert post.body["message"].splitlines() == ["pump 1 is hot", LINK]
+        receiver.filtered = [b"pump"]
+        with pytest.raises(Undelivered, match="could not deliver"):
+            sender.send(tmp_path, url, message(tmp_path), set())
+    path.write_text("unknown://token")
+    with pytest.raises(Undelivered, match="does not accept the URL"):
+        sender.send(tmp_path, url, message(tmp_path), set())
+
+
+@pytest.mark.parametrize("reply", [b"OK (not found)", b'{"ok":false,"msg":"no such monitor"}'])
+def test_a_heartbeat_fails_if_the_monitor_does_not_recognise_it(tmp_path, reply):
+    with http_server() as monitor:
+        monitor.ping_reply = b"OK"
+        sender.ping(tmp_path, monitor.url)
+        monitor.ping_reply = reply
+        with pytest.raises(Undelivered, match="does not recognise"):
+            sender.ping(tmp_path, monitor.url)
