@@ -203,8 +203,8 @@ def has_all_windows(plant: Factory) -> bool:
 def verify_archive(plant: Factory) -> None:
     table = f"read_parquet('{plant.directory}/site/archive/*.parquet', union_by_name=true)"
     for field, simulator in plant.simulators.items():
-        stored = duckdb.sql(f"select count(*), sum(round({field} * 100)) from {table} where {field} > 0").fetchone()
-        assert stored == (simulator.count.value, simulator.cents.value), (field, stored, simulator.count.value)
+        stored = duckdb.sql(f"select count(*), sum(round({field} * 100)) from {table} where {field} > 0").fetchall()
+        assert stored == [(simulator.count.value, simulator.cents.value)], (field, stored, simulator.count.value)
 
 
 def latencies_s(spikes: Events, alarms: Events) -> list[float]:

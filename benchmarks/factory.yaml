@@ -3,7 +3,7 @@ version: 1
 platform: factory
 vars: {mqtt: "mqtt://127.0.0.1:1883", plc: "opc.tcp://127.0.0.1:4840", database: "postgresql://postgres@127.0.0.1/factory"}
 stages:
-  meters: {from: "modbus://*/1?every=1s", devices: "csv:meters.csv", tags: "csv:registers.csv", to: readings}
+  meters: {from: "modbus://*/1?every=1s", hosts: "csv:meters.csv", tags: "csv:registers.csv", to: readings}
   plc: {from: "${plc}?namespace=urn:factory", tags: "csv:tags.csv", to: readings}
   sensors: {from: "${mqtt}/plant/#", to: readings}
   archive: {from: readings, to: "parquet:archive/"}
