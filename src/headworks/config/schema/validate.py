@@ -52,6 +52,7 @@ _SECTION_NAMES = {
     "Class": "a class",
     "Service": "a service",
     "Task": "a task",
+    "Stage": "a stage",
     "Trigger": "a trigger",
 }
 
