@@ -239,11 +239,13 @@ stages:                         # services that move records; they also accept a
     to: parquet:archive/?every=1d
   alarms: {from: warm, to: alarms, command: [awk, "/pump-1/"]}   # a program that reads and writes JSON lines
   # meter: {from: "modbus://plc/1", to: readings, fields: {level: holding 0 int16 * 0.01}}   # needs the extra modbus
+  # meters: {from: "modbus://*/1", to: readings, hosts: "csv:meters.csv", tags: "csv:registers.csv"}
   hooks:
     from: webhook:/levels
     listen: {http: "tcp://127.0.0.1:8417"}
     to: hooks
     raw: payloads               # a topic that keeps the unchanged payloads, for `hw stage recompute`
+    units: {level: m}           # shown with the latest readings of a live source
   typed:
     from: levels
     to: typed

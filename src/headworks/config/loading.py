@@ -450,7 +450,7 @@ class Loading:
             self.report.add(unit.keys[stray], f"`{stray}` requires `use`", hint, width=len(stray))
             unit = unit.only(unit.entries.keys() - {stray})
         if section == "stages":
-            _note_literal_passwords(unit.only(["from", "to", "lookups"]), self.report)
+            _note_literal_passwords(unit.only(["from", "to", "lookup"]), self.report)
         settings, invalid = validate_section(model, unit, context)
         declared = Declared(
             app.name, name, kind, location, unit, settings, invalid, zone, context, self.calendars[app.name]
