@@ -77,7 +77,9 @@ def factory() -> Iterator[Factory]:
     directory, modbus_port, opcua_port = own_folder("home", prefix="hw-bench-"), free_port(), free_port()
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, directory)
-        hub = stack.enter_context(mosquitto(directory, "max_inflight_messages 0\nmax_queued_messages 0"))
+        hub = stack.enter_context(
+            mosquitto(directory, "max_inflight_messages 0\nmax_queued_messages 0\nlog_dest stderr")
+        )
         simulators = {
             "r0": stack.enter_context(devices.simulated(devices.meters, devices.METERS, modbus_port)),
             "value": stack.enter_context(devices.simulated(devices.plc, devices.TAGS, opcua_port)),

@@ -24,6 +24,12 @@ class RecordGroup(NamedTuple):
     indexes: Sequence[int]
     records: Sequence[Record]
     fields: Mapping[str, Sequence[Any]] | None
+    mask: Sequence[int] | None = None  # selects from `fields`
+
+    def column(self, name: str) -> list[Any]:
+        """The value of a field in each record."""
+        assert self.fields is not None
+        return list(self.fields[name] if self.mask is None else compress(self.fields[name], self.mask))
 
     def restricted(self, is_selected: Sequence[int]) -> RecordGroup:
         """The part that a mask over the whole batch selects."""
@@ -32,8 +38,8 @@ class RecordGroup(NamedTuple):
             return self
         if not any(mask):
             return RecordGroup(self.header, (), (), None)
-        fields = self.fields and {name: list(compress(values, mask)) for name, values in self.fields.items()}
-        return RecordGroup(self.header, list(compress(self.indexes, mask)), list(compress(self.records, mask)), fields)
+        indexes, records = list(compress(self.indexes, mask)), list(compress(self.records, mask))
+        return RecordGroup(self.header, indexes, records, self.fields, mask)
 
 
 def has_exact_fractions(header: bytes | None) -> bool:

@@ -224,7 +224,7 @@ class RowReader:
             decoded.append(list(map(headers_column, records)))
         if group.fields is not None:
             shape = self._shapes.get((group.header, *group.fields)) or self._shape(group.header, group.fields)
-            return self._bound(shape, records, [*decoded, *(list(group.fields[name]) for name in shape.fields)])
+            return self._bound(shape, records, [*decoded, *map(group.column, shape.fields)])
         if self._required:
             return None
         return self._bound(self._plain, records, [*decoded, list(map(plain_value, records))])
