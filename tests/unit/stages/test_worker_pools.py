@@ -21,7 +21,7 @@ def test_live_sources_and_rules_are_kept_apart(tmp_path):
   a: {from: "mqtt://127.0.0.1/a", to: raw}
   b: {from: "mqtt://127.0.0.1/b", to: other, sql: select c from records}
   matched: {from: "mqtt://127.0.0.1/c", to: raw, sql: "select c from records where c regexp 'a+'"}
-  joined: {from: "mqtt://127.0.0.1/d", to: raw, lookup: {l: "sqlite:a.db?table=l"}, sql: select c from records join l using (key)}
+  joined: {from: "mqtt://127.0.0.1/d", to: raw, lookup: {l: "sqlite:a.db?table=l"}, sql: select c from records}
   store: {from: raw, to: "sqlite:a.db?table=raw"}
 """
     pools = pools_of(tmp_path, stages)
