@@ -31,6 +31,7 @@ from support.browser import Tab, browsing, chromium, new_tab, start_console
 from support.platform import Platform, running, service, task
 from support.processes import with_environment
 from support.waiting import wait_for
+from support.waterworks import waterworks
 
 BROKEN = ["sh", "-c", "echo the table is missing >&2; exit 3"]
 BROKEN_MANY = 3
@@ -266,7 +267,37 @@ def _follow(page: Page, seconds: float) -> dict[str, float]:
     return {"heap": heap_mb, "rows": rows}
 
 
-MEASURES: dict[str, Callable[[Browser, Found, argparse.Namespace], None]] = {"units": many_units, "log": large_log}
+def alarm_flood(browser: Browser, found: Found, options: argparse.Namespace) -> None:
+    """Ten MQTT devices for each of `--units`, of which every tenth is in alarm."""
+    with waterworks() as plant:
+        for step in range(3):
+            celsius = {number: (60 if number % 10 else 95) + step for number in range(10 * options.units)}
+            plant.publish(
+                {
+                    f"motor-{number}": {"celsius": value, "bar": 4, "flow": 9, "kw": 0}
+                    for number, value in celsius.items()
+                }
+            )
+        wait_for(lambda: plant.get("/v1/devices?limit=1")["total"] > 10 * options.units, "the devices")
+        wait_for(lambda: plant.get("/v1/alerts?all=1&limit=0")["counts"]["critical"] > options.units, "the alarms")
+        tab = new_tab(browser, plant.login_link())
+        time.sleep(SETTLE_S)
+        pages = {
+            "alarms": ("#/overview", ".alert"),
+            "trends": ("#/overview", ".spark"),
+            "devices": ("#/devices", ".device"),
+        }
+        for _ in range(options.rounds):
+            for name, (place, selector) in pages.items():
+                found.add({name: opened(tab, place, f"document.querySelector('{selector}')").ms})
+        tab.page.context.close()
+
+
+MEASURES: dict[str, Callable[[Browser, Found, argparse.Namespace], None]] = {
+    "units": many_units,
+    "log": large_log,
+    "flood": alarm_flood,
+}
 
 ROWS = (
     Row("bare", "load time of a static page", "{:.0f} ms"),
@@ -281,6 +312,9 @@ ROWS = (
     Row("tabs", "server CPU with {tabs} open tabs", "{:.1f} %"),
     Row("idle cpu", "server CPU with no open tab", "{:.2f} %"),
     Row("idle wakes", "… wake-ups per second", "{:.1f}"),
+    Row("alarms", "load time of the overview, {units:,} alarms", "{:.0f} ms"),
+    Row("trends", "… until their trends are drawn", "{:.0f} ms"),
+    Row("devices", "load time of the device list, {devices:,} devices", "{:.0f} ms"),
     Row("log", "opening a {megabytes:,} MB log", "{:.0f} ms"),
     Row("home", "… jump to start", "{:.0f} ms"),
     Row("end", "… jump to end", "{:.0f} ms"),
@@ -310,7 +344,7 @@ def main() -> None:
         for name in options.only:
             print(name, file=sys.stderr, flush=True)
             MEASURES[name](browser, found, options)
-    print(table(ROWS, [found], **{**vars(options), "lines": LINES_PER_S}))
+    print(table(ROWS, [found], **{**vars(options), "lines": LINES_PER_S, "devices": 10 * options.units}))
 
 
 if __name__ == "__main__":

@@ -1,54 +1,59 @@
-"""Regenerates docs/images/console.png, the README's screenshot: `.venv/bin/python scripts/screenshot.py`.
+"""Regenerates the screenshots in docs/images: `PYTHONPATH=tests .venv/bin/python scripts/screenshot.py`.
 
-Runs examples/station in a temporary home for about two minutes. Needs Chromium.
+Runs the plant of `tests/support/waterworks.py` for about a minute. Needs Chromium.
 """
 
 from __future__ import annotations
 
-import os
-import shutil
-import subprocess
-import sys
-import tempfile
-import time
+from base64 import b64encode
 from pathlib import Path
 
-from playwright.sync_api import sync_playwright
+from playwright.sync_api import Page
 
-from headworks.client import Client
+from support.browser import chromium
+from support.waterworks import Waterworks, pump_readings, waterworks
 
-ROOT = Path(__file__).resolve().parents[1]
-IMAGE = ROOT / "docs/images/console.png"
-WARM_UP_S = 60  # until the scheduled tasks have run
-CAPTURE_SECOND = 7  # of a minute: just after the example has closed a window
+IMAGES = Path(__file__).resolve().parents[1] / "docs/images"
+SETTLE_MS = 3000
+PHONE_PAGES = {"overview": ".spark", "alerts/rule:hot:pump-3": "canvas", "devices": ".device"}
+
+
+def capture(plant: Waterworks, page: Page, route: str, selector: str, size: tuple[int, int]) -> bytes:
+    """A screenshot of a page once it shows `selector`, without this machine's host name."""
+    plant.publish(pump_readings())
+    page.set_viewport_size({"width": size[0], "height": size[1]})
+    page.goto(f"{page.url.partition('#')[0]}#/{route}")
+    page.locator(selector).first.wait_for()
+    page.wait_for_timeout(SETTLE_MS)
+    page.locator("#host").evaluate("host => host.replaceChildren()")
+    return page.screenshot()
+
+
+def side_by_side(page: Page, phones: list[bytes]) -> bytes:
+    """Combine the screenshots of three phones."""
+    style = "width: 390px; border: 2px solid #7f8a95; border-radius: 16px"
+    images = "".join(f'<img style="{style}" src="data:image/png;base64,{b64encode(png).decode()}">' for png in phones)
+    page.goto("about:blank")
+    page.set_viewport_size({"width": 1260, "height": 820})
+    page.set_content(f'<div style="display: flex; justify-content: space-between">{images}</div>')
+    return page.screenshot(omit_background=True)
 
 
 def main() -> None:
-    """Start the example, capture its data flow graph, and stop it."""
-    hw = Path(sys.executable).with_name("hw")
-    with tempfile.TemporaryDirectory(prefix="hw-") as directory:
-        home = Path(directory, "station")
-        env = {**os.environ, "HEADWORKS_HOME": str(home)}
-        try:
-            subprocess.run([hw, "up", ROOT / "examples/station", "--wait"], env=env, check=True)
-            subprocess.run([hw, "console"], env=env, check=True, stdout=subprocess.DEVNULL)
-            capture(Client(home).call("POST", "/v1/console/access", {"role": "operator"})["url"])
-        finally:
-            subprocess.run([hw, "down"], env=env, check=True)
-    print(f"Wrote {IMAGE.relative_to(ROOT)}")
-
-
-def capture(login_url: str) -> None:
-    """Save the screenshot, without this machine's host name."""
-    chromium = shutil.which("chromium-headless-shell") or shutil.which("chromium")
-    with sync_playwright() as playwright, playwright.chromium.launch(executable_path=chromium) as browser:
-        page = browser.new_page(viewport={"width": 1360, "height": 620}, device_scale_factor=1.5)
-        page.goto(login_url)
+    """Start the plant, capture its pages, and stop it."""
+    with waterworks() as plant, chromium() as browser:
+        page = browser.new_page(device_scale_factor=1.25)
+        page.goto(plant.login_link())
         page.locator("main h1").wait_for()
-        page.get_by_role("navigation").get_by_role("link", name="Graph").press("Enter")
-        page.wait_for_timeout(1000 * (WARM_UP_S + (CAPTURE_SECOND - time.time()) % 60))
-        page.locator("#host").evaluate("host => host.replaceChildren()")
-        page.screenshot(path=IMAGE, clip={"x": 0, "y": 0, "width": 1360, "height": 480})
+        images = {"console-graph": capture(plant, page, "graph", ".target.trouble", (1440, 600))}
+        phones = [capture(plant, page, route, selector, (390, 800)) for route, selector in PHONE_PAGES.items()]
+        images["console"] = capture(plant, page, "overview", ".spark", (1360, 620))
+        page.emulate_media(color_scheme="dark")
+        images["console-dashboard"] = capture(plant, page, "dashboards/pumps?wall=1", "canvas", (1440, 810))
+        images["console-phone"] = side_by_side(page, phones)
+    for name, png in images.items():
+        (IMAGES / f"{name}.png").write_bytes(png)
+        print(f"Wrote docs/images/{name}.png")
 
 
 if __name__ == "__main__":

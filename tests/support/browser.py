@@ -80,7 +80,7 @@ class Tab:
 
     def _look_at(self, url: str) -> None:
         asked, own = urlsplit(url), urlsplit(self.url)
-        if asked.scheme == "data":
+        if asked.scheme in ("data", "blob"):
             return
         if asked.netloc != own.netloc:
             self._errors.append(f"a request to another host: {url}")

@@ -8,6 +8,9 @@
 | `names` | GET | the names of all units that match `filter`, `show` and `node`, as in the unit list |
 | `download/NAME` | GET | all output of a unit; `times=1` adds timestamps |
 | `chart` | GET | the downsampled series for the JSON in `request` (`charts.py`) |
+| `alerts` | GET | a page of the alert list for the JSON in `query` (`alert_list.py`) |
+| `redrive` | POST | redrive the dead letters of `topic` (`commands.py`) |
+| `preview` | POST | sample the output of `stage`, or with `input` its source (`commands.py`) |
 | `zones` | GET | the selectable time zones; the page stores the choice in the `zone` cookie |
 | `status` | GET | the status page, which other pages may embed in a frame (`status_page.py`) |
 | `live` | WebSocket | live updates (`tab.py`) |
@@ -35,16 +38,18 @@ import headworks
 from headworks.client import Client
 from headworks.client.find_home import shown_name
 from headworks.console import output, platform_calls
+from headworks.console.alert_list import AlertQuery
 from headworks.console.authentication import Visitor, Visitors
 from headworks.console.changes import Changes
 from headworks.console.charts import ChartProcess
+from headworks.console.commands import Commands
 from headworks.console.error_responses import fault
 from headworks.console.pages import INDEX, Pages
 from headworks.console.secret_filter import SecretFilter
 from headworks.console.settings import Settings, clocks, zone_of_machine, zones_to_choose
 from headworks.console.status_page import StatusPage
 from headworks.console.tab import Tab
-from headworks.errors import Denied, Error, NotFound
+from headworks.errors import Denied, Error, NotFound, Refused
 from headworks.foundation.http_client import with_query
 from headworks.foundation.http_server import json_response
 from headworks.foundation.redact import digest_of
@@ -72,6 +77,7 @@ class Application:
         self._is_zone_fixed = bool(settings.zone)
         self._charts = ChartProcess(client.home, settings.platform_zone)
         self._status = StatusPage(client, settings.frames, self._zone)
+        self._commands = Commands(client.home, self._secrets)
         self._tabs = 0
 
     def asgi(self) -> Starlette:
@@ -85,6 +91,9 @@ class Application:
             Route("/download/{name:path}", _with_error_responses(self.download), methods=["GET"]),
             Route("/names", _with_error_responses(self.names), methods=["GET"]),
             Route("/chart", _with_error_responses(self.chart), methods=["GET"]),
+            Route("/alerts", _with_error_responses(self.alerts), methods=["GET"]),
+            Route("/redrive", _with_error_responses(self.redrive), methods=["POST"]),
+            Route("/preview", _with_error_responses(self.preview), methods=["POST"]),
             Route("/zones", _with_error_responses(self.zones), methods=["GET"]),
             Route("/status", _with_error_responses(self.status), methods=["GET"]),
             WebSocketRoute("/live", self.live),
@@ -174,17 +183,39 @@ class Application:
         return await self._status.answer()
 
     async def change(self, http: Request) -> Response:
-        """Proxy a change to the platform. Browsers must send `Origin`, and programs a token."""
-        if "origin" not in http.headers and "authorization" not in http.headers:
-            raise Denied("cannot verify the origin of this request", code="bad_origin")
-        return await platform_calls.change(self._client, self._secrets, http, await self._visitors.authenticate(http))
+        """Proxy a change to the platform."""
+        visitor = await self._authenticate_with_origin(http)
+        return await platform_calls.change(self._client, self._secrets, http, visitor)
+
+    async def redrive(self, http: Request) -> Response:
+        """Redrive the dead letters of a topic."""
+        platform_calls.require_operator(await self._authenticate_with_origin(http))
+        body = await platform_calls.body_of(http)
+        summary = await self._commands.redrive(
+            body.get("topic"), skip_undeliverable=body.get("skip_undeliverable") is True
+        )
+        return json_response({"summary": summary})
+
+    async def preview(self, http: Request) -> Response:
+        """Sample the records of a stage. That may contact devices or run its program, so viewers may not."""
+        platform_calls.require_operator(await self._authenticate_with_origin(http))
+        body = await platform_calls.body_of(http)
+        text = await self._commands.preview(body.get("stage"), of_input=body.get("input") is True)
+        return json_response({"text": text})
+
+    async def alerts(self, http: Request) -> Response:
+        """Return a page of the alert list."""
+        await self._visitors.authenticate(http)
+        try:
+            query = msgspec.json.decode(http.query_params.get("query", "{}"), type=AlertQuery)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise Refused(f"cannot list the alerts: {error}") from None
+        return json_response(await self._changes.alerts.page(query))
 
     async def live(self, line: WebSocket) -> None:
         """Push updates until the tab is closed."""
         try:
-            if "origin" not in line.headers and "authorization" not in line.headers:
-                raise Denied("cannot verify the origin of this request", code="bad_origin")
-            visitor = await self._visitors.authenticate(line)
+            visitor = await self._authenticate_with_origin(line)
         except Error:
             await line.close(1008)
             return
@@ -198,6 +229,12 @@ class Application:
         finally:
             ending.cancel()
             self._tabs -= 1
+
+    async def _authenticate_with_origin(self, http: HTTPConnection) -> Visitor:
+        """Browsers must send `Origin`, which the guard has checked, and programs a token."""
+        if "origin" not in http.headers and "authorization" not in http.headers:
+            raise Denied("cannot verify the origin of this request", code="bad_origin")
+        return await self._visitors.authenticate(http)
 
     async def _close_with_session(self, websocket: WebSocket) -> None:
         """Close the WebSocket once its user has logged out or the token has been removed."""

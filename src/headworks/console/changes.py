@@ -23,8 +23,10 @@ from msgspec.structs import asdict, replace
 
 from headworks.client import Client
 from headworks.client.live import follow
+from headworks.console.alert_list import POLL_S, AlertList
 from headworks.console.node_changes import NodeChanges, NodeState
 from headworks.console.output_changes import OutputChanges, OutputFollower
+from headworks.console.platform_calls import SharedAnswers
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Error
 from headworks.model.unit_list import ListedUnit, UnitShape, count, full_name, with_texts
@@ -35,6 +37,7 @@ LINGER_S = 10.0  # keep following after the last tab closes, in case the page is
 USAGE_FIRST_S = 1.0  # let the first page load first
 USAGE_INTERVAL_S = 5.0
 USAGE_TIME_FRACTION = 0.05  # largest fraction of time spent polling usage
+ALERTS_REST_S, ALERTS_TIME_FRACTION = 1.0, 0.2
 BATCH_WINDOW_S = 0.1  # shortest window for batching changes into one message
 TABS_CPU_FRACTION = 0.25  # the window grows so that all tabs together use at most this fraction of a CPU
 NAMES_MAX = 20  # changed units named in one message
@@ -94,6 +97,8 @@ class Changes:
         self.roster = 0  # incremented when units are added or removed
         self.away = ""  # why the platform is unavailable
         self.output = OutputChanges(client, self.units)
+        self.alerts = AlertList(SharedAnswers(client), secrets, self._publish_alerts)
+        self._blocked: dict[str, UnitShape] = {}  # the stages that are shown as blocked, as the platform reported them
         self._counts: dict[str, int] | None = None
         self._nodes: list[NodeState] = []  # empty on a single-node platform
         self._node_rows: list[dict[str, Any]] | None = None
@@ -120,7 +125,7 @@ class Changes:
             self._linger_timer.cancel()
         self._linger_timer = None if self._tabs else asyncio.get_running_loop().call_later(LINGER_S, self._stop)
         if not self._tasks:
-            loops = (self._follow, self._poll_nodes, self._poll_usage)
+            loops = (self._follow, self._poll_nodes, self._poll_usage, self._poll_alerts)
             self._tasks = [asyncio.create_task(loop()) for loop in loops]
 
     def _stop(self) -> None:
@@ -202,6 +207,32 @@ class Changes:
                         self._publish_event(event)
             await asyncio.sleep(others.rest_s)
 
+    async def _poll_alerts(self) -> None:
+        """Keep the badge current while no tab requests the list itself."""
+        rest_s = ALERTS_REST_S
+        while True:
+            await asyncio.sleep(rest_s)
+            started_at = time.monotonic()
+            with suppress(Error):  # `_follow` reports the error
+                await self.alerts.load(POLL_S)
+            rest_s = max(ALERTS_REST_S, (time.monotonic() - started_at) / ALERTS_TIME_FRACTION)
+
+    def _publish_alerts(self) -> None:
+        reported, self._blocked = self._blocked, {}
+        if stages := (reported.keys() | self.alerts.blocked_stages.keys()) & self.units.keys():
+            self._publish_units([reported.get(name) or self.units[name].unit for name in stages], [])
+        for tab in self._tabs:
+            tab.wake.set()
+
+    def _with_condition(self, unit: UnitShape) -> UnitShape:
+        """A stage that cannot deliver has a problem, although its process is ready."""
+        name = unit.full_name
+        if unit.found != "ready" or name not in self.alerts.blocked_stages:
+            self._blocked.pop(name, None)
+            return unit
+        self._blocked[name] = unit
+        return replace(unit, found="blocked", ok=False, reason=self.alerts.blocked_stages[name])
+
     def _absent_units(self, units: list[UnitShape], *, is_here: bool) -> list[str]:
         """Return the cached units that are absent from a complete list of the local units, or of the remote ones."""
         present = {unit.full_name for unit in units}
@@ -213,7 +244,7 @@ class Changes:
             tab.put_event(encoded)
 
     def _publish_units(self, reported: list[UnitShape], removed: list[str]) -> None:
-        units = [with_texts(unit, self._secrets.text) for unit in reported]
+        units = [self._with_condition(with_texts(unit, self._secrets.text)) for unit in reported]
         changed = {name for name in removed if self.units.pop(name, None) is not None}
         roster_changed = bool(changed)
         for unit in units:

@@ -26,14 +26,19 @@ from headworks.names import EVERY
 
 READ = re.compile(
     r"v1/(platform|apps|units|units/.+|why/.+|problems|events|requests|requests/[^/]+(/targets)?|next|pauses|health|schedule"
-    r"|values|volumes"
+    r"|values|volumes|devices|dashboards|thresholds|stages/.+|dead-letters/[^/]+|alerts/history|silences"
     r"|alerts|graph|logs|logs/.+|search|topics|records|records/.+|groups|groups/.+/offsets|console"
     r"|fleet|inventory|usage/.+|services|apps/[^/]+/(releases|build-log))"
 )
 FILE = re.compile(r"v1/records/[^/]+/\d+/\d+")  # raw bytes, with secrets redacted
-SEARCHED = re.compile(r"v1/(units|logs|search|records/.+)")  # the platform redacts before it searches
-CLUSTER_WIDE_PATHS = re.compile(r"v1/(units|problems|events|requests|next|pauses|schedule|logs|volumes|services)")
-CHANGE = re.compile(r"v1/(requests|groups/.+/offsets|alerts/.+|apps/[^/]+/(upgrade|rollback))")
+SEARCHED = re.compile(r"v1/(units|logs|search|records/.+|devices)")  # the platform redacts before it searches
+CLUSTER_WIDE_PATHS = re.compile(
+    r"v1/(units|problems|events|requests|next|pauses|schedule|logs|volumes|services|devices|thresholds)"
+)
+CHANGE = re.compile(
+    r"v1/(requests|groups/.+/offsets|apps/[^/]+/(upgrade|rollback)"
+    r"|alerts/.+|acknowledgements|silences(/[^/]+)?|retirements)"
+)
 BODY_BYTES_MAX = 1 << 20
 WAIT_S_MAX = 60.0
 RESPONSE_TIMEOUT_S = 30.0
@@ -103,9 +108,7 @@ async def change(client: Client, secrets: SecretFilter, http: Request, visitor: 
     path = http.path_params["path"]
     if not CHANGE.fullmatch(path):
         raise NotFound(f"cannot call {path[:200]}: the console does not expose this endpoint", code="no_such_call")
-    if not visitor.may_change:
-        hint = "run `hw console` to get an operator login link"
-        raise Denied(f"cannot make changes: {visitor.name} has read-only access", hint=hint, code="viewer")
+    require_operator(visitor)
     body = await body_of(http)
     payload = {**body, "by": f"{visitor.name} (console)"}
     node = http.query_params.get("node") if path == "v1/requests" else None
@@ -113,6 +116,13 @@ async def change(client: Client, secrets: SecretFilter, http: Request, visitor: 
     _omit_values(result)
     await secrets.refresh()
     return Response(secrets.body(msgspec.json.encode(result)), 202, media_type="application/json")
+
+
+def require_operator(visitor: Visitor) -> None:
+    """Raise Denied for a viewer."""
+    if not visitor.may_change:
+        hint = "run `hw console` to get an operator login link"
+        raise Denied(f"cannot make changes: {visitor.name} has read-only access", hint=hint, code="viewer")
 
 
 def _omit_values(result: dict[str, Any]) -> None:

@@ -3,6 +3,7 @@
     {"type": "hello", …}                             the current user and the console's version
     {"type": "units", "counts": {…}, "names": […]}   changed units (`names` is omitted if many); includes `nodes`
     {"type": "rows", …}                              changes to the visible rows (`shown_rows.py`)
+    {"type": "alerts", "counts": {…}}                the numbers of alerts (`alert_list.py`)
     {"type": "events", "events": […], "lost": n}     new events; n were dropped because the tab was too slow
     {"type": "output", "name": "…", "end": n}        the followed unit has new output
     {"type": "beat", "at": …, "away": "…"}           every two seconds: the time, and why the platform is down
@@ -51,6 +52,7 @@ class Tab:
         self._units: set[str] | None = set()  # changed units; None if there is no update
         self._events: deque[msgspec.Raw] = deque(maxlen=EVENTS_MAX)
         self._lost = 0
+        self._alert_counts: dict[str, int] | None = None  # as last sent
         self._output: dict[str, int] = {}
         self._rows: ShownRows | None = None
 
@@ -130,6 +132,9 @@ class Tab:
         started_at = time.perf_counter()
         updates = self._unit_updates() if self._changes.is_known else []
         self._changes.record_cost(time.perf_counter() - started_at)
+        if self._alert_counts != self._changes.alerts.counts:
+            self._alert_counts = self._changes.alerts.counts
+            updates.append({"type": "alerts", "counts": self._alert_counts})
         events, self._events = list(self._events), deque(maxlen=EVENTS_MAX)
         lost, self._lost = self._lost, 0
         if events:

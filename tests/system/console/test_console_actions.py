@@ -97,7 +97,7 @@ def test_the_title_counts_problems(platform: Platform, tab: Tab) -> None:
     expect(tab.page).to_have_title(re.compile(r"^Overview"))
     assert platform.ask("run", "main/import")["status"] == "failed"
     expect(tab.page).to_have_title(re.compile(r"^\(1\) Overview"))
-    expect(tab.page.locator("#icon")).to_have_attribute("href", "icon-problem.svg")
+    expect(tab.page.locator("#icon")).to_have_attribute("href", re.compile("%3E1%3C"))
     (platform.home / "data").touch()
     assert platform.ask("run", "main/import")["status"] == "done"
     expect(tab.page).to_have_title(re.compile(r"^Overview"))
@@ -157,9 +157,18 @@ def test_on_a_phone_a_failed_unit_is_found_read_and_started(platform: Platform, 
     (platform.home / "data").unlink(missing_ok=True)
     assert platform.ask("run", "main/import")["status"] == "failed"
     with browsing(platform, browser, width=360) as tab:
-        tab.page.get_by_role("region", name="Problems", exact=True).get_by_role("link", name="import").tap()
+        tab.page.get_by_role("region", name="Alerts", exact=True).get_by_role("link", name="import").tap()
         expect(tab.page.get_by_role("log", name="Output of import")).to_be_visible()
         (platform.home / "data").touch()
         tab.page.get_by_role("button", name="Run", exact=True).tap()
         tab.page.get_by_role("dialog").get_by_role("button", name="Run", exact=True).tap()
         expect(tab.page.get_by_role("log", name="Results of actions")).to_contain_text("import finished")
+
+
+@pytest.mark.nightly
+def test_stopping_the_https_relay_warns_of_a_lockout(browser: Browser) -> None:
+    with running_in_process() as platform, browsing(platform, browser) as tab:
+        platform.apply(service("console-https", ["sleep", "1000"]))
+        tab.open("unit/main%2Fconsole-https")
+        tab.page.get_by_role("button", name="Stop", exact=True).click()
+        expect(tab.page.get_by_role("dialog")).to_contain_text("HTTPS address offline for everyone")

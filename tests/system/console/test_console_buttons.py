@@ -98,6 +98,7 @@ OF_APPS = {
     "Resume deployment",
     "Cancel deployment",
 }  # test_console_versions.py
+OF_SHIFTS = {"Acknowledge all", "Silence …", "End silence", "Retire …", "Redrive", "Sample"}  # test_console_shift.py
 DAILY = {"restart", "backfill", "Acknowledge", "Reset offsets", "Pause all"}  # the others are tried each night
 
 
@@ -108,7 +109,7 @@ def test_no_button_is_missing_here() -> None:
     named = set(re.findall(r"^  (\w+): \[", verbs[1], re.MULTILINE))
     made = re.findall(r"(?<![\w./])button\((?!label)(?=(.*))", code)
     labels = {found[1] if (found := re.match(r'\[?"([^"]+)"', one)) else one for one in made}
-    assert named | (labels - {"Backfill …"}) == BUTTONS.keys() | OF_APPS
+    assert named | (labels - {"Backfill …"}) == BUTTONS.keys() | OF_APPS | OF_SHIFTS
 
 
 @pytest.fixture(scope="module")

@@ -49,6 +49,7 @@ def test_a_lost_connection_is_said_and_disables_buttons_until_it_is_back(tab: Ta
     os.kill(pid, signal.SIGSTOP)  # it is silent, as when a cable is cut
     try:
         expect(tab.page.get_by_role("alert")).to_contain_text("The connection to the console is lost")
+        assert tab.page.title().startswith("OFFLINE")
         expect(restart).to_be_disabled()
     finally:
         os.kill(pid, signal.SIGKILL)

@@ -78,7 +78,7 @@ def test_a_full_disk_is_on_its_row_before_the_next_survey(
         tab.page.wait_for_function("row => row.textContent.includes('100 % full')", arg=row.element_handle())
         assert time.monotonic() - begun < SOON_S
         tab.open("overview")
-        expect(tab.page.get_by_role("region", name="Platform problems")).to_contain_text("100 % full")
+        expect(tab.page.get_by_role("region", name="Alerts")).to_contain_text("100 % full")
 
 
 def test_an_earlier_minute_is_part_of_the_address(tab: Tab) -> None:

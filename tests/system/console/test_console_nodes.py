@@ -126,7 +126,7 @@ def test_schedules_of_all_nodes_are_shown_and_paused(nodes: Nodes, tab: Tab) -> 
 def test_problems_and_health_of_another_node_are_shown(nodes: Nodes, tab: Tab) -> None:
     tab.open("overview")
     nodes["edge-1"].hw("run", "greet")
-    expect(tab.page.get_by_role("region", name="Problems", exact=True)).to_contain_text("no table on edge-1")
+    expect(tab.page.get_by_role("region", name="Alerts", exact=True)).to_contain_text("no table on edge-1")
     tab.page.get_by_role("link", name="1 with a problem").click()
     expect(tab.page.locator("tbody tr:not(.gap)")).to_have_text([re.compile("greet@edge-1")])
     tab.allow("404")

@@ -11,6 +11,7 @@ from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.browser import Tab, browsing
 from support.platform import Platform, running_in_process, service
+from support.waiting import wait_for
 
 GROUP = "dc-1/it's #2"
 OUTPUT = (
@@ -77,7 +78,7 @@ def test_a_connection_that_is_cut_without_a_word_is_replaced(tab: Tab) -> None:
     tab.page.locator("main h1").wait_for()
     tab.page.clock.fast_forward(20_000)
     expect(tab.page.get_by_role("link", name="Units 1")).to_be_visible()
-    assert len(made) > 1
+    wait_for(lambda: tab.page.title() and len(made) > 1, "another connection")
 
 
 def test_a_proxy_without_websockets_is_named(tab: Tab) -> None:

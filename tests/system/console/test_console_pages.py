@@ -40,7 +40,7 @@ def tab(platform: Platform, browser: Browser) -> Iterator[Tab]:
 
 
 def test_the_overview_names_the_cause_before_what_waits_for_it(tab: Tab) -> None:
-    problems = tab.page.get_by_role("region", name="Problems", exact=True)
+    problems = tab.page.get_by_role("region", name="Alerts", exact=True)
     expect(problems.get_by_role("article")).to_have_count(1)
     article = problems.get_by_role("article").first
     expect(article.get_by_role("heading", name="recorder")).to_be_visible()
@@ -69,7 +69,7 @@ def test_each_number_of_the_overview_opens_what_it_counts(tab: Tab) -> None:
         facts.nth(at).click()
         expect(tab.page.locator("tbody tr:not(.gap)")).to_have_count(number)
         tab.page.go_back()
-        tab.page.get_by_role("region", name="Problems", exact=True).wait_for()
+        tab.page.get_by_role("region", name="Alerts", exact=True).wait_for()
 
 
 def test_units_change_on_the_page_by_themselves(tab: Tab, platform: Platform) -> None:
@@ -133,7 +133,7 @@ def test_many_problems_are_listed_at_one_glance_with_what_their_output_means(tab
         port = server.getsockname()[1]
         taken = ["sh", "-c", f"echo 'listen tcp 127.0.0.1:{port}: bind: address already in use' >&2; exit 1"]
         platform.apply(service("web", taken), *[service(f"broken-{number}", BROKEN) for number in range(3)])
-        problems = tab.page.get_by_role("list", name="All problems").get_by_role("listitem")
+        problems = tab.page.get_by_role("region", name="Alerts").get_by_role("article")
         expect(problems).to_have_count(4)
         expect(problems.filter(has_text="web")).to_contain_text(f"port {port} is in use by process {os.getpid()}")
         expect(problems.filter(has_text="broken-1")).to_contain_text("the table is missing")

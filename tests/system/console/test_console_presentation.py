@@ -55,7 +55,7 @@ def test_upcoming_runs_include_those_beyond_the_displayed_range(tab: Tab) -> Non
 
 
 def test_an_action_is_separate_from_the_suggested_command(tab: Tab) -> None:
-    problem = tab.page.get_by_role("region", name="Problems", exact=True)
+    problem = tab.page.get_by_role("region", name="Alerts", exact=True)
     expect(problem.locator("dd:has(.cmd)")).to_have_count(1)
     expect(problem.locator("dd:not(:has(.cmd))").get_by_role("button", name="Restart")).to_be_visible()
 

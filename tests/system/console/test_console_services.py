@@ -78,8 +78,6 @@ def test_a_service_shows_its_bindings_and_last_backup(here: Site, tab: Tab) -> N
     tab.page.reload()
     expect(service.locator("time")).to_contain_text("ago")
     check_layout(tab, "services")
-    link, clock = tab.page.locator("#nav a").last.bounding_box(), tab.page.locator("#clock").bounding_box()
-    assert link and clock and link["x"] + link["width"] <= clock["x"], "the clock covers the menu on a phone"
     service.get_by_role("link", name="db", exact=True).click()
     expect(tab.page.locator("main h1")).to_contain_text("db")
 

@@ -135,11 +135,11 @@ def test_a_deployment_is_no_problem_and_runs_show_their_release(platform: Platfo
         expect(tab.page.get_by_role("row", name="Running")).to_contain_text("release starting")
         tab.open("overview")
         expect(tab.page.get_by_role("heading", level=1)).to_have_text("Deployment in progress")
-        expect(tab.page.locator("#nav .count.bad")).to_have_count(0)
+        expect(tab.page.locator(".facts")).to_contain_text("With problems0")
         assert "Deployment in progress" in tab.page.request.get(f"{tab.url}status").text()
         platform.call("POST", "/v1/apps/shop/upgrade", {"control": "pause"})
         expect(tab.page.get_by_role("heading", level=1)).to_have_text("shop/api is not running")
-        expect(tab.page.locator("#nav .count.bad")).to_have_text("1")
+        expect(tab.page.locator(".facts")).to_contain_text("With problems1")
     platform.call("POST", "/v1/apps/shop/upgrade", {"control": "cancel"})
     until(platform, ("1.1", None))
 

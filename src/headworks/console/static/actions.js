@@ -18,6 +18,7 @@ const VERBS = {
   cancel: ["Queued runs are cancelled. Active runs continue.", "has no more queued runs"],
   backfill: ["The task runs once for each scheduled time, in order.", "finished"],
 };
+const HTTPS_RELAY = "main/console-https";
 const SETTLE_MS = 400; // so that a double click does not confirm the dialog
 const NAMED_MAX = 5;
 const LISTED_MAX = 500;
@@ -93,7 +94,9 @@ export function ask(verb, names) {
   const subject = nameOf(targets);
   if (verb === "run" && targets.length === 1) { askToRun(targets[0]); return; }
   const [title, label] = verb === "cancel" ? [`Cancel queued runs of ${subject}`, "Cancel queued runs"] : [`${capital(verb)} ${subject}`, capital(verb)]; // distinct from the dialog's own Cancel button
-  confirm({ title, label, text: VERBS[verb][0], body: targets.length > 1 && h("p", {}, named(targets)), line: command(commandOf(verb, targets)) },
+  const lockout = ["stop", "hold"].includes(verb) && targets.some((name) => withoutNode(name) === HTTPS_RELAY)
+    && h("p", { class: "cause bad" }, "This takes the console's HTTPS address offline for everyone. Restoring it requires a shell on the server.");
+  confirm({ title, label, text: VERBS[verb][0], body: [targets.length > 1 && h("p", {}, named(targets)), lockout], line: command(commandOf(verb, targets)) },
     () => carryOut({ verb, targets }, subject));
 }
 
@@ -177,6 +180,17 @@ export async function carryOut(wanted, subject) {
     else if (several) tellEach(progress, wanted.verb, title, await resultsOf(request), request);
     else if (request.status === "failed") progress.fail(`${title}: failed`, short(request.result));
     else progress.done(`${wanted.targets.length ? subject : capital(subject)} ${VERBS[wanted.verb][1]}`, short(request.result));
+  } catch (fault) {
+    if (!(fault instanceof Fault)) throw fault;
+    progress.fail(`${title}: ${fault.message}`, fault.hint, fault);
+  }
+}
+
+/** Make a change, and show its outcome. `change` resolves to the text for a success. */
+export async function report(title, change) {
+  const progress = notice(`${title} …`);
+  try {
+    progress.done(await change());
   } catch (fault) {
     if (!(fault instanceof Fault)) throw fault;
     progress.fail(`${title}: ${fault.message}`, fault.hint, fault);

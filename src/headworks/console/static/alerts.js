@@ -1,10 +1,48 @@
-// Alerts (`hw alert ls`). Reminders are sent until someone acknowledges the alert.
+// The parts that all pages use to show an alert. `alert_actions.js` has its buttons.
 
-import { button, confirm, notice, quoted, shellLine } from "./actions.js";
-import { Fault, nodeIn, post } from "./connection.js";
-import { badge, command, h, short, state, time } from "./parts.js";
+import { acknowledge } from "./alert_actions.js";
+import { loadAlerts } from "./connection.js";
+import { age, badge, command, h, short, span, state, time } from "./parts.js";
+import { measured } from "./trends.js";
 
-const NOTE_CHARS_MAX = 500;
+const HEADLINE_CHARS = 80;
+const LOOKS = { critical: "trouble", warning: "warning", info: "info" };
+const STATES = { recovering: "Back to normal; the alert ends shortly.", stale: "Last known state: its rule is stopped or its node is offline." };
+const TABS = { overview: "Open", history: "History", silences: "Silences" };
+
+export const alertLink = (id) => `#/alerts/${encodeURIComponent(id)}`;
+export const severityBadge = ({ severity }, word = severity) => badge(LOOKS[severity] ?? "trouble", word);
+export const alarmBadge = (alert) => h("a", { href: alertLink(alert.about), title: alert.severity }, severityBadge(alert, `${alert.rule}${alert.silence ? ", silenced" : ""}`));
+export const alertTabs = (current) => h("nav", { class: "tabs", "aria-label": "Alert pages" }, Object.entries(TABS).map(([name, title]) => h("a", { href: `#/${name}`, "aria-current": name === current && "page" }, title)));
+
+/** An alarm's text names its device, and omits the rule, which is shown separately. */
+function alertText({ text, rule, key }) {
+  if (!rule) return short(text);
+  const message = text.replace(`rule ${rule}: `, "");
+  return message.includes(key) ? message : `${key}: ${message}`;
+}
+
+/** The headline and the rest. A long message from the platform is split before its cause. */
+export function splitText(alert) {
+  const text = alertText(alert);
+  const [, headline = text, rest = ""] = (!alert.rule && text.length > HEADLINE_CHARS && text.match(/^(.{24,}?)[:;] (.*)$/)) || [];
+  return [headline, rest && h("p", { class: "small" }, coded(rest))];
+}
+
+/** Resolves to a function that returns the open alarms for a topic and one of these keys. */
+export async function alarmsOf(keys) {
+  const { alerts = [] } = keys.length ? await loadAlerts({ keys }) : {};
+  return (topic, key) => alerts.filter((alert) => alert.reading?.topic === topic && [alert.key, alert.reading.key].includes(key));
+}
+
+/** A warning about the nodes that a response lacks. */
+export const incomplete = ({ unreachable }) => unreachable?.length > 0 && h("p", { class: "warn" }, `Not included, because unreachable: ${unreachable.map(({ node }) => node).join(", ")}.`);
+
+/** The newer of the rule's last reading and the end of the trend. */
+export function currentValue(reading, trend) {
+  const [at, value] = trend?.last?.[0] > (reading.at ?? 0) ? trend.last : [reading.at, reading.value];
+  return h("p", { class: "current" }, h("b", {}, measured(value, trend?.unit)), h("span", {}, !trend?.unit && `${reading.field} `, at && age(at)));
+}
 
 /** Render the parts of a text between backticks as code. */
 export const coded = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part));
@@ -19,37 +57,23 @@ export function stateAndCauses({ found, because }) {
   return [badge("trouble", late === "hangs" ? "hung" : "late"), [reason, ...because.slice(1).filter((text) => text !== reason)].map(short)];
 }
 
+const acknowledgement = ({ taken_by: by, taken_at: at, note }) => ["acknowledged by ", h("b", {}, by), at && [" at ", time(at)], note && `: ${note}`];
+
+/** Who has acknowledged or silenced an alert, and whether it is current. */
+export const handling = ({ silence, ...alert }) => [
+  STATES[alert.state], alert.taken_by && acknowledgement(alert), silence && ["silenced until ", time(silence.until_at), " by ", h("b", {}, silence.by), silence.note && `: ${silence.note}`],
+].filter(Boolean).map((line) => h("p", { class: "soft small" }, line));
+
+/** Advice on an alert about the platform. */
+export function remedy({ about, kind, fix, command: line }) {
+  if (kind === "dead-letters" && !about.includes("@")) return h("p", {}, h("a", { href: `#/dead-letters/${encodeURIComponent(about.split(":")[1])}` }, "Inspect and redrive"));
+  return [fix && h("p", {}, coded(fix)), line && h("div", {}, command(line))];
+}
+
 /** An alert's summary, with a button to acknowledge it or withdraw that. `done` is called after a change. */
-export function care(alert, done) {
-  const line = `hw alert ack ${shellLine([short(alert.about)])}`;
-  const node = nodeIn(alert.about); // alerts are acknowledged on their own node
-  if (node) return h("span", {}, alert.taken_by ? ["acknowledged by ", h("b", {}, alert.taken_by)] : ["raised at ", time(alert.raised_at), `; acknowledge it on ${node}`], alert.note && `: ${alert.note}`);
-  if (alert.taken_by) {
-    return [h("span", {}, "acknowledged by ", h("b", {}, alert.taken_by), " at ", time(alert.taken_at), alert.note && `: ${alert.note}`),
-      button("Unacknowledge", `${line} --release`, () => send(alert, { release: true }, done), { class: "small" })];
-  }
-  return [h("span", {}, "raised at ", time(alert.raised_at)), button("Acknowledge", line, () => ask(alert, line, done), { class: "small" })];
-}
+export const care = (alert, done) => [h("span", {}, alert.taken_by ? acknowledgement(alert) : ["raised at ", time(alert.raised_at)]), acknowledge(alert, done)];
 
-function ask(alert, line, done) {
-  let note = "";
-  const shown = h("div", {}, command(line));
-  const field = h("label", {}, "Note (visible to everyone)", h("input", { maxlength: NOTE_CHARS_MAX, oninput: (event) => {
-    note = event.currentTarget.value.trim();
-    shown.replaceChildren(command(note ? `${line} --note ${quoted(note)}` : line));
-  } }));
-  confirm({ title: `Acknowledge ${short(alert.about)}`, label: "Acknowledge", text: "Reminders stop, and other users see that you are handling the alert.", body: field, line: shown }, () => send(alert, { note }, done));
-}
-
-async function send(alert, body, done) {
-  const name = short(alert.about);
-  const progress = notice(`${name} …`);
-  try {
-    const response = await post(`v1/alerts/${encodeURIComponent(alert.about)}`, body);
-    progress.done(response.taken_by ? `Acknowledged the alert for ${name}` : `The alert for ${name} is no longer acknowledged`);
-  } catch (fault) {
-    if (!(fault instanceof Fault)) throw fault;
-    progress.fail(`${name}: ${fault.message}`, fault.hint, fault);
-  }
-  done();
-}
+/** Past and open occurrences, from `GET /v1/alerts/history`. */
+export const episodeList = (episodes) => h("ol", { "aria-label": "Occurrences" }, episodes.map((episode) => h("li", { class: "alert" }, h("div", { class: "what" },
+  h("a", { href: alertLink(episode.about) }, splitText(episode)[0]),
+  h("p", { class: "meta" }, severityBadge(episode), time(episode.since_at), h("span", {}, episode.resolved_at ? `lasted ${span(episode.resolved_at - episode.since_at)}` : "still open"), episode.silenced && h("span", {}, "silenced")), handling(episode)))));

@@ -7,7 +7,7 @@ import { remembered } from "./choices.js";
 import { showKeys } from "./keys.js";
 import { lastSeen, lostNodes } from "./nodes.js";
 import { PAGES } from "./pages.js";
-import { clock, command, h, span, time, zone } from "./parts.js";
+import { clock, command, count, h, s, span, time, zone } from "./parts.js";
 import { patch } from "./patch.js";
 import { about, loadPauses, pauseOfAll, pausedOn, resumeAll } from "./pauses.js";
 import { timeField } from "./times.js";
@@ -18,23 +18,35 @@ const main = document.getElementById("main");
 const byId = (id) => document.getElementById(id);
 const SLOW_MS = 500; // before a loading indicator appears
 const NODES_MAX = 5; // named in a banner
+const ICON_COUNT_MAX = 99;
 const NOT_LIVE = "A reverse proxy must forward WebSockets, and `console: {url: …}` must be set to this address. ";
 let view = null;
 let platform = "Headworks";
 
 // --- the menu
 
+const isOutdated = () => isLost() || Boolean(known.away);
+
+/** A data URL, because the icon must also change while the server is unreachable. */
+const iconWith = (text, colour) => `data:image/svg+xml,${encodeURIComponent(new XMLSerializer().serializeToString(s("svg", { viewBox: "0 0 16 16" },
+  s("rect", { width: 16, height: 16, rx: 3, fill: colour }), s("text", { x: 8, y: 12, fill: "#fff", "text-anchor": "middle", "font-size": 11, "font-weight": 700, "font-family": "sans-serif" }, text))))}`;
+
+/** A phone shows the rest of the menu on request. */
+const showMore = (isShown) => byId("more").setAttribute("aria-expanded", isShown);
+byId("more").addEventListener("click", () => showMore(byId("more").getAttribute("aria-expanded") !== "true"));
+for (const element of [byId("nav"), main]) element.addEventListener("click", () => showMore(false));
+
 function drawMenu() {
   const current = view && (view.name.within ?? view.name.name);
-  const wrong = known.counts && known.counts.problems + lostNodes().filter((node) => !node.units).length;
+  const wrong = Math.max(known.alerts?.all ?? 0, lostNodes().length); // a lost node is noticed before it is a condition
   const counts = { overview: wrong, units: known.counts?.all };
   patch(byId("nav"), PAGES.filter((page) => page.title).map(({ name, title }) =>
     h("a", { "data-key": name, href: `#/${name}`, "aria-current": name === current && "page" }, title,
-      counts[name] ? h("span", { class: name === "overview" ? "count bad" : "count" }, counts[name]) : null)));
+      counts[name] ? h("span", { class: name === "overview" ? "count bad" : "count" }, count(counts[name])) : null)));
   const page = view?.args[0] ?? view?.name.title ?? "";
-  const title = `${wrong ? `(${wrong}) ` : ""}${page ? `${page} · ` : ""}${platform}`;
+  const title = `${isOutdated() ? "OFFLINE · " : wrong ? `(${wrong}) ` : ""}${page ? `${page} · ` : ""}${platform}`;
   if (document.title !== title) document.title = title;
-  const icon = wrong ? "icon-problem.svg" : "icon.svg";
+  const icon = isOutdated() ? iconWith("×", "#56616b") : wrong ? iconWith(Math.min(wrong, ICON_COUNT_MAX), "#b42a20") : "icon.svg";
   if (byId("icon").getAttribute("href") !== icon) byId("icon").href = icon;
 }
 
@@ -76,6 +88,7 @@ async function route(event) {
   const mine = new View(main, page.page, args, Object.fromEntries(new URLSearchParams(words)));
   mine.name = page;
   view = mine;
+  document.documentElement.toggleAttribute("data-wall", name === "dashboards" && Boolean(mine.query.wall));
   drawMenu();
   if (event) main.focus({ preventScroll: true });
   main.setAttribute("aria-busy", "true"); // the previous page stays visible, but ignores clicks
@@ -126,7 +139,7 @@ function drawState() {
   if (known.me) dialog?.remove();
   else if (!dialog && !isLost()) askToLogIn();
   const text = isLost()
-    ? [isRefused() ? "The console is reachable, but live updates are failing. " : "The connection to the console is lost. ", `${isRefused() ? NOT_LIVE : ""}This page is ${span((performance.now() - known.lost) / 1000)} old. Reconnecting automatically.`]
+    ? [isRefused() ? "The console is reachable, but live updates are failing. " : "The connection to the console is lost. ", `${isRefused() ? NOT_LIVE : ""}This page is ${span((performance.now() - known.lost) / 1000)} old. New alerts are not shown. Reconnecting automatically.`]
     : known.away ? ["The platform is not responding. ", `Units keep running, but this page may be out of date. (${known.away})`] : null;
   banner.hidden = !text;
   if (text) banner.replaceChildren(h("strong", {}, text[0]), text[1]);
@@ -142,6 +155,7 @@ function drawState() {
   byId("leave").hidden = !known.me;
   byId("leave").title = known.me ? `${known.me.name}, ${known.me.role}` : "";
   updateButtons();
+  drawMenu();
 }
 
 let wasOld = false, wasIn = false;
@@ -149,11 +163,12 @@ on("state", () => {
   drawState();
   if (known.me && !wasIn) drawPlatform(); // the user has just logged in
   wasIn = Boolean(known.me);
-  const old = isLost() || Boolean(known.away);
+  const old = isOutdated();
   if (wasOld && !old) { view?.soon(); drawPlatform(); }
   wasOld = old;
 });
 on("units", drawMenu);
+on("alerts", drawMenu);
 on("nodes", () => { drawState(); drawPauses(); view?.soon(0); });
 let asking = 0;
 on("events", (events) => {

@@ -91,7 +91,7 @@ export class Chart {
         { ...axis, size: 60, space: 24, values: (_plot, ticks) => ticks.map((value) => this.format(value)) },
       ],
       series: [{}, { stroke: () => this.colour("link"), width: 2, paths: uPlot.paths.stepped({ align: 1 }), points: { show: false, filter: () => this.segmentEnds() } }],
-      hooks: { setCursor: [() => this.describe()], draw: [(plot) => this.drawLimit(plot)] },
+      hooks: { setCursor: [() => this.describe()], draw: [(plot) => this.limits().forEach((limit) => this.drawLimit(plot, limit))] },
     };
   }
 
@@ -100,13 +100,16 @@ export class Chart {
     return this.points.flatMap(([, value], index) => (value !== null && this.points[index + 1]?.[1] == null ? [index] : []));
   }
 
-  drawLimit(plot) {
-    if (this.limit === null) return;
+  limits() {
+    return this.limit === null ? [] : [this.limit];
+  }
+
+  drawLimit(plot, limit) {
     const { ctx, bbox } = plot;
     ctx.save();
     Object.assign(ctx, { strokeStyle: this.colour("bad"), lineWidth: 2 * devicePixelRatio });
     ctx.setLineDash([6 * devicePixelRatio, 4 * devicePixelRatio]);
-    ctx.stroke(new Path2D(`M${bbox.left} ${plot.valToPos(this.limit, "y", true)}h${bbox.width}`));
+    ctx.stroke(new Path2D(`M${bbox.left} ${plot.valToPos(limit, "y", true)}h${bbox.width}`));
     ctx.restore();
   }
 }

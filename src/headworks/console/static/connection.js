@@ -15,8 +15,9 @@ export class Fault extends Error {
 
 /** The client's state. `counts`: units by kind, or null until loaded. `names`: all unit names, after `loadNames`. `lost`: when
  *  contact was lost, in ms. `stopped`: when the user disabled live updates, in seconds. `paused`: units with paused schedules, and
- *  who paused them. `nodes`: `{ name, here, lost, seen_at, units, problems }` for each node; empty on a standalone platform. */
-export const known = { counts: null, names: new Set(), me: null, zone: "UTC", away: "", lost: 0, heard: 0, stopped: 0, paused: new Map(), pauses: [], nodes: [] };
+ *  who paused them. `nodes`: `{ name, here, lost, seen_at, units, problems }` for each node; empty on a standalone platform.
+ *  `alerts`: the counts of `console/alert_list.py`. */
+export const known = { counts: null, alerts: null, names: new Set(), me: null, zone: "UTC", away: "", lost: 0, heard: 0, stopped: 0, paused: new Map(), pauses: [], nodes: [] };
 
 /** `edge-1` for `main/web@edge-1`; empty for a local name. */
 export const nodeIn = (name) => name.split("@")[1] ?? "";
@@ -26,9 +27,9 @@ export const nodeOf = (name) => known.nodes.find((node) => (nodeIn(name) ? node.
 /** Qualify an instance with its node. In a deployed app, the bare name would match instances on all nodes. */
 export const exactly = (name) => (known.nodes.length && !nodeIn(name) ? `${name}@${nodeOf(name).name}` : name);
 
-const listeners = { units: new Set(), events: new Set(), output: new Set(), state: new Set(), nodes: new Set() };
+const listeners = { units: new Set(), events: new Set(), output: new Set(), state: new Set(), nodes: new Set(), alerts: new Set() };
 /** Subscribe to changes of `units` (with their names, or null for many, and whether this is the initial update), new `events`, new
- *  `output` of the followed unit, the connection `state`, or `nodes`. */
+ *  `output` of the followed unit, the connection `state`, `nodes`, or the counts of `alerts`. */
 export function on(kind, listener) {
   listeners[kind].add(listener);
   return () => listeners[kind].delete(listener);
@@ -64,6 +65,13 @@ async function call(path, options) {
 export const get = (path) => call(`api/${path}`);
 /** Post to the platform's API: `post("v1/requests", {…})`. */
 export const post = (path, body) => call(`api/${path}`, { method: "POST", body: JSON.stringify(body) });
+
+/** A page of the alert list. `query` is as in `console/alert_list.py`. */
+export const loadAlerts = (query) => call(`alerts?${new URLSearchParams({ query: JSON.stringify(query) })}`);
+/** Sample the records of a stage: `{ stage, input }`. */
+export const preview = (body) => call("preview", { method: "POST", body: JSON.stringify(body) });
+/** Redrive dead letters: `{ topic, skip_undeliverable }`. */
+export const redrive = (body) => call("redrive", { method: "POST", body: JSON.stringify(body) });
 
 /** The time zones that a user can choose. */
 export const loadZones = () => call("zones");
@@ -216,6 +224,9 @@ function take(message) {
     known.nodes = message.nodes;
     tell("units", message.names ?? null, isFirst);
     if (states() !== before) tell("nodes");
+  } else if (message.type === "alerts") {
+    known.alerts = message.counts;
+    tell("alerts");
   } else if (message.type === "rows") {
     takeRows(message);
   } else if (message.type === "events") {

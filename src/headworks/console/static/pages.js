@@ -1,6 +1,12 @@
-// All pages, in menu order. A page with `within` has no entry, and highlights that of another page.
+// All pages, in menu order. A page with `within` has no entry, and highlights that of another page. A phone shows the first three entries.
 
 import { page as overview } from "./pages/overview.js";
+import { page as alert } from "./pages/alert.js";
+import { page as alertHistory } from "./pages/alert_history.js";
+import { page as silences } from "./pages/silences.js";
+import { page as devices } from "./pages/devices.js";
+import { page as dashboards } from "./pages/dashboards.js";
+import { page as deadLetters } from "./pages/dead_letters.js";
 import { page as units } from "./pages/units.js";
 import { page as unit } from "./pages/unit.js";
 import { page as services } from "./pages/services.js";
@@ -19,6 +25,11 @@ import { page as volumes } from "./pages/volumes.js";
 
 export const PAGES = [
   { name: "overview", title: "Overview", page: overview },
+  { name: "alerts", within: "overview", page: alert },
+  { name: "history", within: "overview", page: alertHistory },
+  { name: "silences", within: "overview", page: silences },
+  { name: "devices", title: "Devices", page: devices },
+  { name: "dashboards", title: "Dashboards", page: dashboards },
   { name: "units", title: "Units", page: units },
   { name: "unit", within: "units", page: unit },
   { name: "apps", title: "Apps", page: apps },
@@ -30,6 +41,7 @@ export const PAGES = [
   { name: "groups", within: "topics", page: groups },
   { name: "values", within: "topics", page: values },
   { name: "archives", within: "topics", page: archives },
+  { name: "dead-letters", within: "topics", page: deadLetters },
   { name: "graph", title: "Graph", page: graph },
   { name: "events", title: "Events", page: events },
   { name: "machines", title: "Machines", page: machines },

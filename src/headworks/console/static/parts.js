@@ -97,11 +97,13 @@ const LOOKS = {
 };
 /** fine, held back, idle or trouble. */
 export const look = (status) => LOOKS[status] ?? "trouble";
-const SHAPES = { fine: "M1 5a4 4 0 1 0 8 0a4 4 0 1 0-8 0", held: "M1 1h3v8H1zM6 1h3v8H6z", idle: "M1 4h8v2H1z", trouble: "M5 0L10 9.5H0z" };
+const SHAPES = { fine: "M1 5a4 4 0 1 0 8 0a4 4 0 1 0-8 0", held: "M1 1h3v8H1zM6 1h3v8H6z", idle: "M1 4h8v2H1z", trouble: "M5 0L10 9.5H0z", warning: "M5 0L10 5L5 10L0 5z", info: "M1 1h8v8H1z" };
 /** A state as a shape and a word, so that it does not depend on colour. */
 export const badge = (kind, word) => h("span", { class: `state ${kind}` },
   s("svg", { viewBox: "0 0 10 10", "aria-hidden": "true" }, s("path", { d: SHAPES[kind], fill: "currentColor" })), word);
 export const state = (status) => badge(look(status), status);
+export const qualityBadge = (quality) => badge({ good: "fine", uncertain: "held" }[quality] ?? "trouble", quality);
+export const age = (at) => time(at, now() - at < 1 ? "now" : `${since(at)} ago`);
 
 // --- components
 
@@ -137,7 +139,7 @@ export const panel = (title, tools, ...body) => h("section", { class: "panel" },
 export const nothing = (title, text, line) => h("div", { class: "none" }, h("strong", {}, title), text && h("span", {}, text), line && command(line));
 
 /** The placeholder for a page that failed to load. */
-export const faulty = ({ message, hint }) => [h("section", { class: "panel", role: "alert" }, nothing(errorTitle(message), hint))];
+export const faulty = ({ message, hint }) => [h("h1", {}, "Page unavailable"), h("section", { class: "panel", role: "alert" }, nothing(errorTitle(message), hint))];
 
 /** A heading with its description and tools. */
 export const head = (title, text, ...tools) => h("div", { class: "head" }, h("div", {}, h("h1", {}, title), text && h("p", {}, text)), h("div", { class: "tools" }, tools));
@@ -145,6 +147,17 @@ export const head = (title, text, ...tools) => h("div", { class: "head" }, h("di
 /** A single-choice button group: `{ all: "All 9", … }`. */
 export const chips = (label, options, chosen, choose) => h("div", { class: "group", role: "group", "aria-label": label },
   Object.entries(options).map(([key, text]) => h("button", { type: "button", "aria-pressed": key === chosen, onclick: () => choose(key) }, text)));
+
+/** A search field for the `filter` in the URL. It returns to the first page. */
+export const searchField = (view, label, placeholder) => view.keep("search", () => h("input", { type: "search", value: view.query.filter ?? "", maxlength: 200, placeholder, "aria-label": label,
+  oninput: (event) => { view.set({ filter: event.currentTarget.value.trim(), offset: "" }); view.soon(); } }));
+
+/** The footer of a list with several pages. It sets `offset` in the URL. */
+export function pager(view, offset, limit, total) {
+  const step = (label, to, disabled) => h("button", { type: "button", disabled, onclick: async () => { view.set({ offset: Math.max(0, to) || "" }); await view.draw(); scrollTo(0, 0); } }, label);
+  return (total > limit || offset > 0) && h("footer", { class: "head" }, h("span", { class: "soft small" }, `${count(Math.min(total, offset + 1))}–${count(Math.min(total, offset + limit))} of ${count(total)}`),
+    h("div", { class: "tools" }, step("Previous", offset - limit, offset === 0), step("Next", offset + limit, offset + limit >= total)));
+}
 
 /** Highlight a search term in `text`. */
 export function marked(text, wanted) {

@@ -33,7 +33,7 @@ function timeLabels(ticks, step_s) {
 }
 
 /** Calls `load` and then `show(fault)` repeatedly while the page is visible and live. Returns a function that polls at once. */
-export function poll(view, load, show) {
+export function poll(view, load, show, every_ms = POLL_MS) {
   let timer = 0, busy = false, requested = false;
   async function run() {
     if (busy || view.over) return;
@@ -45,16 +45,16 @@ export function poll(view, load, show) {
       busy = false;
       if (!view.over) show(fault);
     }
-    timer = setTimeout(run, requested ? 0 : Math.min(POLL_MS_MAX, Math.max(POLL_MS, REST_FACTOR * (performance.now() - began))));
+    timer = setTimeout(run, requested ? 0 : Math.min(POLL_MS_MAX, Math.max(every_ms, REST_FACTOR * (performance.now() - began))));
   }
   return () => { requested = true; run(); };
 }
 
 export class SeriesChart extends Chart {
   /** `onchange` gets the chart after the user has zoomed or hidden a series. */
-  constructor(view, onchange = () => {}) {
-    super(view, { title: "Time series", format, height: HEIGHT_PX });
-    Object.assign(this, { series: [], hidden: new Set(), zoom: null, bounds: null, interval_s: 0, onchange });
+  constructor(view, onchange = () => {}, height = HEIGHT_PX) {
+    super(view, { title: "Time series", format, height });
+    Object.assign(this, { series: [], thresholds: [], hidden: new Set(), zoom: null, bounds: null, interval_s: 0, onchange });
     this.caption = h("figcaption", { class: "stack" });
     this.node.replaceChildren(this.area, this.caption);
     this.node.kept = true;
@@ -107,6 +107,18 @@ export class SeriesChart extends Chart {
     this.onchange(this);
   }
 
+  limits() {
+    return this.thresholds.map(({ value }) => value);
+  }
+
+  swatch(index) {
+    return h("i", { class: "swatch", style: { color: `var(--series-${index % COLOURS})` } });
+  }
+
+  thresholdLegend() {
+    return this.thresholds.map(({ value, label }) => h("span", {}, h("i", { class: "swatch limit" }), `${label}: ${format(value)}`));
+  }
+
   describe() {
     if (!this.series.length && !this.zoom) return;
     const [from, to] = this.range();
@@ -118,7 +130,7 @@ export class SeriesChart extends Chart {
         h("span", { class: "mono", title: name }, name), h("b", { class: "num" }, value == null ? "no data" : (extremes ?? [value]).map(format).join(" to ")), h("span", { class: "soft num" }, at !== undefined && fullTime(at)));
     };
     const control = (text, onclick, disabled = false) => h("button", { type: "button", onclick, disabled }, text);
-    patch(this.caption, [h("div", { class: "series" }, this.series.map(entry)), h("div", { class: "tools" },
+    patch(this.caption, [h("div", { class: "series" }, this.series.map(entry), this.thresholds.length > 0 && h("div", { class: "legend" }, this.thresholdLegend())), h("div", { class: "tools" },
       control("Zoom in", () => this.move(0.25, -0.25)), control("Zoom out", () => this.move(-0.5, 0.5)), control("Earlier", () => this.move(-0.5, -0.5)), control("Later", () => this.move(0.5, 0.5)), control("Reset", () => this.setZoom(null), !this.zoom),
       h("span", { class: "soft num" }, `${fullTime(Math.floor(from))} to ${fullTime(Math.ceil(to))} ${zone(to)}`))]);
   }
@@ -135,7 +147,8 @@ export class SeriesChart extends Chart {
       padding: [10, 36, 0, 0],
       tzDate: (at) => uPlot.tzDate(new Date(at * 1000), known.zone),
       cursor: { y: false, drag: { x: true, setScale: false, dist: 5 }, hover: { skip: [undefined] } },
-      scales: { x: { range: () => this.range().map((at, side) => at + (side ? 1 : -1) * this.interval_s) } },
+      scales: { x: { range: () => this.range().map((at, side) => at + (side ? 1 : -1) * this.interval_s) },
+        y: { range: (_plot, low, high) => (low === null ? [null, null] : uPlot.rangeNum(Math.min(low, ...this.limits()), Math.max(high, ...this.limits()), 0.1, true)) } },
       axes: [{ ...x, size: 48, space: 80, values: (_plot, ticks, _axis, _space, step_s) => timeLabels(ticks, step_s) },
         { ...y, space: 36, size: (_plot, labels) => 16 + 8 * Math.max(3, ...(labels ?? []).map((label) => label.length)) }],
       series: [{}, ...this.series.map(({ name, points, colour: given }, index) => {

@@ -87,7 +87,7 @@ export class Table {
         const is = this.sort.replace("-", "") === column.name;
         const down = this.sort.startsWith("-");
         return h("th", { class: classOf(column), style: column.width ? { width: column.width } : {}, "aria-sort": is && (down ? "descending" : "ascending") },
-          column.sort ? h("button", { type: "button", class: "plain", onclick: () => this.onsort?.(is && !down ? `-${column.name}` : column.name) }, column.title, is ? (down ? " ↓" : " ↑") : "") : column.title);
+          column.sort ? h("button", { type: "button", class: "plain", onclick: () => this.onsort?.(is && !down ? `-${column.name}` : column.name) }, column.title, is ? (down ? " ↓" : " ↑") : "") : column.title || h("span", { class: "hidden" }, "Actions"));
       }));
   }
 

@@ -1,10 +1,12 @@
 // The charts of a topic or an archive, one for each field. The server downsamples, and the URL holds the whole view.
 
 import { loadChart, now } from "./connection.js";
+import { csvButton } from "./csv.js";
 import { errorTitle, h, many, span } from "./parts.js";
 import { patch } from "./patch.js";
 import { fieldNames, isTime, parseFields, toNumber, toPoints } from "./series.js";
 import { SERIES_MAX, SeriesChart, fullTime, poll } from "./series_chart.js";
+import { loadRules, thresholdsFor } from "./thresholds.js";
 
 const FIELDS_MAX = 8;
 const SAMPLES_MAX = 500;
@@ -59,7 +61,7 @@ export class TopicChart {
     const { partition, from, since, until } = this.view.query;
     const number = (text) => (text ? Number(text) : undefined);
     const period = from === "between" ? { since: number(since), until: number(until) } : { last_s: Number(from) || null };
-    return JSON.stringify({ ...this.source, partition: number(partition), selection: this.selection(), ...period, zoom: this.zoom() });
+    return JSON.stringify({ ...this.source, ...(this.source.topic && from && { history: true }), partition: number(partition), selection: this.selection(), ...period, zoom: this.zoom() });
   }
 
   /** An archive rarely changes and may have to be downloaded, so it is not polled. */
@@ -67,7 +69,7 @@ export class TopicChart {
     const request = this.request(), at = now();
     if (this.source.archive ? request === this.loaded : !this.view.query.chart) return;
     while (!this.view.over && request === this.request()) {
-      const result = await loadChart(request);
+      const [result] = await Promise.all([loadChart(request), loadRules()]);
       this.pending = result.pending;
       if (result.series) {
         Object.assign(this, { result, loaded: request, loadedAt: at });
@@ -101,7 +103,7 @@ export class TopicChart {
     const status = this.fault ? h("p", { class: "warn small" }, `The chart is not updating. ${errorTitle(this.fault.message)}`)
       : h("p", { class: "soft small" }, isCurrent ? [this.notes(), " ", h("a", { href: this.link(selection) }, "Link to this view")] : `Loading … ${this.pending ? many(this.pending, "point") : ""}`);
     const body = (selection.fields.length > 0 || this.fault) && h("div", { class: `in stack${isCurrent ? "" : " outdated"}` }, this.result && selection.fields.map((field) => this.figure(field, selection)), status);
-    patch(this.node, [h("header", {}, h("h2", {}, "Chart"), h("div", { class: "tools" }, this.tools(selection))), body].filter(Boolean));
+    patch(this.node, [h("header", {}, h("h2", {}, "Chart"), h("div", { class: "tools" }, this.tools(selection), isCurrent && this.result.count > 0 && csvButton(this.source.topic ?? this.source.archive, () => this.result.series))), body].filter(Boolean));
     for (const option of this.node.querySelectorAll("option[selected]")) if (!option.selected) option.selected = true; // removing a field shifts the others
   }
 
@@ -126,12 +128,13 @@ export class TopicChart {
     return `${location.hash.split("?")[0]}?${new URLSearchParams(Object.entries(query).filter(([, value]) => value !== ""))}`;
   }
 
-  figure(field, { fields, time }) {
+  figure(field, { fields, time, by }) {
     const { series: all, interval_s } = this.result;
     const names = [...new Set(all.map(({ name }) => name))];
     const series = all.filter((line) => line.field === field).map(({ name, buckets }) => ({ name: name || field, colour: names.indexOf(name), points: toPoints(buckets, interval_s) }));
     if (!this.charts.has(field)) this.charts.set(field, new SeriesChart(this.view, ({ zoom, hidden }) => this.change({ zoom: zoom?.map((at) => at.toFixed(3)).join(), hide: join(hidden) })));
     const chart = Object.assign(this.charts.get(field), { interval_s, zoom: this.zoom(), hidden: new Set(split(this.view.query.hide)), bounds: all.length ? this.bounds(time) : null });
+    chart.thresholds = thresholdsFor(this.source.topic, label(field), by === "key" ? names : []);
     const isDrawn = series.length > 0 || chart.zoom !== null;
     if (isDrawn) chart.update(series);
     return h("div", { "data-key": field }, fields.length > 1 && h("h3", { class: "mono" }, label(field)), isDrawn ? chart.node : h("p", { class: "soft" }, "No data."));

@@ -7,6 +7,7 @@ import { faulty } from "./parts.js";
 const TOGETHER_MS = 250;
 const COSTS = 5; // the minimum redraw interval, as a multiple of the last draw's duration
 const WAIT_MS_MAX = 5000;
+const BACKGROUND_MS = 2000;
 const OPENED_MS = 2000; // the delay before showing changes that occurred during the initial load
 
 export class View {
@@ -23,6 +24,20 @@ export class View {
   keep(name, make) {
     if (!this.kept.has(name)) this.kept.set(name, keep(make()));
     return this.kept.get(name);
+  }
+
+  /** The latest response, or `{ fault }`, for a request that must not delay the page; `{}` at first. Reloads it after `every_ms`. */
+  background(path, every_ms = BACKGROUND_MS) {
+    const entry = this.keep(path, () => ({ dueAt: 0 }));
+    const store = (response) => {
+      if (!entry.response) this.soon(0);
+      Object.assign(entry, { response, dueAt: performance.now() + every_ms });
+    };
+    if (performance.now() >= entry.dueAt) {
+      entry.dueAt = Infinity;
+      get(path).then(store, (fault) => store({ fault }));
+    }
+    return entry.response ?? {};
   }
 
   /** Store the non-empty filters in the URL, so that a reload or a copied link reproduces the view. */

@@ -67,7 +67,7 @@ async function list(view, { apps, candidates }) {
   return [
     head("Apps", moving.length ? `${many(moving.length, "deployment")} in progress.` : "No deployment in progress.", command("hw app ls")),
     moving.map(rollout),
-    h("section", { class: "panel wide", "data-key": "apps" }, h("table", { "aria-label": "Apps" },
+    h("section", { class: "panel wide", "data-key": "apps" }, h("table", { class: "cards", "aria-label": "Apps" },
       h("thead", {}, h("tr", {}, h("th", {}, "App"), h("th", {}, "Release"), h("th", {}, "State"), h("th", { class: "off" }, "Address"), h("th", { class: "off" }, "Last 5 minutes"), h("th", { class: "off" }, "Details"))),
       h("tbody", {}, apps.map((app) => appRow(app, instances.get(app.name))),
         h("tr", { "data-key": "-own" }, h("td", {}, linkToApp(OWN)), h("td", {}, known.me?.version.split(" ")[0]), h("td", {}), h("td", { class: "off" }), h("td", { class: "off" }), h("td", { class: "soft off" }, "the platform itself"))))),

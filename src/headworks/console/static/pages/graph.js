@@ -10,23 +10,39 @@ function brief(number) {
   return `${Number((number / 1000 ** power).toFixed(1))}${["", "K", "M", "B"][power]}`;
 }
 const LETTERS = 16;
+const SCALE_MIN = 0.75; // a wider graph scrolls
 const PASS = 0.25; // the space for an edge between two boxes, in boxes
 const cut = (text) => (text.length > LETTERS ? `${text.slice(0, LETTERS - 1)}…` : text);
 
 const nameOf = (id) => id.slice(id.indexOf(":") + 1);
 
+const CONDITIONS = { stage: ["blocked", "trouble"], rule: ["in alarm", "trouble"] }; // by kind: the word and the look
+
+/** A device, table or directory. It links to its stage. */
+function externalNode(id, edges, conditions) {
+  const address = nameOf(id);
+  const stages = edges.filter(({ from, to }) => from === id || to === id).map(({ from, to }) => (from === id ? to : from));
+  const blocked = stages.find((stage) => conditions[stage]?.kind === "stage" && conditions[stage].text.includes(address));
+  const [scheme] = address.split(":");
+  const name = address.match(/\?tables?=(.*)/)?.[1] ?? (nameOf(address).replace(/^\/\//, "") || scheme);
+  return { id, kind: id.split(":")[0], name, text: blocked ? `${scheme}, failing` : scheme, look: blocked && "trouble", href: linkTo(nameOf(blocked ?? stages[0])) };
+}
+
 /** A topic's box shows its rate and the lag of its slowest reader. */
-function nodeOf(id, { states, rates, edges }) {
-  const name = nameOf(id);
+function nodeOf(id, { states, rates, edges, conditions }) {
+  const name = nameOf(id), condition = conditions[id];
+  if (/^(source|target):/.test(id)) return externalNode(id, edges, conditions);
   if (id.startsWith("topic:")) {
     const read = edges.filter((edge) => edge.from === id);
     const lag = Math.max(0, ...read.map((edge) => edge.lag));
     const rate = rates[name] >= 1 ? brief(rates[name]) : rates[name];
     const text = [rate !== undefined && `${rate}/s`, lag > 0 && `${brief(lag)} behind`].filter(Boolean).join(", ") || "topic";
+    if (condition) return { id, kind: "topic", name, text: "dead letters", look: "held", href: `#/dead-letters/${encodeURIComponent(name)}` };
     return { id, kind: "topic", name, text, look: read.some((edge) => edge.late) ? "trouble" : "", href: `#/topics/${encodeURIComponent(name)}` };
   }
   const status = states[name] ?? "";
-  return { id, kind: "unit", name: short(name), text: status, look: status && look(status), href: linkTo(name) };
+  const [text, colour] = condition && look(status) === "fine" ? CONDITIONS[condition.kind] ?? (condition.failed ? ["fault", "trouble"] : ["warning", "held"]) : [status, status && look(status)];
+  return { id, kind: "unit", name: short(name), text, look: colour, href: linkTo(name) };
 }
 
 /** Set each node's `level`: its longest path from a source, or higher if that does not lengthen its edges. */
@@ -100,12 +116,13 @@ function draw(nodes, edges, room) {
     const steps = [...via, to].map((spot, at) => `${curve(leave(via[at - 1] ?? from), enter(spot))}${spot === to ? "" : `L${leave(spot)}`}`);
     return s("path", { class: `line ${["needs", "after"].includes(edge.kind) ? "needs" : ""} ${edge.late ? "late" : ""}`, "marker-end": "url(#tip)", d: `M${leave(from)}${steps.join("")}` });
   });
-  return s("svg", { class: "graph", width, height, viewBox: `0 0 ${width} ${height}`, role: "group", "aria-label": "Units and topics" },
+  const scale = Math.max(SCALE_MIN, Math.min(1, room / width));
+  return s("svg", { class: "graph", width: width * scale, height: height * scale, viewBox: `0 0 ${width} ${height}`, role: "group", "aria-label": "Units and topics" },
     s("defs", {}, s("marker", { id: "tip", viewBox: "0 0 8 8", refX: 7, refY: 4, markerWidth: 10, markerHeight: 10, markerUnits: "userSpaceOnUse", orient: "auto" }, s("path", { d: "M1 1L7 4L1 7" }))),
     lines, nodes.map((node) => {
       const [x, y] = corner(node);
       return s("a", { "data-key": node.id, href: node.href, class: `${node.kind} ${node.look ?? ""}` }, s("title", {}, `${node.kind} ${node.name}, ${node.text}`),
-        s("rect", { class: "box", x, y, width: wide, height: high, rx: node.kind === "unit" ? 6 : 0 }), s("text", { class: "title", x: x + 10, y: y + 20 }, cut(node.name)), s("text", { class: "sub", x: x + 10, y: y + 37 }, node.text));
+        s("rect", { class: "box", x, y, width: wide, height: high, rx: { unit: 6, topic: 0 }[node.kind] ?? 16 }), s("text", { class: "title", x: x + 10, y: y + 20 }, cut(node.name)), s("text", { class: "sub", x: x + 10, y: y + 37 }, node.text));
     }));
 }
 
@@ -122,7 +139,7 @@ export async function page(view) {
     return true;
   });
   const { around = "" } = view.query;
-  const [graph] = await Promise.all([view.get(`v1/graph?around=${encodeURIComponent(around)}`), loadNames()]);
+  const [graph] = await Promise.all([view.get(`v1/graph?external=1&around=${encodeURIComponent(around)}`), loadNames()]);
   const choose = view.keep("choose", () => h("select", { "aria-label": "Focus on", onchange: (event) => { view.set({ around: event.currentTarget.value }); view.draw(); } },
     h("option", { value: "" }, "Everything"), [...new Set([...known.names].map((id) => id.replace(/\.\d+$/, "")))].sort().map((id) => h("option", { value: id, selected: id === around }, short(id)))));
   const title = head("Graph", graph.around ? `Around ${short(nameOf(graph.around))}: ${graph.nodes.length} of ${count(graph.count)} units and topics` : known.nodes.length ? `Units on ${known.nodes.find((node) => node.here).name}` : "", choose, command("hw graph"));
@@ -130,7 +147,7 @@ export async function page(view) {
   const nodes = graph.nodes.map((id) => nodeOf(id, graph));
   return [title,
     h("section", { class: "panel" }, h("div", { class: "in wide" }, draw(nodes, graph.edges, view.main.clientWidth - 98)),
-      h("footer", { class: "head" }, h("div", { class: "legend" }, h("span", {}, "round: unit"), h("span", {}, "square: topic, with records per second"), h("span", {}, "dashed: depends on or runs after"), h("span", {}, "thick line: lagging consumer")))),
+      h("footer", { class: "head" }, h("div", { class: "legend" }, h("span", {}, "blue: device, table or file"), h("span", {}, "round: unit"), h("span", {}, "square: topic, with records per second"), h("span", {}, "dashed: depends on or runs after"), h("span", {}, "thick line: lagging consumer")))),
     graph.alone.length > 0 && h("p", { class: "small soft" }, "Not connected: ", graph.alone.map((id, at) => [at > 0 && ", ", h("a", { href: linkTo(id) }, short(id))])),
     h("details", { class: "small" }, h("summary", {}, "Show as a list"), h("ul", { class: "plain" }, graph.edges.map((edge) => h("li", {}, sentence(edge)))))];
 }

@@ -1,57 +1,24 @@
-// The overview: current problems with their causes and remedies, followed by recent events and upcoming runs.
+// The overview: all alerts by severity, followed by the units, recent events and upcoming runs.
 
-import { action } from "../actions.js";
-import { Fault, known, loadCounts, now, on } from "../connection.js";
-import { command, count, eventText, h, isRequest, linkTo, many, nothing, panel, short, since, span, state, time, when } from "../parts.js";
+import { AlarmTrends } from "../alarm_trends.js";
+import { acknowledgeAll } from "../alert_actions.js";
+import { alertRow } from "../alert_row.js";
+import { alertTabs } from "../alerts.js";
+import { Fault, known, loadAlerts, loadCounts, now, on } from "../connection.js";
+import { chips, command, count, eventText, h, head, isRequest, linkTo, many, nothing, pager, panel, searchField, short, span, time, when } from "../parts.js";
 import { lastSeen, lostNodes, nodesPanel, offlineNodes } from "../nodes.js";
 import { pauseOfAll } from "../pauses.js";
-import { care, coded, stateAndCauses } from "../alerts.js";
 
+const ALERTS = 25; // per page
+const TREND_S = 3600;
+const TREND_RECORDS_MAX = 200_000; // to scan for one field
+const SHOWN = { all: "All", critical: "Critical", unacknowledged: "New", silenced: "Silenced" };
 const EVENTS = 10;
-const GLANCE = 3; // problems that fit on the screen
+const DETAILED_MAX = 3; // alerts whose details fit on the screen
 const LAG_FIRST_MS = 2000; // after the page has loaded
 const LAG_MS = 15_000;
 const SIDE_MS = 15_000;
 const BEHIND_MAX = 5;
-
-const reasonOf = (entry, text) => text.replace(`${short(entry.instance)} is ${entry.found}: `, "");
-
-/** The suggested action. A task that is still running is late or hung. */
-function verbFor({ kind, wanted, found }) {
-  if (kind === "task") return found === "ready" ? "stop" : "run";
-  return wanted === "up" ? "restart" : "start";
-}
-
-/** A compact list of many problems and their causes. */
-const glance = (problems) => h("ol", { class: "panel glance", "aria-label": "All problems" }, problems.map((entry) => {
-  const [shape, [first]] = stateAndCauses(entry);
-  const detail = !entry.because.some((text) => /^it (hangs|is late):/.test(text)) && entry.output.at(-1)?.trim();
-  return h("li", { "data-key": entry.instance }, h("a", { href: linkTo(entry.instance) }, short(entry.instance)), shape, h("span", {}, coded(entry.cause ?? ""), !entry.cause && (detail || coded(reasonOf(entry, first)))));
-}));
-
-function problem(entry) {
-  const name = short(entry.instance);
-  const [shape, [first, ...roots]] = stateAndCauses(entry);
-  return h("article", { class: "problem", "data-key": entry.instance },
-    h("div", { class: "name" }, h("h2", {}, h("a", { href: linkTo(entry.instance) }, name)), shape,
-      entry.instances > 1 && h("span", { class: "soft" }, `and ${many(entry.instances - 1, "other instance")}`),
-      h("span", { class: "since" }, entry.failures > 1 ? `failed ${count(entry.failures)} times in a row` : `for ${since(entry.since_at)}`)),
-    entry.cause && h("p", { class: "cause" }, coded(entry.cause)),
-    entry.output.length > 0 && h("div", {}, h("p", { class: "soft small" }, `Last output of ${short(entry.output_of)}`), words(entry.output)),
-    h("dl", { class: "pairs" },
-      h("dt", {}, "reason"), h("dd", {}, h("p", {}, coded(reasonOf(entry, first))), roots.map((text) => h("p", { class: "soft" }, coded(text)))),
-      h("dt", {}, "next"), h("dd", {}, entry.again_at ? `restarts in ${span(Math.max(0, entry.again_at - now()))}` : entry.next),
-      entry.alert && [h("dt", {}, "alert"), h("dd", { class: "tools" }, care(entry.alert, () => {}))],
-      entry.try && [h("dt", {}, "try"), h("dd", {}, command(short(entry.try)))],
-      h("dt", {}, "actions"), h("dd", { class: "tools" }, action(verbFor(entry), [entry.instance]), h("a", { href: linkTo(entry.instance) }, "Output"))),
-    entry.waiting_count > 0 && h("ul", { class: "follow", "aria-label": `Units waiting for ${name}` }, entry.waiting.map((other) =>
-      h("li", { "data-key": other.instance }, h("a", { href: linkTo(other.instance) }, short(other.instance)), state(other.found),
-        h("span", { class: "soft" }, `blocked by ${name} for ${since(other.since_at)}`))),
-    entry.waiting_count > entry.waiting.length && h("li", {}, h("a", { href: "#/units?show=waiting" }, `and ${count(entry.waiting_count - entry.waiting.length)} more`))));
-}
-
-/** The last line usually has the cause. */
-const words = (output) => h("pre", { class: "words", tabindex: "0" }, output.slice(0, -1).map((line) => `${line}\n`), h("b", {}, output.at(-1)));
 
 /** Running consumers that lag. The page does not wait for the broker. */
 const behind = (view) => view.keep("behind", () => {
@@ -72,16 +39,14 @@ const behind = (view) => view.keep("behind", () => {
   return seen;
 }).found;
 
-function title({ problems, platform, unmet }, counts) {
+function title({ alerts, counts: { all }, report: { unmet } }, counts) {
   const lost = lostNodes();
-  if (lost.length) return `${lost.length > 1 ? `${lost.length} nodes are` : `${lost[0].name} is`} unreachable${problems.length ? `, and ${many(problems.length, "other problem")}` : ""}`;
-  if (problems.length === 1) {
-    const [entry] = problems;
-    return `${short(entry.instance)} ${entry.kind === "task" ? "failed" : entry.found === "inactive" ? "is stopped" : "is not running"}`;
-  }
-  if (problems.length) return many(problems.length, "problem");
-  const isSuperseded = unmet > 0 && platform.every((problem) => problem.kind === "deployment"); // by the one in progress
-  if (platform.length && !isSuperseded) return many(platform.length, "platform problem");
+  if (lost.length) return `${lost.length > 1 ? `${lost.length} nodes are` : `${lost[0].name} is`} unreachable`;
+  const deployments = alerts.filter(({ kind }) => kind === "deployment").length;
+  const problem = all - deployments === 1 && alerts.find((alert) => alert.problem)?.problem;
+  if (problem) return `${short(problem.instance)} ${problem.kind === "task" ? "failed" : problem.found === "inactive" ? "is stopped" : "is not running"}`;
+  const isSuperseded = unmet > 0 && deployments === all; // by the one in progress
+  if (all && !isSuperseded) return many(all, "alert");
   if (unmet) return "Deployment in progress"; // only units that are being deployed are unmet without being a problem
   const offline = offlineNodes();
   if (offline.length) return `${many(counts.ok, "unit is", "units are")} healthy; ${offline.length > 1 ? `${offline.length} edge nodes are` : `${offline[0].name} is`} offline`;
@@ -129,25 +94,39 @@ async function sidePanels(view) {
   return seen.found;
 }
 
+function alertsPanel(view, { alerts, counts, offset, total }, query) {
+  const trends = view.keep("trends", () => new AlarmTrends(view, TREND_S, TREND_RECORDS_MAX));
+  trends.watch(alerts);
+  const isCompact = counts.all > DETAILED_MAX, done = () => view.draw();
+  const labels = Object.fromEntries(Object.entries(SHOWN).map(([name, label]) => [name, `${label} ${count(counts[name])}`]));
+  const unacknowledged = async () => (await loadAlerts({ ...query, show: query.show === "all" ? "unacknowledged" : query.show })).alerts;
+  const none = counts.all ? nothing("No matching alerts.")
+    : nothing(lostNodes().length + offlineNodes().length ? "No alerts on the reachable nodes." : "No alerts.", "Alarms of your rules, failed units and other problems appear here.");
+  return h("section", { class: "panel", "aria-label": "Alerts", "data-key": "alerts" },
+    (isCompact || query.filter || query.show !== "all") && h("header", {}, chips("Show", labels, query.show, (show) => { view.set({ show, offset: "" }); done(); }),
+      h("div", { class: "tools" }, searchField(view, "Filter alerts", "Device, rule or text"), counts.unacknowledged > 1 && acknowledgeAll(unacknowledged, done))),
+    alerts.length ? alerts.map((alert) => alertRow(alert, { trend: trends.of(alert), isCompact, done })) : none, pager(view, offset, ALERTS, total));
+}
+
 export async function page(view) {
   view.refresh({ units: true, events: true, every_s: 4 }); // shows a machine fault within 5 s
-  const [report, [{ events }, { firings }, apps]] = await Promise.all([view.get("v1/problems"), sidePanels(view), loadCounts()]);
-  const { counts } = known;
-  report.platform = report.platform.filter((problem) => !problem.id?.startsWith("node:")); // shown with the nodes
-  if (!counts.all && !known.nodes.length && !report.platform.length) {
+  const query = { filter: view.query.filter ?? "", show: Object.hasOwn(SHOWN, view.query.show) ? view.query.show : "all" };
+  const [listing, [{ events }, { firings }, apps]] = await Promise.all([loadAlerts({ ...query, offset: Number(view.query.offset) || 0, limit: ALERTS }), sidePanels(view), loadCounts()]);
+  const { counts } = known, { report } = listing;
+  if (!counts.all && !known.nodes.length && !listing.counts.all) {
     return [h("h1", {}, "No units yet"), h("section", { class: "panel" },
       nothing("This platform has no units.", "Define units in platform.yaml and apply the file.", "hw apply"))];
   }
-  const [late, lost] = [behind(view), lostNodes()];
+  const late = behind(view).filter(({ unit }) => !listing.alerts.some(({ about }) => about === `stage:${unit}`)); // a blocked stage lags too
+  const lost = lostNodes();
   const slow = (report.unreachable ?? []).map((node) => node.node).filter((name) => !known.nodes.some((node) => node.lost && node.name === name));
-  const waiting = report.problems.reduce((sum, entry) => sum + entry.waiting_count, 0);
   return [
-    h("div", { class: "head" }, h("div", {}, h("h1", {}, title(report, counts)),
-      report.count > 0 && h("p", {}, waiting > 0 && [h("a", { href: "#/units?show=waiting" }, many(waiting, "dependent unit is waiting", "dependent units are waiting")), ". "], counts.ok === 1 ? "1 unit is healthy." : `${count(counts.ok)} units are healthy.`))),
-    lost.length + report.platform.length + late.length > 0 && h("section", { class: "panel", "aria-label": "Platform problems" },
+    head(title(listing, counts), listing.counts.all > 0 && [`${count(listing.counts.unacknowledged)} unacknowledged. `,
+      report.waiting > 0 && [h("a", { href: "#/units?show=waiting" }, many(report.waiting, "dependent unit is waiting", "dependent units are waiting")), ". "], `${many(counts.ok, "unit is", "units are")} healthy.`], alertTabs("overview")),
+    alertsPanel(view, listing, query),
+    lost.length + late.length > 0 && h("section", { class: "panel", "aria-label": "Platform problems" },
       lost.map((node) => h("article", { class: "problem", "data-key": `@${node.name}` }, h("p", { class: "cause bad" }, `Node ${node.name} is unreachable`, lastSeen(node)),
         h("p", {}, `${node.lost}. Its units may still be running.`), command("hw node ls"))),
-      report.platform.map((entry) => h("article", { class: "problem" }, h("p", { class: entry.failed === false ? "cause warn" : "cause bad" }, entry.text), entry.fix && h("p", {}, coded(entry.fix)), command(entry.try))),
       late.map((reader) => h("article", { class: "problem", "data-key": `${reader.topic} ${reader.group}` }, h("p", { class: "cause warn" }, `${reader.group} is ${many(reader.lag, "record")} behind in `, h("a", { href: `#/topics/${encodeURIComponent(reader.topic)}` }, reader.topic),
         reader.rate > 0 && ` (${span(reader.lag / reader.rate)} at the current write rate)`), command(`hw topic lag --topic ${reader.topic}`)))),
     slow.length > 0 && h("p", { class: "warn" }, `The request to ${slow.join(", ")} timed out, so this list may be incomplete.`),
@@ -157,19 +136,14 @@ export async function page(view) {
       fact("With problems", count(counts.problems), counts.problems === 1 ? "unit" : "units", "#/units?show=problems"),
       fact("Running", count(counts.running), "now", "#/units?show=running"),
       fact("Restarted", count(counts.restarted), "after a failure", "#/units?show=restarted&sort=-restarts")),
-    h("div", { class: "two" },
-      h("div", { class: "stack" },
-        report.problems.length > GLANCE && glance(report.problems),
-        report.problems.length > 0 ? h("section", { class: "panel", "aria-label": "Problems" }, report.problems.map(problem))
-          : h("section", { class: "panel" }, nothing(lost.length + offlineNodes().length ? "No problems on the reachable nodes." : report.platform.length ? "No other problems." : "No problems.", "When a unit fails, the reason and its last output appear here."))),
-      h("div", { class: "stack" },
-        nodesPanel(),
-        tolerancePanel(report.fault_tolerance),
-        appsPanel(apps),
-        panel("Recent events", command("hw events"), events.length ? h("ol", { class: "list" }, [...events].reverse().map((event) =>
-          h("li", { "data-key": `${event.seq} ${event.node}` }, time(event.at), h("span", {}, h("b", {}, isRequest(event) ? "request" : short(event.about)), ` ${eventText(event)}`)))) : nothing("No events yet.")),
-        panel("Upcoming runs", command("hw next"), firings.length ? h("ol", { class: "list" }, firings.map((firing) =>
-          h("li", { "data-key": firing.unit }, time(firing.at, when(firing.at).replace(/:\d\d$/, "")), h("span", {}, h("a", { href: linkTo(firing.unit) }, short(firing.unit)), ` in ${span(Math.max(0, firing.at - now()))}`)))) : nothing(pauseOfAll() ? "All schedules are paused." : "No schedules.")))),
+    h("div", { class: "halves" },
+      nodesPanel(),
+      tolerancePanel(report.fault_tolerance),
+      appsPanel(apps),
+      panel("Recent events", command("hw events"), events.length ? h("ol", { class: "list" }, [...events].reverse().map((event) =>
+        h("li", { "data-key": `${event.seq} ${event.node}` }, time(event.at), h("span", {}, h("b", {}, isRequest(event) ? "request" : short(event.about)), ` ${eventText(event)}`)))) : nothing("No events yet.")),
+      panel("Upcoming runs", command("hw next"), firings.length ? h("ol", { class: "list" }, firings.map((firing) =>
+        h("li", { "data-key": firing.unit }, time(firing.at, when(firing.at).replace(/:\d\d$/, "")), h("span", {}, h("a", { href: linkTo(firing.unit) }, short(firing.unit)), ` in ${span(Math.max(0, firing.at - now()))}`)))) : nothing(pauseOfAll() ? "All schedules are paused." : "No schedules."))),
     h("p", { class: "soft small" }, `Headworks ${report.version}`),
   ];
 }

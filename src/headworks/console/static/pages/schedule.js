@@ -74,7 +74,7 @@ function missed(units) {
   const help = (run) => (run.result === "failed" ? `hw logs ${short(run.run || run.unit)}` : `hw run ${short(run.unit)}`);
   return panel("Failed and skipped runs", command("hw events --kind ScheduleSkipped --kind RunFailed"), deviations.length
     ? [h("div", { class: "wide" }, h("table", {},
-      h("thead", {}, h("tr", {}, h("th", {}, "Scheduled"), h("th", {}, "Unit"), h("th", {}, "Result"), h("th", { class: "off" }, "Reason"), h("th", { class: "off" }, ""))),
+      h("thead", {}, h("tr", {}, h("th", {}, "Scheduled"), h("th", {}, "Unit"), h("th", {}, "Result"), h("th", { class: "off" }, "Reason"), h("th", { class: "off" }, h("span", { class: "hidden" }, "Actions")))),
       h("tbody", {}, deviations.slice(0, MISSED_MAX).map((run) => h("tr", { "data-key": `${run.unit} ${run.result} ${run.at}` }, h("td", { class: "num" }, time(run.at, hhmm(run.at))),
         h("td", {}, h("a", { href: linkTo(run.unit) }, short(run.unit)), h("span", { class: "under" }, short(run.text))),
         h("td", { class: run.result === "failed" ? "bad" : "warn" }, WORDS[run.result], run.count > 1 && ` ${count(run.count)} times`),

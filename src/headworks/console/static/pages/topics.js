@@ -8,6 +8,7 @@ import { PERIODS, timeField, timeWord } from "../times.js";
 import { TopicChart } from "../topic_chart.js";
 
 const FROM = [["", "Newest first"], ["start", "Oldest first"], ...PERIODS];
+const STATE_TOPIC = /\.to\..+\.state$/; // internal to a stage, so listed only when searched for
 const PAGE = 50;
 const READERS = 10; // per topic in the list …
 const READERS_MAX = 100; // … and on its own page
@@ -39,14 +40,14 @@ async function list(view) {
   if (!topics.length) {
     return [title, h("section", { class: "panel" }, word ? nothing(`No topic has '${word}' in its name.`) : nothing("No topics.", "Declare them under topics: in platform.yaml. Kafka clients can create them, too."))];
   }
-  const sorted = [...topics].sort((a, b) => (order === "lag" ? behind(b) - behind(a) : order === "rate" ? b.rate - a.rate : 0) || (a.name < b.name ? -1 : 1));
+  const sorted = topics.filter(({ name }) => word || !STATE_TOPIC.test(name)).sort((a, b) => (order === "lag" ? behind(b) - behind(a) : order === "rate" ? b.rate - a.rate : 0) || (a.name < b.name ? -1 : 1));
   const sort = (name, text) => h("button", { type: "button", class: "plain", onclick: () => { view.set({ sort: name }); view.draw(); } }, text, order === name && (name ? " ↓" : " ↑"));
   const sorts = (name) => order === name && (name ? "descending" : "ascending");
-  return [title, h("section", { class: "panel wide" }, h("table", { "aria-label": "Topics" },
+  return [title, h("section", { class: "panel wide" }, h("table", { class: "cards", "aria-label": "Topics" },
     h("thead", {}, h("tr", {}, h("th", { "aria-sort": sorts("") }, sort("", "Name")), h("th", { class: "n", "aria-sort": sorts("rate") }, sort("rate", "Records/s")), h("th", { class: "n off" }, "Records"), h("th", { class: "n off" }, "Partitions"),
       h("th", { "aria-sort": sorts("lag") }, sort("lag", "Consumer groups")))),
     h("tbody", {}, sorted.map((topic) => h("tr", { "data-key": topic.name }, h("td", {}, h("a", { class: "mono", href: `#/topics/${encodeURIComponent(topic.name)}` }, marked(topic.name, word)), topic.fault && h("p", { class: "bad small" }, topic.fault)),
-      h("td", { class: "n" }, rate(topic.rate)), h("td", { class: "n off" }, count(topic.records)), h("td", { class: "n off" }, count(topic.partitions)),
+      h("td", { class: "n", "data-unit": "/s" }, rate(topic.rate)), h("td", { class: "n off" }, count(topic.records)), h("td", { class: "n off" }, count(topic.partitions)),
       h("td", { class: "names" }, topic.readers.length ? slowest(topic, READERS).map((each) => h("div", {}, reader(each))) : h("span", { class: "soft" }, "none"), others(topic, READERS)))))))];
 }
 
@@ -168,6 +169,7 @@ async function topicPage(view, name) {
     h("div", { class: "head" }, h("div", {}, h("p", { class: "small" }, h("a", { href: "#/topics" }, "Topics"), " / Topic"), h("h1", { class: "mono" }, name),
       topic && h("p", {}, `${many(topic.records, "record")} in ${many(topic.partitions, "partition")}, ${rate(topic.rate)} records/s`)), view.keep("tools", () => h("div", { class: "tools" }, tools(view, seen, name, topic?.partitions ?? 1)))),
     topic?.fault && h("p", { class: "bad" }, topic.fault),
+    name.endsWith(".dlq") && h("p", {}, h("a", { href: `#/dead-letters/${encodeURIComponent(name.replace(/\.dlq$/, ""))}` }, "Inspect and redrive these dead letters")),
     view.keep("chart", () => new TopicChart(view, { topic: name })).draw(seen.records),
     topic && panel("Consumer groups", command(`hw topic lag --topic ${name}`), topic.readers.length
       ? h("ul", { class: "in plain readers" }, slowest(topic, READERS_MAX).map((each) => h("li", { "data-key": each.group }, h("span", {}, reader(each)), moveGroup(each, name, () => { seen.topicAt = 0; view.draw(); }))))

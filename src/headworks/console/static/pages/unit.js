@@ -1,7 +1,7 @@
 // One unit: the explanation of its state, its output, runs and settings.
 
 import { action, runAgain, shellLine } from "../actions.js";
-import { care, coded } from "../alerts.js";
+import { alertLink, care, coded } from "../alerts.js";
 import { remembered } from "../choices.js";
 import { Fault, known, namesOf, nodeIn, nodeOf, now, withoutNode } from "../connection.js";
 import { Log } from "../log.js";
@@ -10,12 +10,15 @@ import { lastSeen } from "../nodes.js";
 import { runForPast } from "../past_runs.js";
 import { patch } from "../patch.js";
 import { about, pauseOf } from "../pauses.js";
+import { pipeline } from "../stage.js";
 import { UsagePanel } from "../usage.js";
 
 const ENDS = ["RunEnded", "RunFailed", "RunStopped"];
 const KINDS = [...ENDS, "RunStarted"].map((kind) => `kind=${kind}`).join("&");
 const RUNS = 12;
 const INSTANCES_MAX = 100;
+const CONDITIONS_MAX = 5;
+const OF_PIPELINES = new Set(["stage", "stage-warning", "rule", "dead-letters"]); // kinds of conditions
 const BY_HAND = new Set(["manual", "on-start"]); // triggers that a pause does not affect
 
 /** The name of an instance's unit, or with `number` of the instance itself. */
@@ -51,13 +54,18 @@ function steady(node, view, log) {
 
 function reasons(view, why, unit) {
   const name = short(why.instance);
+  const conditions = (why.conditions ?? []).filter(({ kind }) => OF_PIPELINES.has(kind));
+  const isBlocked = unit.found === "ready" && conditions.some(({ kind }) => kind === "stage");
   const [first, ...roots] = why.because.filter((text) => text !== why.cause).map((text) => short(text));
   return panel("Status", command(`hw why ${name}`), h("div", { class: "in" }, h("dl", { class: "pairs" },
-    h("dt", {}, "state"), h("dd", {}, state(unit.found), ` for ${since(unit.since_at)}`, (unit.kind !== "task" || unit.wanted === "held") && `, desired state: ${unit.wanted}`),
+    h("dt", {}, "state"), h("dd", {}, isBlocked ? state("blocked") : [state(unit.found), ` for ${since(unit.since_at)}`], (unit.kind !== "task" || unit.wanted === "held") && `, desired state: ${unit.wanted}`),
     h("dt", {}, "reason"), h("dd", {}, why.cause && h("p", { class: "cause" }, coded(why.cause)), h("p", {}, coded(first.replace(`${name} is ${unit.found}: `, ""))), roots.map((text) => h("p", { class: "soft" }, coded(text)))),
     h("dt", {}, "next"), h("dd", {}, unit.again_at ? `restarts in ${span(Math.max(0, unit.again_at - now()))}` : why.next),
     why.shared_store && [h("dt", {}, "store"), h("dd", { class: "bad" }, why.shared_store)],
     why.faults?.length > 0 && [h("dt", {}, "faults"), h("dd", {}, why.faults.map((fault) => h("p", { class: "bad" }, coded(fault.text))))],
+    conditions.length > 0 && [h("dt", {}, "alerts"), h("dd", {}, conditions.slice(0, CONDITIONS_MAX).map(({ id, text, kind }) =>
+      h("p", {}, h("a", { class: kind === "stage" ? "bad" : "warn", href: alertLink(nodeIn(why.instance) ? `${withoutNode(id)}@${nodeIn(why.instance)}` : id) }, short(text)))),
+    conditions.length > CONDITIONS_MAX && h("p", {}, h("a", { href: "#/overview" }, `and ${conditions.length - CONDITIONS_MAX} more`)))],
     why.alert && [h("dt", {}, "alert"), h("dd", { class: "tools" }, care(why.alert, () => view.draw()))],
     why.try && [h("dt", {}, "try"), h("dd", {}, command(short(why.try)))])));
 }
@@ -87,7 +95,7 @@ function settings({ name, spec, needs, next }, { version }) {
   const pause = pauseOf(name);
   const rows = {
     release: spec.app !== "main" && h("a", { href: `#/apps/${encodeURIComponent(spec.app)}` }, version || spec.version || spec.app),
-    command: shellLine(spec.command), directory: spec.directory, "depends on": Object.entries(needs).map(([name, condition]) => `${short(name)} ${condition}`).join("\n"),
+    command: !spec.stage && shellLine(spec.command), directory: spec.directory, "depends on": Object.entries(needs).map(([name, condition]) => `${short(name)} ${condition}`).join("\n"),
     "next run": pause ? ["paused", about(pause)] : next.length ? time(next[0].at) : "", user: spec.user, labels: Object.entries(spec.labels).map((pair) => pair.join("=")).join(" "), "defined in": spec.origin,
   };
   return panel("Settings", command("hw config"), h("dl", { class: "in pairs small" }, Object.entries(rows).filter(([, value]) => value)
@@ -128,11 +136,11 @@ export async function page(view) {
   else history.catch((fault) => { if (!(fault instanceof Fault)) throw fault; view.soon(); });
   return [
     h("div", { class: "head" },
-      h("div", {}, h("p", { class: "small" }, h("a", { href: "#/units" }, "Units"), ` / ${capital(shown.unit.kind)}`), h("h1", {}, short(name)), shown.unit.description && h("p", {}, shown.unit.description)),
+      h("div", {}, h("p", { class: "small" }, h("a", { href: "#/units" }, "Units"), ` / ${detail.spec?.stage ? "Stage" : capital(shown.unit.kind)}`), h("h1", {}, short(name)), shown.unit.description && h("p", {}, shown.unit.description)),
       h("div", { class: "tools" }, buttons(shown, detail, name))),
     await instances(view, why.instance),
     h("div", { class: remembered("log-large") ? "two large" : "two" },
-      h("div", { class: "stack" }, steady(reasons(view, why, shown.unit), view, log), log.node),
+      h("div", { class: "stack" }, steady(reasons(view, why, shown.unit), view, log), detail.spec?.stage && await pipeline(view, why.instance, detail.spec.stage), log.node),
       side),
   ];
 }

@@ -1,13 +1,13 @@
 // Live values. The platform stores only the latest reading, so the chart's history is collected while the page is open.
 
-import { badge, command, errorTitle, h, head, nothing, panel, time } from "../parts.js";
+import { csvButton } from "../csv.js";
+import { command, errorTitle, h, head, nothing, panel, qualityBadge, time } from "../parts.js";
 import { toNumber, withGaps } from "../series.js";
 import { SeriesChart, poll } from "../series_chart.js";
 
 const SERIES_MAX = 8;
 const ROWS_MAX = 200;
 const SAMPLES_MAX = 3600;
-const QUALITIES = { good: "fine", uncertain: "held", bad: "trouble" };
 
 class LiveValues {
   constructor(view) {
@@ -29,6 +29,10 @@ class LiveValues {
     this.rows = await get(filter ? [`*${filter}*`] : []);
   }
 
+  recorded() {
+    return [...this.samples].map(([name, samples]) => ({ name, field: "value", buckets: [...samples].map(([at, value]) => [at, value, value]) }));
+  }
+
   toggle(name) {
     if (!this.samples.delete(name)) this.samples.set(name, new Map());
     this.view.set({ chart: [...this.samples.keys()].join(",") });
@@ -40,7 +44,7 @@ class LiveValues {
     const checked = this.samples.has(name);
     const disabled = !checked && (typeof value === "string" || this.samples.size >= SERIES_MAX);
     return h("tr", { "data-key": name }, h("td", {}, h("label", { class: "mono" }, h("input", { type: "checkbox", "aria-label": `Chart ${name}`, checked, disabled, onchange: () => this.toggle(name) }), name)),
-      h("td", { class: "num" }, String(value)), h("td", {}, badge(QUALITIES[quality], quality)), h("td", { class: "num off" }, time(at)));
+      h("td", { class: "num" }, String(value)), h("td", {}, qualityBadge(quality)), h("td", { class: "num off" }, time(at)));
   }
 }
 
@@ -52,10 +56,10 @@ export function page(view) {
   return [
     head("Live values", rows?.length > ROWS_MAX ? `The first ${ROWS_MAX}. Filter by name to see others.` : "", values.search, command("hw values watch")),
     panel("Chart", h("span", { class: `small ${fault ? "warn" : "soft"}` }, fault ? errorTitle(fault.message) : "Sampled while this page is open"),
-      h("div", { class: "in" }, series.length ? chart.node : h("p", { class: "soft" }, `Select up to ${SERIES_MAX} values below.`))),
+      h("div", { class: "in" }, series.length ? [chart.node, csvButton("values", () => values.recorded())] : h("p", { class: "soft" }, `Select up to ${SERIES_MAX} values below.`))),
     rows && h("section", { class: "panel wide" }, rows.length
       ? h("table", { class: "live-values", "aria-label": "Live values" }, h("thead", {}, h("tr", {}, h("th", {}, "Name"), h("th", {}, "Value"), h("th", {}, "Quality"), h("th", { class: "off" }, "Time"))),
         h("tbody", {}, rows.slice(0, ROWS_MAX).map((reading) => values.row(reading))))
-      : nothing("No live values.", view.query.filter ? "No name matches the filter." : "Units and Modbus stages publish them.")),
+      : nothing("No live values.", view.query.filter ? "No name matches the filter." : ["Units and Modbus stages publish them. The readings of all sources are under ", h("a", { href: "#/devices" }, "Devices"), "."])),
   ];
 }

@@ -1,0 +1,25 @@
+// Saves a chart's data as CSV (RFC 4180).
+
+import { h } from "./parts.js";
+
+const BOM = "\ufeff"; // without it, Excel does not read UTF-8
+const FORMULA = /^\s*[=+\-@＝＋－＠]|^[\t\r\n]/;
+const REVOKE_MS = 60_000;
+
+/** Devices choose their own names, so a string that a spreadsheet would evaluate gets a leading apostrophe. */
+const cell = (value) => (typeof value === "string" ? `"${FORMULA.test(value) ? "'" : ""}${value.replaceAll('"', '""')}"` : value ?? "");
+
+/** `series`: [{ name, field, buckets }], as in a chart response. */
+function toCsv(series) {
+  const isExact = series.every(({ buckets }) => buckets.every(([, low, high]) => low === high));
+  const rows = series.flatMap(({ name, field, buckets }) => buckets.map(([at, low, high]) =>
+    [new Date(Math.round(at * 1000)).toISOString(), name, field.replace(/^value\./, ""), ...(isExact ? [low] : [low, high])]));
+  return [["time", "series", "field", ...(isExact ? ["value"] : ["min", "max"])], ...rows].map((row) => `${row.map(cell).join(",")}\r\n`).join("");
+}
+
+/** `series` is a function that returns the current data. */
+export const csvButton = (name, series) => h("button", { type: "button", class: "small csv", onclick: () => {
+  const href = URL.createObjectURL(new Blob([BOM, toCsv(series())], { type: "text/csv" }));
+  h("a", { href, download: `${name}.csv` }).click();
+  setTimeout(() => URL.revokeObjectURL(href), REVOKE_MS);
+} }, "Download CSV");

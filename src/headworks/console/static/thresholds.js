@@ -1,0 +1,38 @@
+// The fields and thresholds of alert rules (`GET /v1/thresholds`), cached for all pages.
+
+import { get, on, withoutNode } from "./connection.js";
+
+const CACHE_MS = 60_000;
+let rules = [], request = null, loadedAt = -Infinity;
+on("events", (events) => { if (events.some(({ kind }) => kind === "ConfigApplied")) loadedAt = -Infinity; });
+
+/** A chart is useful without thresholds, so a failure only causes another attempt. */
+export function loadRules() {
+  if (performance.now() - loadedAt > CACHE_MS) {
+    loadedAt = performance.now();
+    request = get("v1/thresholds").then((response) => { rules = response.rules; }, () => { loadedAt = -Infinity; });
+  }
+  return request;
+}
+
+/** `hot` for the rule whose stage is `main/alert-hot`. */
+export const ruleName = ({ unit }) => withoutNode(unit).replace("/alert-", "/").replace(/^main\//, "");
+export const allRules = () => rules;
+
+/** A pattern that matches only this text. */
+export const escapeGlob = (text) => text.replace(/[*?[]/g, "[$&]");
+
+/** Like Python's `fnmatchcase`. */
+function matchesGlob(text, pattern) {
+  const translate = (token) => (token.length > 1 ? token.replace(/[\\^]|\](?!$)/g, "\\$&").replace("[!", "[^") : { "*": ".*", "?": "." }[token] ?? `\\${token}`);
+  try {
+    return new RegExp(`^${pattern.replace(/\[!?.[^\]]*\]|[*?.+^$()|{}[\]\\]/g, translate)}$`, "s").test(text);
+  } catch { // a reversed range, such as [z-a]
+    return false;
+  }
+}
+
+/** `[{ value, label }]` for the rules that watch a field for any of these keys. Without `keys`, only rules for all keys count. */
+export const thresholdsFor = (topic, field, keys = []) => rules
+  .filter((rule) => rule.topic === topic && (!rule.key || keys.some((key) => matchesGlob(key, rule.key))))
+  .flatMap((rule) => rule.thresholds.filter((threshold) => threshold.field === field).map(({ value }) => ({ value, label: ruleName(rule) })));

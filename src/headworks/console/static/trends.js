@@ -1,0 +1,67 @@
+// The recent history of one field, for alarms and dashboards: its data, a sparkline and a chart without controls.
+
+import { loadChart, now } from "./connection.js";
+import { h, s } from "./parts.js";
+import { patch } from "./patch.js";
+import { toPoints } from "./series.js";
+import { SeriesChart } from "./series_chart.js";
+import { escapeGlob } from "./thresholds.js";
+
+const HISTORY_S = 86400;
+const [SPARK_WIDTH, SPARK_HEIGHT] = [120, 32];
+
+/** The path of a field in chart requests. */
+export const pathOf = (field) => `value.${field}`;
+
+/** A reading with the precision that suits a glance. */
+const reading = (value) => (typeof value === "number" ? String(Number(Math.abs(value) >= 1000 ? value.toFixed(1) : value.toPrecision(5))) : String(value ?? "–"));
+
+export const measured = (value, unit) => [reading(value), unit && h("small", {}, ` ${unit}`)];
+
+/** The topic's page with a chart of these fields. `key` is one exact key. */
+export const historyLink = (topic, fields, key) => `#/topics/${encodeURIComponent(topic)}?${new URLSearchParams({
+  chart: fields.map((field) => pathOf(field).replaceAll("%", "%25").replaceAll(",", "%2C")).join(), from: HISTORY_S, ...(key && { key: escapeGlob(key) }) })}`;
+
+/** Load a chart response. `selection` is as in `operations/charts/request.py`. A long scan takes several requests, until `isWanted` is false. */
+export async function loadTrend(view, topic, period_s, selection, isWanted = () => true) {
+  const request = JSON.stringify({ topic, history: true, last_s: period_s, selection });
+  while (!view.over && isWanted()) {
+    const result = await loadChart(request);
+    if (result.series) return result;
+  }
+  return { series: [] };
+}
+
+/** A small line from the first bucket until now, with a dashed line for each limit. */
+export function sparkline(buckets, limits = []) {
+  const points = toPoints(buckets, 0);
+  const values = points.map(([, value]) => value).filter((value) => value !== null);
+  if (!values.length) return null;
+  const [low, high] = [Math.min(...values, ...limits), Math.max(...values, ...limits)];
+  const [start, end] = [points[0][0], Math.max(now(), points.at(-1)[0] + 1)];
+  const x = (at) => (SPARK_WIDTH * (at - start) / (end - start)).toFixed(1);
+  const y = (value) => (SPARK_HEIGHT * (high === low ? 0.5 : (high - value) / (high - low))).toFixed(1);
+  const line = points.map(([at, value], index) => (value === null ? "" : `${points[index - 1]?.[1] == null ? "M" : "L"}${x(at)} ${y(value)}h0`)).join("");
+  return s("svg", { class: "spark", viewBox: `-2 -2 ${SPARK_WIDTH + 4} ${SPARK_HEIGHT + 4}`, preserveAspectRatio: "none", role: "img", "aria-label": `Trend from ${reading(values[0])} to ${reading(values.at(-1))}` },
+    limits.map((limit) => s("path", { class: "limit", d: `M0 ${y(limit)}H${SPARK_WIDTH}` })), s("path", { d: line }));
+}
+
+export class TrendChart extends SeriesChart {
+  constructor(view, height) {
+    super(view, undefined, height);
+  }
+
+  /** `series` and `interval_s` are those of a chart response. */
+  show({ series, interval_s }, period_s, thresholds) {
+    Object.assign(this, { interval_s, thresholds, bounds: [now() - period_s, now()] });
+    this.update(series.map(({ name, buckets }) => ({ name, points: toPoints(buckets, interval_s) })));
+    return this.node;
+  }
+
+  describe() {
+    patch(this.caption, [h("div", { class: "legend" }, this.series.length > 1 && this.series.map(({ name }, index) => h("span", {}, this.swatch(index), name)), this.thresholdLegend())]);
+  }
+
+  /** A display that someone has touched must keep following the present. */
+  setZoom() {}
+}

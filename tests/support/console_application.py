@@ -1,0 +1,34 @@
+"""Calls the console's handlers in this process. The header `user` logs in, and only `alice` is an operator."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Any
+
+from headworks.client import Client
+from headworks.console.application import Application
+from headworks.console.settings import Proxy, Settings
+
+
+def call(home: Path, method: str, target: str, body: Any = (), **headers: str) -> tuple[int, dict[str, Any]]:
+    """The default body is invalid, which is noticed only after access was granted."""
+    application = Application(
+        Client(home), Settings(proxy=Proxy(("127.0.0.1",), user_header="user", operators=("alice",)))
+    )
+    path, _, query = target.partition("?")
+    scope = {
+        "type": "http", "method": method, "path": path, "query_string": query.encode(), "client": ("127.0.0.1", 1),
+        "headers": [(name.encode(), value.encode()) for name, value in headers.items()],
+    }  # fmt: skip
+    sent: list[Any] = []
+
+    async def receive() -> dict[str, Any]:
+        return {"type": "http.request", "body": json.dumps(body).encode()}
+
+    async def send(message: Any) -> None:
+        sent.append(message)
+
+    asyncio.run(application.asgi()(scope, receive, send))
+    return sent[0]["status"], json.loads(sent[1]["body"])
