@@ -26,6 +26,7 @@ def capture(plant: Waterworks, page: Page, route: str, selector: str, size: tupl
     page.locator(selector).first.wait_for()
     page.wait_for_timeout(SETTLE_MS)
     page.locator("#host").evaluate("host => host.replaceChildren()")
+    page.locator("#platform").evaluate("name => name.replaceChildren('waterworks')")
     return page.screenshot()
 
 

@@ -47,7 +47,8 @@ class Commands:
                 *_HW, *command, f"--home={self._home}", "--", name, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
             )
             try:
-                streams = await asyncio.wait_for(process.communicate(), timeout_s)
+                async with asyncio.timeout(timeout_s):
+                    streams = await process.communicate()
             except TimeoutError:
                 with suppress(ProcessLookupError):
                     process.terminate()

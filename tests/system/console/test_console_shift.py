@@ -144,6 +144,7 @@ def test_pipelines_show_their_conditions_and_redrive_dead_letters(plant: Waterwo
     phone.check_access()
 
     phone.open("unit/main%2Fstore")
+    expect(main).to_contain_text(re.compile("Inspect dead letters.*Recent inputefficiency[0-9]"))
     page.get_by_role("button", name="Sample").tap()  # its target is a table
     expect(main.locator(".halves pre")).to_contain_text('{"m3_per_kwh":')
     phone.close_notices()
@@ -158,6 +159,8 @@ def test_pipelines_show_their_conditions_and_redrive_dead_letters(plant: Waterwo
 @pytest.mark.nightly
 def test_a_planned_silence_and_acknowledging_several_alarms(plant: Waterworks, phone: Tab) -> None:
     page = phone.page
+    for silence in plant.get("/v1/silences")["silences"]:
+        plant.site.hw("alert", "unsilence", silence["id"]).good()
     phone.open("silences")
     expect(page.get_by_text("No silences.")).to_be_visible()
     page.get_by_role("button", name="Silence …").tap()

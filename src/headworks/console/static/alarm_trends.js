@@ -6,6 +6,7 @@ import { poll } from "./series_chart.js";
 import { allRules, escapeGlob, loadRules, ruleName } from "./thresholds.js";
 import { loadTrend, pathOf } from "./trends.js";
 
+const FLOOD = 10; // alarms
 const MINUTE_S = 60;
 const POLL_MS = 10_000;
 
@@ -27,11 +28,12 @@ export class AlarmTrends {
     this.refresh = poll(view, () => this.load(), (fault) => { this.fault = fault; if (this.alerts.length) view.soon(0); }, POLL_MS);
   }
 
-  /** Select the alarms to load. Unless all are new, they wait for the next poll. */
+  /** Select the alarms to load. In a flood, new ones wait for the next poll. */
   watch(alerts) {
     const before = new Set(this.alerts.map(({ about }) => about));
     this.alerts = alerts.filter(({ reading }) => reading?.field);
-    if (this.alerts.length && !this.alerts.some(({ about }) => before.has(about))) this.refresh();
+    const added = this.alerts.filter(({ about }) => !before.has(about)).length;
+    if (added && (added === this.alerts.length || this.alerts.length < FLOOD)) this.refresh();
   }
 
   /** `{ name, field, buckets, last, interval_s, unit }`; without `buckets` if the period has no data. */

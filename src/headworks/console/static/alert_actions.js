@@ -38,7 +38,7 @@ export function acknowledge(alert, done, { note, ...more } = {}) {
 /** `load` resolves to the alerts. Those that arrive while the dialog is open stay unacknowledged. */
 export const acknowledgeAll = (load, done) => button("Acknowledge all", "hw alert ack", async () => {
   const ids = (await load()).filter((alert) => alert.raised_at && !alert.taken_by).map((alert) => alert.about);
-  askWithNote({ title: `Acknowledge ${many(ids.length, "alert")}`, label: "Acknowledge", text: ACKNOWLEDGED, line: () => "hw alert ack ID" }, (note) => report("Acknowledge", async () => {
+  askWithNote({ title: `Acknowledge ${many(ids.length, "alert")}`, label: "Acknowledge", text: ACKNOWLEDGED, line: () => "hw alert ack PATTERN" }, (note) => report("Acknowledge", async () => {
     const { alerts, missing } = await post("v1/acknowledgements", { alerts: ids, note });
     return `Acknowledged ${many(alerts.length, "alert")}${missing.length ? `; ${missing.length} could not be found` : ""}`;
   }).then(done));
