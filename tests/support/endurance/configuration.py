@@ -4,6 +4,7 @@
     proxy ─ shop/web ┘          │          └─ notices (2 days) ─ notify ─ HTTP target
                                 ├─ counts (window) ─ table windows
                                 ├─ shop/mailer ─ file
+                                ├─ lake, recent (15 days) ─ merged Parquet files
                                 ├─ publish ─ MQTT target
                                 ├─ sender ─ by-sender ─ link (stateful) ─ linked
                                 └─ billing (monthly) ─ invoices
@@ -86,7 +87,7 @@ def edge_platform() -> Yaml:
 def platform(settings: Settings) -> Yaml:
     receiver = settings.receiver_url
     edited = f"select id, {settings.edits} as edit from records"
-    ledger: Yaml = {"from": "orders", "sql": edited, "to": ["service:db?table=orders", "notices"]}
+    ledger: Yaml = {"from": "orders", "sql": edited, "to": ["service:db?table=orders&retention=36500d", "notices"]}
     ledger_name = f"ledger-{settings.renames}" if settings.renames else "ledger"
     return edge_platform() | {
         "alerts": {
@@ -131,6 +132,8 @@ def platform(settings: Settings) -> Yaml:
                 "to": "linked",
             },
             "archive": {"from": "readings", "to": "service:db?table=readings"},
+            "lake": {"from": "orders", "to": "parquet:lake/?every=1s&merge=daily"},
+            "recent": {"from": "orders", "to": "parquet:recent/?every=1s&merge=daily&retention=15d"},
             "publish": {"from": "orders", "to": f"{settings.mqtt_url}/orders?payload=id"},
             "plc": {
                 "from": f"opc.tcp://127.0.0.1:{settings.opcua_port}",

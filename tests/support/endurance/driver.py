@@ -10,7 +10,7 @@ from pathlib import Path
 from random import Random
 
 from support.cli import Done
-from support.endurance import backups, checker, workloads
+from support.endurance import archives, backups, checker, workloads
 from support.endurance.checker import Condition, DeadLetter
 from support.endurance.configuration import MANUAL, SERVER
 from support.endurance.operations import ACTIONS, FAULTS
@@ -64,10 +64,13 @@ class Driver:
 
     def start(self) -> None:
         """Let the month end, so that every schedule has run once."""
+        wait_for(lambda: archives.in_lake(self._world), "a file of the day that is ending")
         self._world.advance(INSTALLATION_S)
         wait_for(lambda: self._world.records(SERVER, "invoices"), "the first run of the monthly job")
         wait_for(lambda: ROUTES["edge"].arrived(self._world), "the first record from the edge node")
         wait_for(lambda: self._recompute().good(), "the first recompute")
+        self._eventually(lambda: archives.unmerged(self._world), "merging")
+        wait_for(lambda: self._recompute("recent", "--archive").good(), "a recompute from a merged day")
 
     def play(self, each: Round) -> None:
         world, repairs = self._world, []
@@ -94,6 +97,7 @@ class Driver:
         backups.lose_machine(self._world, Random(self._seed), SERVER)
         self._eventually(self._unhealthy, "the restored platform", attend=True)
         self._recompute()
+        self._recompute("recent")
         for name, route in ROUTES.items():
             if route.job:
                 acknowledged = self._acknowledged(route)
@@ -102,9 +106,9 @@ class Driver:
                 self._require(self._undelivered(name, acknowledged, may_be_pending=False), name)
         self._recover()
 
-    def _recompute(self) -> Done:
-        """After retention or a wrong clock, the command may refuse. The table must keep each record either way."""
-        done = self._world.hw(SERVER, "stage", "recompute", "archive", "--from", "earliest", "--yes")
+    def _recompute(self, stage: str = "archive", *options: str) -> Done:
+        """After retention or a wrong clock, the command may refuse. The target must keep each record either way."""
+        done = self._world.hw(SERVER, "stage", "recompute", stage, *options, "--from", "earliest", "--yes")
         self._world.trace(f"  {done.out}{done.err}")
         if done.code:
             self._world.hw(SERVER, "stage", "recompute", "--abort")
@@ -133,6 +137,7 @@ class Driver:
         self._eventually(lambda: self._watcher.silent() + self._unresolved(), "alerts", attend=True)
         self._require(["shop/journal ran twice at once"] * world.settings.overlap_marker.exists())
         self._require(checker.repeated_runs(workloads.scheduled_runs(world)))
+        world.trace(f"  {archives.describe(world)}")
         counts = ", ".join(f"{name} {len(sender.acknowledged)}" for name, sender in self._senders.items())
         covered = {name: len(records) for name, records in self._covered.items() if records}
         world.trace(f"checked on day {world.days:.1f}; acknowledged: {counts}; covered by conditions: {covered}")

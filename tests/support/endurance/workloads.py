@@ -16,6 +16,7 @@ from asyncua import ua
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 
+from support.endurance import archives
 from support.endurance.checker import Copy, DeadLetter, Guarantee, Run
 from support.endurance.configuration import EDGE, SERVER
 from support.endurance.world import World
@@ -83,6 +84,8 @@ ORDERS, IN_ORDERS = ("hook", "shop"), ((SERVER, "orders"),)
 ROUTES = {
     "table": Route(ORDERS, IN_ORDERS, _table("select id from orders"), Guarantee(readers=("main/ledger",))),
     "raw": Route(("hook",), (), lambda world: _topic(world, SERVER, "payloads"), Guarantee(readers=("main/hooks",))),
+    "merged archive": Route(ORDERS, IN_ORDERS, archives.in_lake, Guarantee(readers=("main/lake",))),
+    "expiring archive": Route(ORDERS, IN_ORDERS, archives.in_recent, Guarantee(readers=("main/recent",))),
     "window": Route(
         ORDERS,
         IN_ORDERS,

@@ -33,6 +33,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
     "whole_platform --seconds 2 --warm-up 1 --settle 1": ("| plant | plain loop |", "| 20 idle stages | Headworks |"),
     "recovery --megabytes 10 --rounds 1 --interval 1": ("| increment (median) |", "| recovery from the kit |"),
     "query --rounds 1 --records 5000": ("| hw query ÷ peer |",),
+    "history --days 1 --rounds 1": ("| 1 | bytes per reading |",),
     "capture_tables --rows 2800": ("| catalog check |",),
     "recompute --records 2000": ("| recompute",),
     "charts --records 12000": ("| archive",),

@@ -1,0 +1,156 @@
+"""Queries and charts of one sensor in archives of several ages, beside DuckDB and VictoriaMetrics.
+
+    python benchmarks/history.py --data DIRECTORY
+
+The first run generates 2 GB there (`history_data.py`). All tools must return equal results. Times are the best elapsed
+ones, with the files in the page cache. Queries by Headworks and DuckDB include the start of a process; charts and
+VictoriaMetrics do not. No result is cached. DuckDB is given only the daily files of the period, sorted by key and time.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import math
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
+
+import duckdb
+import machine
+from history_data import DAY_MS, DAY_ROWS, END_MS, HOUR_MS, KEY, generate, request, victoria_metrics
+
+from headworks.operations.charts.__main__ import Charts
+from support.cli import HW, Site, site
+from support.waiting import wait_for
+
+LAYOUTS = ("original", "merged")
+PLATFORM = "topics: {readings: {}}\nstages: {a: {from: readings, to: 'parquet:archive'}}"
+Numbers = list[float]
+
+
+def where(span_ms: int) -> str:
+    return f"where key = '{KEY}' and time >= to_timestamp({(END_MS - span_ms) // 1000})"
+
+
+def ideal(root: Path, span_ms: int) -> str:
+    days = range((END_MS - span_ms) // DAY_MS, END_MS // DAY_MS)
+    return f"read_parquet({[str(root / f'ideal/{day}.parquet') for day in days]}) {where(span_ms)}"
+
+
+def use(here: Site, directory: Path) -> None:
+    (here.folder / "archive").unlink(missing_ok=True)
+    (here.folder / "archive").symlink_to(directory)
+
+
+def hw_query(here: Site, directory: Path, span_ms: int) -> Numbers:
+    use(here, directory)
+    sql = f"select count(*), avg(celsius) from a {where(span_ms)}"
+    output = subprocess.check_output([HW, "--home", here.home, "query", "--json", sql])
+    return list(json.loads(output)["rows"][0].values())
+
+
+def duckdb_query(root: Path, span_ms: int) -> Numbers:
+    program = "import duckdb, sys; print(list(duckdb.sql(sys.argv[1]).fetchall()[0]))"
+    sql = f"set enable_progress_bar = 0; select count(*), avg(celsius) from {ideal(root, span_ms)}"
+    return list(json.loads(subprocess.check_output([sys.executable, "-c", program, sql])))
+
+
+def hw_chart(here: Site, directory: Path, span_ms: int) -> Numbers:
+    use(here, directory)
+    charts, selection = Charts(here.home, "UTC"), {"fields": ["value.celsius"], "key": KEY}
+    line = json.dumps({"archive": "a", "since": (END_MS - span_ms) / 1000, "selection": selection}).encode()
+    while "pending" in (response := charts.respond(line)):
+        pass
+    return [bucket[index] for index in (1, 2) for bucket in response["series"][0]["buckets"]]
+
+
+def duckdb_chart(root: Path, span_ms: int, width_ms: int) -> Numbers:
+    columns = f"epoch_ms(time) // {width_ms}, min(celsius), max(celsius)"
+    with duckdb.connect() as database:
+        buckets = database.sql(f"select {columns} from {ideal(root, span_ms)} group by 1 order by 1").fetchall()
+    return [bucket[index] for index in (1, 2) for bucket in buckets]
+
+
+def victoria(url: str, functions: tuple[str, str], span_ms: int, width_ms: int) -> Numbers:
+    """Its intervals include their end, so they are shifted by a millisecond."""
+    query = f'aggr_over_time({functions}, celsius{{key="{KEY}"}}[{width_ms}ms] offset 1ms)'
+    times = {"start": (END_MS - span_ms + width_ms) // 1000, "end": END_MS // 1000, "step": width_ms // 1000}
+    response = json.loads(request(f"{url}/api/v1/query_range?{urlencode({'query': query, 'nocache': 1} | times)}"))
+    series = {result["metric"]["rollup"]: result["values"] for result in response["data"]["result"]}
+    return [float(value) for function in functions for _, value in series[function]]
+
+
+def compare(tools: list[Callable[[], Numbers]], rounds: int) -> list[str]:
+    expected, cells = tools[-2](), []
+    for tool in tools:
+        best_s = math.inf
+        for _ in range(rounds):
+            began = time.monotonic()
+            result = tool()
+            best_s = min(best_s, time.monotonic() - began)
+            assert all(math.isclose(*pair, abs_tol=1e-6) for pair in zip(result, expected, strict=True)), tool
+        cells.append(f"{best_s:.3f} s")
+    return cells
+
+
+def measure(here: Site, root: Path, days: int, rounds: int) -> None:
+    def row(*cells: Any) -> None:
+        print("|", " | ".join(map(str, (days, *cells))), "|", flush=True)
+
+    for index in root.glob("*/.headworks-index.*"):
+        index.unlink()
+    first = [partial(hw_query, here, root / layout, HOUR_MS) for layout in LAYOUTS]
+    reference = partial(duckdb_query, root, HOUR_MS)
+    row("first query, which builds the index", *compare([*first, reference, reference], 1)[:2], "", "")
+    periods = [
+        ("last hour", HOUR_MS, 1000),
+        ("30 days", 30 * DAY_MS, 1_800_000) if days >= 30 else ("day", DAY_MS, 60_000),
+    ]
+    with victoria_metrics(root / "victoria") as url:
+        for name, span_ms, width_ms in periods:
+            queries = [partial(hw_query, here, root / layout, span_ms) for layout in LAYOUTS]
+            peer = partial(victoria, url, ("count_over_time", "avg_over_time"), span_ms, span_ms)
+            row(f"query, {name}", *compare([*queries, partial(duckdb_query, root, span_ms), peer], rounds))
+            charts = [partial(hw_chart, here, root / layout, span_ms) for layout in LAYOUTS]
+            peer = partial(victoria, url, ("min_over_time", "max_over_time"), span_ms, width_ms)
+            row(f"chart, {name}", *compare([*charts, partial(duckdb_chart, root, span_ms, width_ms), peer], rounds))
+    trees = [(root / name).rglob("*") for name in (*LAYOUTS, "ideal", "victoria")]
+    sizes = [
+        sum(path.stat().st_size for path in tree if path.is_file() and "victoria/cache" not in str(path))
+        for tree in trees
+    ]
+    row("bytes per reading", *(f"{size / days / DAY_ROWS:.2f}" for size in sizes))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--data", type=Path, help="keep the generated data here, for later runs")
+    parser.add_argument("--days", type=int, nargs="+", default=[1, 30, 365])
+    parser.add_argument("--rounds", type=int, default=3)
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as scratch:
+        roots = {days: Path(options.data or scratch, f"{days}-days").absolute() for days in options.days}
+        for days, root in roots.items():
+            generate(root, days)
+        with site() as here:
+            here.up(PLATFORM)
+            wait_for((here.folder / "archive").exists, "the stage")
+            here.hw("stop", "a").good()
+            (here.folder / "archive").rename(here.folder / "unused")
+            print(f"{machine.describe()}\n\n| days | measure | Headworks | with `merge` | DuckDB | VictoriaMetrics |")
+            print("|---" * 6 + "|")
+            for days, root in roots.items():
+                measure(here, root, days, options.rounds)
+
+
+if __name__ == "__main__":
+    main()
