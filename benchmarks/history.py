@@ -2,7 +2,7 @@
 
     python benchmarks/history.py --data DIRECTORY
 
-The first run generates 2 GB there (`history_data.py`). All tools must return equal results. Times are the best elapsed
+The first run writes 1.4 GB there (`history_data.py`). All tools must return equal results. Times are the best elapsed
 ones, with the files in the page cache. Queries by Headworks and DuckDB include the start of a process; charts and
 VictoriaMetrics do not. No result is cached. DuckDB is given only the daily files of the period, sorted by key and time.
 """

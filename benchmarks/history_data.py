@@ -88,13 +88,17 @@ def import_line(table: pa.Table) -> bytes:
 
 def generate(root: Path, days: int) -> None:
     """Reuses the result of an earlier call."""
-    if (root / "complete").exists():
-        return
-    for name in ("original", "merged", "ideal", "victoria"):
+    if not (root / "complete").exists():
+        add_days(root, days, range(days))
+
+
+def add_days(root: Path, days: int, numbers: range) -> None:
+    for name in () if numbers.start else ("original", "merged", "ideal", "victoria"):
         shutil.rmtree(root / name, ignore_errors=True)
         (root / name).mkdir(parents=True)
     with victoria_metrics(root / "victoria") as url:
-        for number, day in enumerate(range(END_MS // DAY_MS - days, END_MS // DAY_MS)):
+        for number in numbers:
+            day = END_MS // DAY_MS - days + number
             series = [readings(key, day) for key in SENSORS]
             table = pa.concat_tables(series).combine_chunks()
             archive_day(root, table, number)
@@ -102,4 +106,5 @@ def generate(root: Path, days: int) -> None:
             encodings = {"use_dictionary": ["key", "celsius"], "column_encoding": {"time": "DELTA_BINARY_PACKED"}}
             pq.write_table(table, root / f"ideal/{day}.parquet", 65_536, compression="zstd", **encodings)
             request(f"{url}/api/v1/import", b"\n".join(map(import_line, series)))
-    (root / "complete").touch()
+    if numbers.stop == days:
+        (root / "complete").touch()

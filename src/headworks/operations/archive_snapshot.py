@@ -22,16 +22,20 @@ from headworks.streams.client.interface import KafkaClient
 
 
 class ArchiveSnapshot:
-    """Create it within `storage.reading()`. Afterwards, a merge can delete its files."""
+    """List the files within `storage.reading()`. Afterwards, a merge can delete them."""
 
     def __init__(self, storage: Storage, period: range) -> None:
         self.storage, self._period = storage, period
-        self.files = self._listed = storage.list_files()
+        self.files = self._listed = list[StoredFile]()
         self.index = FileIndex(storage)
         self.writer, self.head = "", Head(0, {}, pa.schema([]))
 
-    def end_at_commit(self, cluster: KafkaClient, topic: str, head_of: Callable[[str], Head]) -> None:
-        """Keep only the files of the topic's writer, up to its latest commit. Call this within the same lock."""
+    def list_all(self) -> None:
+        """Use the files of all writers."""
+        self.files = self._listed = self.storage.list_files()
+
+    def list_committed(self, cluster: KafkaClient, topic: str, head_of: Callable[[str], Head]) -> None:
+        """Use only the files of the topic's writer, up to its latest commit."""
         current, _ = id_of(cluster, topic)
         writers = {"", *self.storage.writers()}
         for writer in sorted(writers, key=lambda writer: self.storage.claim(writer).generation, reverse=True):
@@ -40,6 +44,7 @@ class ArchiveSnapshot:
                 self.writer, self.head = writer, head._replace(positions=positions)
                 break
         else:  # the stage has not read this topic yet
+            self.list_all()
             return
         self._listed = self.storage.list_files()
         own = same_writers(self.storage, self._listed, writer)

@@ -66,7 +66,9 @@ class ParquetArchive:
 
         storage, _ = self._open()
         with storage.reading():
-            if not (snapshot := ArchiveSnapshot(storage, period)).files:
+            snapshot = ArchiveSnapshot(storage, period)
+            snapshot.list_all()
+            if not snapshot.files:
                 hint = "the stage writes a file after each `every` interval (default: 1h), and when it stops"
                 raise NotFound(f"cannot read {self._name}: {self._target.shown} has no files of this stage", hint=hint)
             yield snapshot
@@ -79,7 +81,7 @@ class ParquetArchive:
         storage, head_of = self._open()
         with storage.reading():
             snapshot = ArchiveSnapshot(storage, period)
-            snapshot.end_at_commit(cluster, topic, head_of)
+            snapshot.list_committed(cluster, topic, head_of)
             yield snapshot
 
     def _open(self) -> tuple[Storage, Callable[[str], Head]]:

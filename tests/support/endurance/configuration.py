@@ -11,6 +11,7 @@
     proxy ─ shop/journal (stateful) ─ file
     MQTT ─ field/sensors ─ buffer ─ field/uplink ─ readings ─ archive ─ table readings
     OPC UA ─ plc ─ samples
+    two Modbus devices ─ meters ─ power ─ dashboard
 
 The app `field` runs on the edge node, with an alert rule.
 Every scheduled run appends its scheduled time to a file outside the disks.
@@ -46,6 +47,7 @@ class Settings:
     shop_port: int = field(default_factory=free_port)
     opcua_port: int = field(default_factory=free_port)
     database_port: int = field(default_factory=free_port)
+    modbus_ports: list[int] = field(default_factory=list)
     edits: int = 0
     renames: int = 0
     celsius: int = 20
@@ -100,11 +102,13 @@ def platform(settings: Settings) -> Yaml:
         "topics": {
             "orders": {},
             "readings": {},
+            "power": {},
             "notices": {"retention": "2d"},
             "payloads": {"retention": "forever"},
             "linked": {"retention": "forever"},
             "invoices": {"retention": "forever"},
         },
+        "dashboards": {"power": {"topic": "power", "panels": [{"trend": "watts"}]}},
         "services": {"db": {"use": "postgresql", "vars": {"port": settings.database_port, "shared_buffers": "16MB"}}},
         "stages": {
             "hooks": {
@@ -135,6 +139,12 @@ def platform(settings: Settings) -> Yaml:
             "lake": {"from": "orders", "to": "parquet:lake/?every=1s&merge=daily"},
             "recent": {"from": "orders", "to": "parquet:recent/?every=1s&merge=daily&retention=15d"},
             "publish": {"from": "orders", "to": f"{settings.mqtt_url}/orders?payload=id"},
+            "meters": {
+                "from": "modbus://*/1?every=5s",
+                "hosts": [f"meter-{number}=127.0.0.1:{port}" for number, port in enumerate(settings.modbus_ports)],
+                "fields": {"watts": "holding 0 uint16"},
+                "to": "power",
+            },
             "plc": {
                 "from": f"opc.tcp://127.0.0.1:{settings.opcua_port}",
                 "fields": {"sample": SAMPLE_NODE},

@@ -125,6 +125,7 @@ class Driver:
             if not route.job:
                 self._eventually(lambda: self._not_flowing(route, sent), name)  # noqa: B023
         self._eventually(lambda: self._not_firing(recovered_at), "schedules")
+        self._eventually(lambda: self._not_polled(recovered_at), "Modbus")
         if world.near_future > world.now():  # until then, windows stay open and times that ran early are skipped
             world.advance(world.near_future - world.now())
         for name, route in ROUTES.items():
@@ -218,6 +219,11 @@ class Driver:
         runs, now = workloads.scheduled_runs(self._world), self._world.now()
         fired = {run.task for run in runs if since <= datetime.fromisoformat(run.scheduled_at).timestamp() <= now}
         return [f"{task} does not run" for task in TICKS if task not in fired]
+
+    def _not_polled(self, since: float) -> list[str]:
+        records, now = self._world.records(SERVER, "power"), self._world.now()
+        polled = {record["key"] for record in records if since <= record["ts"] / 1000 <= now}
+        return [f"{meter} is not polled" for meter in ("meter-0", "meter-1") if meter not in polled]
 
     def _unreported(self, pattern: str, alerts_before: int) -> list[str]:
         """An alert that is still open from an overlapping fault counts too, since it is not raised again."""

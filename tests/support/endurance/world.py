@@ -25,6 +25,7 @@ from support.endurance import configuration, outside
 from support.endurance.configuration import EDGE, PROGRAMS, SERVER, Settings
 from support.endurance.trace import Trace
 from support.fake_clock import DAY
+from support.modbus_fleet import modbus_fleet
 from support.mosquitto import Mosquitto, mosquitto
 from support.opcua import opcua_server
 from support.ports import free_port
@@ -168,6 +169,7 @@ def running_world(trace: Trace, directory: Path, started_at: float) -> Iterator[
             Settings(directory, receiver.url, mqtt.url),
             stack.enter_context(mqtt.subscribed("orders")),
         )
+        settings.modbus_ports = stack.enter_context(modbus_fleet(2)).ports
         plc = stack.enter_context(opcua_server(settings.opcua_port))
         sample = plc.nodes.objects.add_variable(configuration.SAMPLE_NODE, "Sample", "")
         world = World(trace, machines, receiver, uplink, mqtt, settings, started_at, published, sample)
@@ -194,5 +196,6 @@ def _install(world: World) -> None:
     world.hw(EDGE, "up", ".", "-d").good()
     world.deploy("field")
     world.deploy("shop")
+    world.hw(SERVER, "alert", "silence", "spare-*", "--for", "30d").good()  # must hide no other alert
     for box in world.machines.values():
         box.sync()

@@ -30,6 +30,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
     ),
     "latency --seconds 4 --partitions 2": ("| producer → stage → handler, 4 s with an upgrade: median |",),
     "mqtt --rounds 1 --messages 5000": ("| stage ÷ paho |",),
+    "devices modbus --count 10 --seconds 3": ("per record",),
     "whole_platform --seconds 2 --warm-up 1 --settle 1": ("| plant | plain loop |", "| 20 idle stages | Headworks |"),
     "recovery --megabytes 10 --rounds 1 --interval 1": ("| increment (median) |", "| recovery from the kit |"),
     "query --rounds 1 --records 5000": ("| hw query ÷ peer |",),

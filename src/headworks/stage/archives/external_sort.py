@@ -46,8 +46,11 @@ def regrouped(tables: Iterable[pa.Table], size_bytes: int) -> Iterator[pa.Table]
 
 
 def _sort(table: pa.Table, by: Sequence[str]) -> pa.Table:
-    columns = pa.record_batch([_ranks(table[name].combine_chunks()) for name in by], names=list(by))
-    return table.take(pc.sort_indices(columns, [(name, "ascending") for name in by]))
+    """One stable pass for each column, because Arrow sorts a single column of small integers by counting."""
+    order = pc.array_sort_indices(_ranks(table[by[-1]].combine_chunks()))
+    for name in reversed(by[:-1]):
+        order = order.take(pc.array_sort_indices(_ranks(table[name].combine_chunks()).take(order)))
+    return table.take(order)
 
 
 def _ranks(column: pa.Array) -> pa.Array:
@@ -81,6 +84,9 @@ def _merge(runs: Sequence[BinaryIO], by: Sequence[str]) -> Iterator[pa.Table]:
     """Always read from the run that is furthest behind. No unread row precedes the last row read from that run."""
     order = [*by, _RUN]
     readers = [_blocks(file, run) for run, file in enumerate(runs)]
+    if len(readers) == 1:
+        yield from (table.drop_columns(_RUN) for table in regrouped(readers[0], RUN_BYTES))
+        return
     held = [next(reader) for reader in readers]
     reached = {run: _sort_key(block, order, -1) for run, block in enumerate(held)}
     while reached:

@@ -104,7 +104,8 @@ class Merge:
     def _write_day(self, day: int, tables: Iterable[pa.Table]) -> int:
         """Returns the number of rows that can be read back."""
         date, groups, rows = day_of(day * DAY_MS), _groups(tables), 0
-        numbers = count(1 + max((file.name.number for file in self._merged if file.name.day == date), default=0))
+        used = max((file.name.number for file in self._merged if file.name.day == date), default=0)
+        numbers = count(max(used + 1, self._originals[0].name.number))  # nor the name of a file that was moved away
         for first in groups:
             path = self._staged / f"{self._prefix}+{date}-{next(numbers):09}"
             with files.creating(path, mode=0o666) as file, merged_writer(file, first.schema) as writer:
