@@ -70,7 +70,7 @@ def judge(
                 solved[subject] = reason
     current = {**alerts, **raised}
     silenced = {id for id in current if findings.silences.find(id)}
-    groups = complete_groups({id: alert for id, alert in current.items() if id not in findings.well})
+    groups = complete_groups(current)  # with recovering members, since the shared condition ends slightly later
     silenced |= {group for group, members in groups.items() if silenced.issuperset(members)}
     attended = attended_groups(current)
     repeated, changed = list[Problem](), list[AlertChange]()

@@ -15,7 +15,7 @@ from headworks.names import short
 
 def withheld(alerts: Mapping[str, Alert], settings: AlertSettings, url: str, now: float) -> dict[str, float]:
     """The alerts that are not due at a destination, with the seconds until they escalate to it, or infinity."""
-    routes = [route for route in settings.routes if url in route.to] or [AlertRoute((url,))]
+    routes = _routes_to(settings, url)
     attended, waiting = attended_groups(alerts), dict[str, float]()
     for id, alert in alerts.items():
         delay_s = min((route.escalate_after_s for route in routes if _matches(route, alert.problem)), default=inf)
@@ -25,6 +25,15 @@ def withheld(alerts: Mapping[str, Alert], settings: AlertSettings, url: str, now
         elif abs(age_s) < delay_s:  # after a large clock step back, it is due at once
             waiting[id] = delay_s - age_s
     return waiting
+
+
+def receives_warnings(settings: AlertSettings, url: str) -> bool:
+    """Whether a destination would hear that another one is failing."""
+    return any(_matches(route, Problem("", "")) for route in _routes_to(settings, url))
+
+
+def _routes_to(settings: AlertSettings, url: str) -> list[AlertRoute]:
+    return [route for route in settings.routes if url in route.to] or [AlertRoute((url,))]
 
 
 def _matches(route: AlertRoute, problem: Problem) -> bool:

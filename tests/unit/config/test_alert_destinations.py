@@ -43,6 +43,14 @@ def test_valid_urls(url, expected) -> None:
         ("{to: ['https://h/', 'https://h/']}", "duplicate destination"),
         ("{heartbeat: 'smtp://h?to=a'}", "needs an HTTP URL"),
         ("{heartbeat: 'https://h/', heartbeat_every: 0s}", "at least 1s"),
+        ("{to: 'apprise:tgram://1:token/2'}", "must use a secret"),
+        ("{routes: [{to: []}]}", "needs a destination"),
+        ("{routes: [{to: 'https://h/#token=abc'}]}", "literal password"),
+        ("{routes: [{to: 'https://h/', rules: hto}]}", "unknown rule"),
+        ("{routes: [{to: 'https://h/', severity: high}]}", "critical"),
+        ("{to: 'https://h/', routes: [{to: 'https://h/'}]}", "already receives every alert"),
+        ("{rules: {a: {topic: t, when: x > 1, message: '{x:9d}'}}}", "invalid placeholder"),
+        ("{rules: {a: {topic: t, silent_for: 1m, message: '{x}'}}}", "no record"),
     ],
 )
 def test_invalid_settings_are_rejected(tmp_path, alerts: str, message: str) -> None:

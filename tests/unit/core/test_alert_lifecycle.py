@@ -11,8 +11,8 @@ from headworks.core import notifications
 from headworks.core.alert_history import episodes_of, rank
 from headworks.core.alerts import GROUPED_MAX, Findings, Memory, judge
 from headworks.core.cluster import alert_exchange
-from headworks.core.health.consequences import consequences
-from headworks.core.notification_routes import withheld
+from headworks.core.consequences import consequences
+from headworks.core.notification_routes import receives_warnings, withheld
 from headworks.core.refused_notices import Refusals
 from headworks.core.turn import step
 from headworks.model import codec
@@ -156,6 +156,7 @@ def test_only_a_matching_and_unacknowledged_alert_escalates():
     node.fold(AlertAcknowledged(taken.about, "ann"))
     assert list(withheld(node.state.alerts, settings, "url", START + 45).values()) == [15, inf, inf, inf, inf]
     assert not withheld(node.state.alerts, settings, "another url", START)
+    assert receives_warnings(settings, "another url") and not receives_warnings(settings, "url")
     node.check(60, *problems)
     assert node.notices(settings) == ["AlertRaised"]
     node.fold(AlertAcknowledged(HOT.about, "ann"))

@@ -31,13 +31,23 @@ from headworks.model.state import State
 from headworks.names import on_node, split_node
 
 
+class FloodEntry(Struct, frozen=True):
+    """The part of a problem that a server needs. It is small, because the link may be metered."""
+
+    about: str
+    text: str
+    failed: bool
+    severity: str
+    kind: str
+
+
 class AlertExchange(Struct, frozen=True):
     """Body and response of POST /v1/nodes/alerts. `flood`: a node's problems, if its check-in cannot hold them."""
 
     silences: tuple[Silence, ...] = ()
     retirements: tuple[Retirement, ...] = ()
     acknowledgements: tuple[AlertAcknowledged, ...] = ()
-    flood: Annotated[tuple[Problem, ...], Meta(max_length=ALERTS_MAX + GROUPED_MAX)] = ()
+    flood: Annotated[tuple[FloodEntry, ...], Meta(max_length=ALERTS_MAX + GROUPED_MAX)] = ()
     schema: str = "hw.alerts.exchange/1"
 
 
@@ -59,7 +69,8 @@ def offer(state: State, local_node: str) -> AlertExchange:
     )  # fmt: skip
     groups = complete_groups(state.alerts)
     own = tuple(alert.problem for id, alert in state.alerts.items() if not alert.problem.shared and id not in groups)
-    flood = own if len(own) >= CONDITIONS_MAX else ()
+    entries = (FloodEntry(item.about, item.text, item.failed, item.severity, item.kind) for item in own)
+    flood = tuple(entries) if len(own) >= CONDITIONS_MAX else ()
     return AlertExchange(
         tuple(controls.silences.values()), tuple(controls.retirements.values()), acknowledgements, flood
     )

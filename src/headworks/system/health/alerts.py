@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from headworks.core.alert_controls import next_change_s
 from headworks.core.alerts import Findings, Memory, judge, next_check_s
-from headworks.core.health.consequences import consequences
+from headworks.core.consequences import consequences
 from headworks.model.alert_controls import AlertControlsChanged, silences_in
 from headworks.model.alert_rules import AlarmDetail, split_alarm_id
 from headworks.model.alerts import Alert, AlertsSeen, Problem

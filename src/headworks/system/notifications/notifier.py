@@ -22,7 +22,7 @@ import msgspec
 
 from headworks.config.known_secrets import KnownSecrets
 from headworks.core import notifications
-from headworks.core.notification_routes import withheld
+from headworks.core.notification_routes import receives_warnings, withheld
 from headworks.core.refused_notices import Refusals
 from headworks.errors import Error
 from headworks.foundation import files
@@ -329,7 +329,9 @@ class Notifier:
             for id, destination in self._destinations.items()
             if destination.error is not None and destination.failures > FAILURES_TOLERATED
         }
-        all_failing = all(id in failing and item.outbox.queue for id, item in self._destinations.items())
+        blocked = {id for id in failing if self._destinations[id].outbox.queue}
+        working = (item.url for id, item in self._destinations.items() if id not in blocked)
+        all_failing = bool(blocked) and not any(receives_warnings(self._settings, url) for url in working)
         numbers = {destination_id(url): number for number, url in enumerate(self._settings.to, 1)}
         conditions = [
             Condition(

@@ -18,7 +18,7 @@ import headworks
 from headworks.core.cluster.alert_exchange import offer, offer_digest
 from headworks.core.cluster.fleet import is_awaited
 from headworks.core.cluster.view import Cluster
-from headworks.core.health.consequences import consequences
+from headworks.core.consequences import consequences
 from headworks.errors import Error
 from headworks.model.assignments import NodeReport
 from headworks.model.conditions import Condition, Kind

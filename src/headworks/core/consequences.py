@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from headworks.core.health.process_failures import CRASHES, HUNG
 from headworks.model.conditions import Condition, Kind
 from headworks.model.state import State
 
-COMMON_CAUSES = frozenset({"topics:broker", "topics:cluster", f"{HUNG}:broker", "store:writes"})
+COMMON_CAUSES = frozenset({"topics:broker", "topics:cluster", "hung:broker", "store:writes"})
+SERVICE_PREFIXES = ("", "hung:", "crashes:")  # of the IDs of a service's conditions
 
 
 def consequences(state: State, conditions: Collection[Condition]) -> set[str]:
@@ -29,6 +29,6 @@ def _possible_causes(state: State, condition: Condition) -> set[str]:
     causes = set(COMMON_CAUSES)
     for unit in filter(None, map(state.unit, condition.affects)):
         services = {*unit.depends_on, *(binding.client.service for binding in unit.bindings)}
-        causes |= {prefix + service for service in services for prefix in ("", f"{HUNG}:", f"{CRASHES}:")}
+        causes |= {prefix + service for service in services for prefix in SERVICE_PREFIXES}
         causes |= {f"node:{binding.node}" for binding in unit.bindings}
     return causes
