@@ -72,6 +72,9 @@ def _new_uses(unit: UnitSpec) -> Iterator[UsedSetting]:
         yield UsedSetting("fields or format on a source other than Modbus", "0.3.0")
     if unit.stage is not None and re.search(r"(?i)\bcounter_delta\s*\(", unit.stage.sql):
         yield UsedSetting("counter_delta", "0.4.0")
+    for target in unit.stage.targets if unit.stage is not None else ():
+        if option := re.match(r"(?!http).*[?&](merge|retention)=", target):
+            yield UsedSetting(f"the target option {option[1]}", "0.4.0")
     if unit.stage is not None and (option := re.match(r"opc\.tcp:.*[?&](sample|subtree)=", unit.stage.source)):
         yield UsedSetting(f"the OPC UA option {option[1]}", "0.4.0")
 

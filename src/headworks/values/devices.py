@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from headworks.foundation import files
+from headworks.foundation.redact import Redactor
 from headworks.model.device_readings import DeviceUpdate, LatestRecord, LatestRecords
 from headworks.values.types import Quality, Scalar, matcher
 
@@ -57,6 +58,7 @@ class DeviceFilter(NamedTuple):
     topic: str = ""
     keys: Sequence[str] = ()
     only_bad: bool = False
+    redactor: Redactor | None = None  # applied before matching and truncating, which would reveal parts of a secret
 
 
 @dataclass
@@ -151,21 +153,26 @@ class DeviceTable:
             if chosen.topic not in ("", topic):
                 continue
             is_stage_match = search in name.casefold() or search in topic.casefold()
-            for record in stage.latest:
-                key = record.key
+            keys = [record.key for record in stage.latest]
+            if chosen.redactor and chosen.redactor.has_known("\n".join(keys)):
+                keys = list(map(chosen.redactor.known, keys))
+            for key, record in zip(keys, stage.latest, strict=True):
                 if (is_stage_match or search in key.casefold()) and (is_match(key) or key in chosen.keys):
                     matches.setdefault((key, topic, name), []).append(record)
         if chosen.only_bad:
             matches = {device: records for device, records in matches.items() if _quality(records[-1]) != "good"}
-        devices = [
-            _device(name, self._stages[name].header, matches[key, topic, name], is_running=name in running)
-            for key, topic, name in sorted(matches)[page]
-        ]
+        devices = []
+        for key, topic, name in sorted(matches)[page]:
+            records = matches[key, topic, name][-SHAPES_MAX:]
+            if chosen.redactor:
+                hide = chosen.redactor.known_bytes
+                records = [msgspec.structs.replace(record, key=key, value=hide(record.value)) for record in records]
+            devices.append(_device(name, self._stages[name].header, records, is_running=name in running))
         return devices, len(matches)
 
 
 def _device(stage: str, header: DeviceUpdate, records: list[LatestRecord], *, is_running: bool) -> Device:
-    readings = {reading.field: reading for record in records[-SHAPES_MAX:] for reading in _readings(record, header)}
+    readings = {reading.field: reading for record in records for reading in _readings(record, header)}
     newest = records[-1]
     return Device(
         key=newest.key,

@@ -306,6 +306,20 @@ def test_oversized_messages_become_dead_letters(broker: Running, hub: Mosquitto,
     assert "truncated" in header_text(letters[PAYLOAD_BYTES_MAX], "hw-dead-reason")
 
 
+def test_a_queue_in_the_broker_counts_as_saturation(
+    hub: Mosquitto, start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    delivery = start(f"{hub.url}/#?version=3.1.1")  # with 20 messages in flight
+    monkeypatch.setattr("headworks.stage.devices.mqtt_window.PERIOD_S", 1.0)
+
+    def is_saturated() -> bool:
+        hub.publish("a", range(100))
+        delivery._step()
+        return "the MQTT session was saturated" in delivery.missed.warning
+
+    wait_for(is_saturated)
+
+
 def test_mutual_tls(tmp_path: Path, start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
     make_certificates(tmp_path)
     monkeypatch.chdir(tmp_path)

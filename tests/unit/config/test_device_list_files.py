@@ -33,7 +33,7 @@ def addresses(stage: Any) -> dict[str, Any]:
 @pytest.mark.parametrize("encoding", ["windows-1252", "utf-8-sig", "utf-16"])
 def test_a_german_excel_export(tmp_path: Path, encoding: str) -> None:
     content = "Zähler;;;;\r\n;;;;\r\nName;IP address;Unit ID;Rated kW;Cost centre\r\n"
-    content += "Kühler 1;192.168.100.101;2;7,5;0410\r\n007;gw:1502;;11;4711\r\n;;;;\r\n"
+    content += "Kühler\xa01;192.168.100.101;2;7,5;0410\r\n007;gw:1502;;11;4711\r\n;;;;\r\n"
     stage = stage_of(tmp_path, HOSTS, content, encoding)
     assert addresses(stage) == {"Kühler 1": ("192.168.100.101", 503, 2), "007": ("gw", 1502, 4)}
     assert [(row["rated_kw"], row["cost_centre"]) for row in unpack(stage.devices)] == [(7.5, "0410"), (11, "4711")]

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
+from headworks.model.alert_rules import RuleSpec
 from headworks.model.stages import TargetState
 from headworks.model.state import Now, State
 from headworks.system.health.sources.stages import StageConditions
@@ -26,6 +28,7 @@ BLOCKED, BEHIND = {"problem": "connection refused"}, {"waiting": 5}
         ("", BEHIND | {"batch_s": HOUR}, HOUR, HOUR, []),
         ("12h", BEHIND, HOUR, HOUR, []),
         ("12h", {"warning": "rows may be missing"}, 0, 0, ["stage-warning:main/up"]),
+        ("12h", {"missed_warning": "polls skipped: 9"}, 0, 0, ["stage-missed:main/up"]),
     ],
 )
 def test_normal_delay(tmp_path, max_delay, report, age_s, observed_s, expected) -> None:
@@ -35,3 +38,15 @@ def test_normal_delay(tmp_path, max_delay, report, age_s, observed_s, expected) 
     targets = {"main/up": [TargetState("b", since=WALL - age_s if age_s else 0.0, **report)]}
     source.examine(state, targets, Now(0.0, WALL - observed_s))
     assert [condition.id for condition in source.examine(state, targets, Now(observed_s, WALL))] == expected
+
+
+@pytest.mark.parametrize(("age_s", "is_late"), [(29, False), (31, True)])
+def test_a_rule_is_late_after_half_a_minute(tmp_path, age_s, is_late) -> None:
+    spec = loaded_from(tmp_path, "version: 1\nplatform: test\ntopics: {a: {}}\nstages: {hot: {from: a, to: b}}").spec
+    unit = spec.units["main/hot"]
+    unit = replace(unit, stage=replace(unit.stage, rule=RuleSpec("hot", "celsius > 90")))
+    state, source = State(spec=replace(spec, units={"main/hot": unit})), StageConditions()
+    targets = {"main/hot": [TargetState("b", waiting=5, since=WALL - age_s, batch_s=10)]}
+    source.examine(state, targets, Now(0.0, WALL - 40))
+    fixes = [condition.fix for condition in source.examine(state, targets, Now(40, WALL))]
+    assert fixes == ["narrow the rule, or move it to a quieter topic"] * is_late

@@ -6,11 +6,14 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
+from headworks.foundation.redact import MARK, Redactor
 from headworks.stage.live_delivery import DeviceFeed
 from headworks.streams.log.record_batch import Record
 from headworks.system.api.data.devices import Devices
+from headworks.system.api.forwarding.node_responses import Marks
 from headworks.values.devices import Device, DeviceFilter, DeviceTable
 
 
@@ -89,3 +92,15 @@ def test_the_least_recent_devices_are_evicted(
     feed.add([Record(b"c", b"1")])
     table.update("main/in", feed.update_after(3))
     assert (keys(table), table.evicted) == (["a", "c"], 1)
+
+
+def test_secrets_are_removed_before_searching_and_truncating(tmp_path: Path) -> None:
+    _, table = filled(tmp_path, ("in/hunter22", b'"%shunter22"' % (b"x" * 195)))
+    redactor = Redactor(["hunter22"])
+    assert keys(table, search="hunt") and not keys(table, search="hunt", redactor=redactor)
+    assert keys(table, redactor=redactor) == [f"in/{MARK}"] and "hunt" not in str(devices(table, redactor=redactor))
+
+
+def test_keys_and_units_reach_other_nodes_unchanged(tmp_path: Path) -> None:
+    listed = msgspec.to_builtins(devices(filled(tmp_path, ("plant/pump", b'{"value":1,"unit":"l/s"}'))[1]))
+    assert Marks("edge", ["plant"]).marked(listed) == listed

@@ -203,6 +203,7 @@ def _read(declared: Declared, key: str, text: str, *, texts: Collection[str], re
             row = dict(zip(names, map(_plain, cells.values()), strict=True))
             if empty := [name for name in required if not row[name]]:
                 raise Refused(f"line {line} has no `{empty[0]}`")
+            row["name"] = " ".join(unicodedata.normalize("NFC", row["name"]).split())
             if any(isinstance(cell, str) and len(cell) > CELL_CHARS_MAX for cell in row.values()):
                 raise Refused(f"line {line} has a cell of more than {CELL_CHARS_MAX:,} characters")
             if len(rows) == TAGS_MAX:
@@ -248,4 +249,4 @@ def _column(key: str, title: str) -> str:
 def _plain(cell: Decimal | bool | str | None) -> Any:
     if isinstance(cell, Decimal):
         return int(cell) if abs(cell) < 1 << 63 and cell == int(cell) else float(cell)
-    return unicodedata.normalize("NFC", cell) if isinstance(cell, str) else cell
+    return cell

@@ -22,7 +22,7 @@ from headworks.stage.devices.modbus_unit import ModbusUnit, UnitPoll
 from headworks.stage.open_files import high_socket
 
 RESPONSE_BYTES_MAX = 2048  # the longest frame has 513
-_REQUESTS = {
+_REQUESTS: dict[str, Any] = {
     "coil": bit_message.ReadCoilsRequest,
     "discrete": bit_message.ReadDiscreteInputsRequest,
     "holding": register_message.ReadHoldingRegistersRequest,

@@ -15,6 +15,7 @@ from typing import Any
 from asyncua import ua
 from asyncua.client.client import Client
 from asyncua.common.utils import Buffer
+from asyncua.ua.object_ids import ObjectIds
 from asyncua.ua.ua_binary import extensionobject_from_binary, nodeid_from_binary, struct_from_binary
 from asyncua.ua.uaerrors import UaStructParsingError
 from asyncua.ua.uatypes import win_epoch_to_datetime
@@ -23,7 +24,7 @@ from headworks.connectors.modbus_fields import float32_text
 from headworks.stage.devices.opcua_session import Reading, decode
 
 Change = tuple[int, Reading]  # with the client handle
-_DATA_CHANGE = ua.NodeId(ua.Int32(ua.ObjectIds.DataChangeNotification_Encoding_DefaultBinary))
+_DATA_CHANGE = ua.NodeId(ua.Int32(ObjectIds.DataChangeNotification_Encoding_DefaultBinary))
 _SCALARS = dict(enumerate("?bBhHiIqQfd", 1))  # by variant type
 _FLOAT = 10
 _VALUE, _STATUS, _SOURCE_TIME, _SERVER_TIME, _SOURCE_PICOSECONDS, _SERVER_PICOSECONDS = (1 << bit for bit in range(6))

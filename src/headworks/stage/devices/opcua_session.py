@@ -19,6 +19,7 @@ from asyncua.client.client import Client
 from asyncua.common.node import Node
 from asyncua.crypto import security_policies
 from asyncua.crypto.uacrypto import CertProperties, load_certificate
+from asyncua.ua.object_ids import ObjectIds
 from asyncua.ua.uaerrors import UaError
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -167,7 +168,7 @@ async def walk(
         raise ConnectionError(f"the server does not have the namespace of `{option}`")
     paths: dict[Node, tuple[str, ...]] = {root: ()}
     queue, variables = deque([root]), []
-    has_property = ua.NodeId(ua.Int32(ua.ObjectIds.HasProperty))
+    has_property = ua.NodeId(ua.Int32(ObjectIds.HasProperty))
     while queue and len(paths) < nodes_max:
         parents = [queue.popleft() for _ in range(min(len(queue), BROWSE_REQUESTS_MAX))]
         responses = await asyncio.gather(*(parent.get_children_descriptions() for parent in parents))

@@ -16,6 +16,7 @@ from asyncua import ua
 from asyncua.client.client import Client
 from asyncua.common.node import Node
 from asyncua.common.subscription import Subscription
+from asyncua.ua.attribute_ids import AttributeIds
 from asyncua.ua.uaerrors import UaStatusCodeError
 
 from headworks.errors import Unavailable
@@ -120,7 +121,7 @@ class OpcUaSubscription:
                     self._monitored[client_handle][0].handle = handle
 
     def _item_request(self, client_handle: int) -> ua.MonitoredItemCreateRequest:
-        item = ua.ReadValueId(self._monitored[client_handle][1].nodeid, ua.UInt32(ua.AttributeIds.Value))
+        item = ua.ReadValueId(self._monitored[client_handle][1].nodeid, ua.UInt32(AttributeIds.Value))
         parameters = ua.MonitoringParameters(
             ClientHandle=ua.UInt32(client_handle),
             SamplingInterval=ua.Double(self._every_s * 1000),

@@ -13,6 +13,7 @@ from headworks.model.device_readings import BYTES_MAX, PATH, DeviceReceipt, Devi
 from headworks.model.merged_response import MergedResponse, int_parameter
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import content, number, unit_of
 from headworks.values import SetResult
 from headworks.values.devices import Device, DeviceFilter
@@ -55,14 +56,21 @@ def _page(query: Mapping[str, str]) -> slice:
 
 
 @endpoint(
-    "GET", "/v1/devices", query=("search", "topic", "key*", "quality"), numbers=("offset", "limit"), anywhere=True
+    "GET",
+    "/v1/devices",
+    query=("search", "topic", "key*", "quality", "redacted"),
+    numbers=("offset", "limit"),
+    anywhere=True,
 )
 async def devices(context: ApiContext, http: Http) -> Devices:
     """List the latest readings of each device."""
     query, unit_data = http.query_params, context.unit_data
     if (quality := query.get("quality", "")) not in ("", "bad"):
         raise Refused(f"cannot use quality={quality[:80]!r}: the only filter is `bad`")
-    chosen = DeviceFilter(query.get("search", ""), query.get("topic", ""), query.getlist("key"), bool(quality))
+    redactor = await redactor_for(context, http)
+    chosen = DeviceFilter(
+        query.get("search", ""), query.get("topic", ""), query.getlist("key"), bool(quality), redactor
+    )
     offset = int(number(http, "offset", 0, OFFSET_MAX))
     page = slice(offset, offset + int(number(http, "limit", PAGE, PAGE_MAX)))
     unit_data.prune_devices()

@@ -24,6 +24,7 @@ PROGRAM_FIELDS = {"output", "stderr", "lines", "arguments"}  # fields with progr
 EVENT = {"about", "text", "kind"}  # fields that identify an event …
 REQUEST = {"id", "verb", "targets"}  # … a request …
 UNIT = {"app", "name", "instance", "wanted"}  # … and an entry of `hw.ps/1`
+DEVICE = {"key", "stage", "readings"}  # fields that identify a device, whose key and units (`l/s`) only look like names
 OF_FILES = "spec"  # the field with user-written configuration
 _NAME = re.compile(r"[\w-]+/[\w-]+(?:\.\d+)?(?:#\d+)?", re.ASCII)
 
@@ -65,6 +66,8 @@ class Marks:
         if isinstance(value, list | tuple):
             return [self.marked(item, field) for item in value]
         if isinstance(value, dict) and field != OF_FILES:
+            if value.keys() >= DEVICE:
+                return value
             if field in PROGRAM_FIELDS:
                 return {name: self.marked(item, name if name in NAME_FIELDS else field) for name, item in value.items()}
             marked = {self.marked(name): self.marked(item, name) for name, item in value.items()}
