@@ -4,8 +4,8 @@ A problem must persist for `alerts: {after: …}`, so neither a planned restart 
 raises an alert. A unit that will not be retried alerts at once (`failed_after`), since waiting changes nothing. An
 alert resolves after a healthy period of `after`, so a flapping unit raises only one.
 
-A silenced alert, and one that belongs to the group of a flood, is *quiet*: it is listed and can be acknowledged, but has
-no reminders, and its events have kinds of their own, so that they trigger no notification task.
+A silenced alert, and one that belongs to the group of a flood, is *quiet*: it is listed and can be acknowledged, but
+has no reminders, and its events have kinds of their own, so that they trigger no notification task.
 
 `system/health/alerts.py` passes the current problems to `judge`, which returns an `AlertsSeen` event. `fold.py` applies
 it with `record_changes`, so the state and the events are committed together.
@@ -13,8 +13,8 @@ it with `record_changes`, so the state and the events are committed together.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
 from collections import Counter
+from collections.abc import Container, Iterable, Mapping
 from math import inf
 from typing import Any
 
@@ -178,12 +178,12 @@ def record_changes(draft: Draft, event: AlertsSeen, now: Now) -> None:
             if stored.is_quiet and not alert.is_quiet:
                 _record(draft, "AlertRaised", alert, now, raised_text(alert.problem))
             elif change.resumed_at and not alert.is_quiet:
-                _record(draft, "AlertRepeated", alert, now, reminder_text(alert, now.wall))
+                _record_reminder(draft, alert, now)
     for problem in event.repeated:
         if (stored := draft.alerts.get(problem.about)) is not None and not stored.is_acknowledged(problem):
             stored = stored.repeated(problem, event.at or now.wall)
             _put_alert(draft, problem.about, stored)
-            _record(draft, "AlertRepeated", stored, now, reminder_text(stored, now.wall))
+            _record_reminder(draft, stored, now)
     for subject, reason in event.solved.items():
         if (stored := draft.alerts.get(subject)) is not None:
             _put_alert(draft, subject, None)
@@ -208,7 +208,15 @@ def acknowledge(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
 
 
 def _record(draft: Draft, kind: str, alert: Alert, now: Now, text: str) -> None:
-    record_event(draft, f"Quiet{kind}" if alert.is_quiet else kind, alert.problem.about, now, text, **event_data(alert))
+    if alert.is_quiet:
+        kind = {"AlertRaised": "QuietAlertRaised", "AlertTaken": "QuietAlertTaken", "AlertSolved": "QuietAlertSolved"}[
+            kind
+        ]
+    record_event(draft, kind, alert.problem.about, now, text, **event_data(alert))
+
+
+def _record_reminder(draft: Draft, alert: Alert, now: Now) -> None:
+    record_event(draft, "AlertRepeated", alert.problem.about, now, reminder_text(alert, now.wall), **event_data(alert))
 
 
 def _put_alert(draft: Draft, subject: str, alert: Alert | None) -> None:

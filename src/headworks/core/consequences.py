@@ -7,8 +7,8 @@ from collections.abc import Collection
 from headworks.model.conditions import Condition, Kind
 from headworks.model.state import State
 
-COMMON_CAUSES = frozenset({"topics:broker", "topics:cluster", "hung:broker", "store:writes"})
-SERVICE_PREFIXES = ("", "hung:", "crashes:")  # of the IDs of a service's conditions
+COMMON_CAUSES = frozenset({"topics:broker", "topics:cluster", "store:writes"})
+SERVICE_PREFIXES = ("", "hung:")  # of the IDs of a service's conditions
 
 
 def consequences(state: State, conditions: Collection[Condition]) -> set[str]:
@@ -17,6 +17,7 @@ def consequences(state: State, conditions: Collection[Condition]) -> set[str]:
     A cause counts until its alert is resolved, which gives the stages time to reconnect.
     """
     causes = {condition.id for condition in conditions if not condition.pending} | state.alerts.keys()
+    causes |= {condition.id for condition in conditions if f"crashes:{condition.id}" in causes}  # between two crashes
     return {
         condition.id
         for condition in conditions

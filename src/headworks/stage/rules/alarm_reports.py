@@ -1,7 +1,7 @@
 """Sends all alarms of a rule to the system process, which responds with the devices to retire.
 
 A flood does not fit into the stage's status message, so this is a request of its own. The rule keeps working while the
-system process is unavailable. Read next: `system/api/monitoring/alert_controls.py`.
+system process is unavailable. Read next: `system/api/monitoring/alarms.py`.
 """
 
 from __future__ import annotations

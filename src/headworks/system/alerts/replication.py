@@ -47,6 +47,17 @@ class AlertReplication:
         identity = self._context.nodes.identity
         return "" if identity is None else identity.name
 
+    @property
+    def scope(self) -> str:
+        """The node to which an operator's action is confined here; empty except on an edge node."""
+        identity = self._context.nodes.identity
+        return identity.name if identity is not None and identity.edge else ""
+
+    async def publish(self, event: AlertControlsChanged) -> list[Unreachable]:
+        """Store a change and send it to the other nodes. Returns those that do not have it yet."""
+        await self.commit([event])
+        return await self.synchronize()
+
     async def commit(self, events: Iterable[AlertControlsChanged | AlertAcknowledged]) -> None:
         """Store the events in one turn of the loop. Raises Unavailable."""
         controller = self._context.controller

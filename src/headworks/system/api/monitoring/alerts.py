@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from headworks import names
 from headworks.core.alerts import complete_groups
+from headworks.core.cluster.alert_exchange import AlertExchange, offer
 from headworks.errors import Error, NotFound, Refused
 from headworks.model.alert_controls import NOTE_CHARS_MAX, silences_in
 from headworks.model.alert_rules import AlarmDetail, rule_unit
@@ -23,6 +24,7 @@ from headworks.model.alerts import Alert, AlertAcknowledged
 from headworks.model.merged_response import Unreachable, with_node_suffix
 from headworks.model.state import State
 from headworks.names import on_node, short, split_node, unit_of
+from headworks.system.alerts import replication
 from headworks.system.alerts.shapes import (
     AlarmReading,
     AlertCounts,
@@ -101,7 +103,7 @@ async def alerts(context: ApiContext, http: Http) -> Alerts:
     if calling_node(http):
         return await redacted(context, Alerts(shapes))
     response = await _with_other_nodes(context, shapes) if is_all else Alerts(shapes)
-    subject = _local_id(context, http.query_params.get("about", ""))
+    subject = local_id(context, http.query_params.get("about", ""))
     return replace(response, alerts=[alert for alert in response.alerts if subject in ("", alert.about)][:limit])
 
 
@@ -120,28 +122,26 @@ async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
     """Acknowledge an alert, which stops its reminders."""
     body = await body_of(http, Acknowledgement)
     by, note = await author_and_note(http, body.by, body.note)
-    subject = _local_id(context, http.path_params["about"])
+    subject = local_id(context, http.path_params["about"])
     name, node = split_node(subject)
     if node not in context.nodes.peers.managed:
         subject = _resolve_subject(context.controller.state, subject)
     elif ":" not in name and "/" not in name:
         subject = names.DEFAULT_APP + subject
-    if not (acknowledged := await _acknowledge(context, Acknowledgements(note, body.release, by, [subject]))).alerts:
+    if not (acknowledged := await acknowledge_ids(context, Acknowledgements(note, body.release, by, [subject]))).alerts:
         raise _not_found(subject)
     return acknowledged.alerts[0]
 
 
-@endpoint("POST", "/v1/acknowledgements", body=Acknowledgements, nodes=True)
-async def acknowledge_many(context: ApiContext, http: Http) -> Acknowledged:
-    """Acknowledge several alerts by their IDs."""
-    body = await body_of(http, Acknowledgements)
-    by, note = await author_and_note(http, body.by, body.note)
-    ids = list(dict.fromkeys(_local_id(context, id) for id in body.alerts))
-    response = await _acknowledge(context, Acknowledgements(note, body.release, by, ids))
-    return await redacted(context, response) if calling_node(http) else response
+@endpoint("POST", replication.PATH, body=AlertExchange, nodes=True)
+async def exchange_alerts(context: ApiContext, http: Http) -> AlertExchange:
+    """Exchange silences, retirements and acknowledgements between nodes."""
+    await context.alerts.replication.merge(await body_of(http, AlertExchange), calling_node(http) or "-")
+    response = offer(context.controller.state, context.alerts.replication.node)
+    return replace(response, flood=(await redacted(context, AlertExchange(flood=response.flood))).flood)
 
 
-async def _acknowledge(context: ApiContext, request: Acknowledgements) -> Acknowledged:
+async def acknowledge_ids(context: ApiContext, request: Acknowledgements) -> Acknowledged:
     """Update this node's alerts, copies included, and the originals. An offline node gets it from the copy later."""
     selected = set(request.alerts)
     await context.alerts.replication.commit(
@@ -240,7 +240,8 @@ def _of_node(alert: AlertShape, node: str) -> AlertShape:
     return replace(alert, about=on_node(alert.about, node), text=text, command=command, node=node)
 
 
-def _local_id(context: ApiContext, id: str) -> str:
+def local_id(context: ApiContext, id: str) -> str:
+    """The ID without the name of this node, which links include."""
     return id.removesuffix(f"@{context.alerts.replication.node}")
 
 

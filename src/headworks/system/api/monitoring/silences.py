@@ -1,0 +1,110 @@
+"""Endpoints for silences (`model/alert_controls.py`)."""
+
+from __future__ import annotations
+
+import secrets
+
+import msgspec
+from msgspec.structs import replace
+
+from headworks.errors import NotFound, Refused
+from headworks.foundation.durations import span
+from headworks.model.alert_controls import (
+    CONTROLS_MAX,
+    SILENCE_S_MAX,
+    WILDCARDS_MAX,
+    AlertControlsChanged,
+    Pattern,
+    Silence,
+    Time,
+)
+from headworks.model.merged_response import Unreachable
+from headworks.system.alerts.shapes import SilenceShape, silence_shape
+from headworks.system.api.context import ApiContext
+from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.monitoring.alerts import author_and_note
+from headworks.system.api.request_body import body_of
+
+ADVANCE_S_MAX = 366 * 86400.0
+
+
+class NewSilence(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/silences. `pattern` matches the ID, device or unit of an alert; literally if `exact`."""
+
+    pattern: Pattern
+    duration_s: float
+    from_at: Time | None = None
+    exact: bool = False
+    note: str = ""
+    by: str = ""
+
+
+class SilenceEnd(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/silences/{id}."""
+
+    by: str = ""
+
+
+class Silences(msgspec.Struct, frozen=True):
+    """Response of GET /v1/silences."""
+
+    silences: list[SilenceShape]
+    schema: str = "hw.silences/1"
+
+
+class StoredSilence(msgspec.Struct, frozen=True):
+    """A new or ended silence. The `unreachable` nodes receive it when they reconnect."""
+
+    silence: SilenceShape
+    unreachable: list[Unreachable]
+    schema: str = "hw.silence/1"
+
+
+@endpoint("GET", "/v1/silences")
+async def silences(context: ApiContext, http: Http) -> Silences:
+    """List active and planned silences."""
+    now = context.clock.now().wall
+    stored = sorted(context.controller.state.alert_controls.silences.values(), key=lambda item: item.from_at)
+    return Silences([silence_shape(item, now) for item in stored if item.state_at(now) != "expired"])
+
+
+@endpoint("POST", "/v1/silences", body=NewSilence)
+async def add_silence(context: ApiContext, http: Http) -> StoredSilence:
+    """Suppress the notifications of matching alerts for a limited time."""
+    body, now = await body_of(http, NewSilence), context.clock.now().wall
+    by, note = await author_and_note(http, body.by, body.note)
+    from_at = now if body.from_at is None else body.from_at
+    if not 1 <= body.duration_s <= SILENCE_S_MAX:
+        raise Refused(f"cannot add the silence: it must last between 1 s and {span(SILENCE_S_MAX)}")
+    if not now - body.duration_s < from_at <= now + ADVANCE_S_MAX:
+        raise Refused("cannot add the silence: it must end in the future, and begin within a year")
+    until_at = from_at + body.duration_s
+    silence = Silence(
+        secrets.token_hex(6), body.pattern, from_at, until_at, by, note, body.exact, context.alerts.replication.scope
+    )
+    stored = [item for item in context.controller.state.alert_controls.silences.values() if item.until_at > now]
+    wildcards = sum(item.has_wildcards and not item.ended_at for item in stored)
+    if len(stored) >= CONTROLS_MAX or (silence.has_wildcards and wildcards >= WILDCARDS_MAX):
+        text = f"cannot add the silence: the limit is {CONTROLS_MAX:,}, of which {WILDCARDS_MAX} may have wildcards"
+        raise Refused(text, hint="list them with `hw alert silences`")
+    return StoredSilence(
+        silence_shape(silence, now), await context.alerts.replication.publish(AlertControlsChanged((silence,)))
+    )
+
+
+@endpoint("POST", "/v1/silences/{id}", body=SilenceEnd)
+async def end_silence(context: ApiContext, http: Http) -> StoredSilence:
+    """End or cancel a silence."""
+    by, _ = await author_and_note(http, (await body_of(http, SilenceEnd)).by, "")
+    id, now = http.path_params["id"], context.clock.now().wall
+    if (silence := context.controller.state.alert_controls.silences.get(id)) is None:
+        raise NotFound(
+            f"cannot find the silence {id[:80]!r}", hint="list IDs with `hw alert silences`", code="no_silence"
+        )
+    if context.alerts.replication.scope not in ("", silence.node):
+        raise Refused("cannot end a silence of the whole cluster on an edge node", hint="run the command on a server")
+    if silence.state_at(now) != "expired":
+        silence = replace(silence, ended_at=now, ended_by=by)
+    return StoredSilence(
+        silence_shape(silence, now), await context.alerts.replication.publish(AlertControlsChanged((silence,)))
+    )
