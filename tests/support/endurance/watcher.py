@@ -17,6 +17,7 @@ from support.endurance.world import World
 
 POLL_S = 1.0
 LASTING_S = ALERT_AFTER_S + 20  # with a margin for a busy machine
+STAGE_CAUSES = ("topics:", "store:writes", "node:", "main/db", "hung:main/db", "crashes:main/db")
 
 
 class Watcher:
@@ -53,11 +54,12 @@ class Watcher:
         for cleared in self._since.keys() - conditions.keys():
             self._world.trace(f"  - {cleared}")
             del self._since[cleared]
+        has_cause = any(about.startswith(STAGE_CAUSES) for about in list(receiver.open_alerts))
         for condition in conditions.values():
             if condition.id not in self._since:
                 self._world.trace(f"  + {condition.id} [{condition.kind}, {condition.node}]: {condition.text}")
                 self._since[condition.id], self._alerts_before[condition.id] = now, len(receiver.alerts)
-            if condition.is_consequence:
+            if condition.is_consequence or (condition.kind == "stage" and has_cause):  # one alert per cause
                 self._since[condition.id] = now
             elif now - self._since[condition.id] > LASTING_S and condition.id not in receiver.open_alerts:
                 self._unalerted.setdefault(condition, self._alerts_before[condition.id])

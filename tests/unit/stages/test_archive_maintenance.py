@@ -88,6 +88,7 @@ def archive(tmp_path, monkeypatch):
     (tmp_path / Layout.STORE_FOLDER).mkdir(parents=True)
     monkeypatch.setenv("HEADWORKS_HOME", str(tmp_path))
     monkeypatch.setattr(maintenance, "POLL_S", 0.001)
+    monkeypatch.setattr(maintenance, "BLOCKED_S", 0.02)
     monkeypatch.setattr(
         Maintenance, "_prepare", lambda _, storage, files, lock: merging.Merge(storage, files).prepare()
     )
@@ -195,8 +196,7 @@ def test_a_crash_at_any_step_leaves_each_row_once(archive, tmp_path, monkeypatch
 
 @pytest.mark.parametrize("options", ["merge=daily", "retention=2d"])
 @pytest.mark.parametrize("held", ["archive", Layout.STORE_FOLDER, "archive/.s.rewrite"])
-def test_no_file_changes_during_a_query_backup_or_recompute(archive, tmp_path, monkeypatch, options, held):
-    monkeypatch.setattr(maintenance, "BLOCKED_S", 0.06)
+def test_no_file_changes_during_a_query_backup_or_recompute(archive, tmp_path, options, held):
     archive.fill(5, 0)
     archive.maintain("retention=9d")
     with locked(tmp_path / held, shared=True), pytest.raises(Unavailable, match="has been using them"):
