@@ -2,7 +2,7 @@
 
     python benchmarks/history.py --data DIRECTORY
 
-The first run writes 1.4 GB there (`history_data.py`). All tools must return equal results. Times are the best elapsed
+The first run writes 400 MB there (`history_data.py`). All tools must return equal results. Times are the best elapsed
 ones, with the files in the page cache. Queries by Headworks and DuckDB include the start of a process; charts and
 VictoriaMetrics do not. No result is cached. DuckDB is given only the daily files of the period, sorted by key and time.
 """
@@ -26,7 +26,8 @@ sys.path.insert(0, str(Path(__file__).parent.parent / "tests"))
 
 import duckdb
 import machine
-from history_data import DAY_MS, DAY_ROWS, END_MS, HOUR_MS, KEY, generate, request, victoria_metrics
+import pyarrow.parquet as pq
+from history_data import DAY_MS, END_MS, HOUR_MS, KEY, generate, request, victoria_metrics
 
 from headworks.operations.charts.__main__ import Charts
 from support.cli import HW, Site, site
@@ -128,7 +129,8 @@ def measure(here: Site, root: Path, days: int, rounds: int) -> None:
         sum(path.stat().st_size for path in tree if path.is_file() and "victoria/cache" not in str(path))
         for tree in trees
     ]
-    row("bytes per reading", *(f"{size / days / DAY_ROWS:.2f}" for size in sizes))
+    count = sum(pq.read_metadata(path).num_rows for path in root.glob("ideal/*"))
+    row("bytes per reading", *(f"{size / count:.2f}" for size in sizes))
 
 
 def main() -> None:

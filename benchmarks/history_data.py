@@ -2,6 +2,7 @@
 
 One sensor reports every second, and 199 every minute. Values are random walks with two decimals, and timestamps have up
 to 20 ms of jitter. Original files are hourly, with the layout that a stage writes; the product's own code merges them.
+Before the last 30 days, the plant had only 20 sensors at one reading a minute, so that a year is quick to generate.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from support.waiting import wait_for
 
 END_MS, HOUR_MS = 20_089 * DAY_MS, 3_600_000  # the end of 2024
 SENSORS, KEY = [f"sensor-{number:03}" for number in range(200)], "sensor-100"
-DAY_ROWS = 86_400 + 199 * 1440
+FULL_FROM_DAY = END_MS // DAY_MS - 30
 
 
 def request(url: str, body: bytes | None = None) -> bytes:
@@ -54,7 +55,10 @@ def victoria_metrics(directory: Path) -> Iterator[str]:
 
 
 def readings(key: str, day: int) -> pa.Table:
-    step_ms, seed = 1000 if key == KEY else 60_000, 2 * (day * len(SENSORS) + SENSORS.index(key))
+    step_ms, seed = (
+        1000 if key == KEY and day >= FULL_FROM_DAY else 60_000,
+        2 * (day * len(SENSORS) + SENSORS.index(key)),
+    )
     count = DAY_MS // step_ms
     jitter, steps = (pc.floor(pc.multiply(pc.random(count, initializer=seed + n), 21.0)) for n in (0, 1))
     times = pc.add(pc.cumulative_sum(pa.repeat(step_ms, count), day * DAY_MS - step_ms), jitter.cast(pa.int64()))
@@ -63,7 +67,7 @@ def readings(key: str, day: int) -> pa.Table:
 
 
 def archive_day(root: Path, table: pa.Table, earlier_days: int) -> None:
-    table, rows = table.sort_by("time"), DAY_ROWS // 24
+    table, rows = table.sort_by("time"), len(table) // 24
     for hour in range(24):
         number = earlier_days * 24 + hour + 1
         part = table.slice(hour * rows, rows).replace_schema_metadata({POSITIONS: json.dumps({0: [number * rows, ""]})})
@@ -88,23 +92,19 @@ def import_line(table: pa.Table) -> bytes:
 
 def generate(root: Path, days: int) -> None:
     """Reuses the result of an earlier call."""
-    if not (root / "complete").exists():
-        add_days(root, days, range(days))
-
-
-def add_days(root: Path, days: int, numbers: range) -> None:
-    for name in () if numbers.start else ("original", "merged", "ideal", "victoria"):
+    if (root / "complete").exists():
+        return
+    for name in ("original", "merged", "ideal", "victoria"):
         shutil.rmtree(root / name, ignore_errors=True)
         (root / name).mkdir(parents=True)
     with victoria_metrics(root / "victoria") as url:
-        for number in numbers:
+        for number in range(days):
             day = END_MS // DAY_MS - days + number
-            series = [readings(key, day) for key in SENSORS]
+            series = [readings(key, day) for key in (SENSORS if day >= FULL_FROM_DAY else SENSORS[::10])]
             table = pa.concat_tables(series).combine_chunks()
             archive_day(root, table, number)
             merge(root / "merged", keeps_newest=number == days - 1)
             encodings = {"use_dictionary": ["key", "celsius"], "column_encoding": {"time": "DELTA_BINARY_PACKED"}}
             pq.write_table(table, root / f"ideal/{day}.parquet", 65_536, compression="zstd", **encodings)
             request(f"{url}/api/v1/import", b"\n".join(map(import_line, series)))
-    if numbers.stop == days:
-        (root / "complete").touch()
+    (root / "complete").touch()
