@@ -35,7 +35,7 @@ def side_by_side(page: Page, phones: list[bytes]) -> bytes:
     style = "width: 390px; border: 2px solid #7f8a95; border-radius: 16px"
     images = "".join(f'<img style="{style}" src="data:image/png;base64,{b64encode(png).decode()}">' for png in phones)
     page.goto("about:blank")
-    page.set_viewport_size({"width": 1260, "height": 820})
+    page.set_viewport_size({"width": 1260, "height": 864})
     page.set_content(f'<div style="display: flex; justify-content: space-between">{images}</div>')
     return page.screenshot(omit_background=True)
 
@@ -46,8 +46,8 @@ def main() -> None:
         page = browser.new_page(device_scale_factor=1.25)
         page.goto(plant.login_link())
         page.locator("main h1").wait_for()
-        images = {"console-graph": capture(plant, page, "graph", ".target.trouble", (1440, 600))}
-        phones = [capture(plant, page, route, selector, (390, 800)) for route, selector in PHONE_PAGES.items()]
+        images = {"console-graph": capture(plant, page, "graph", ".target.trouble", (1440, 620))}
+        phones = [capture(plant, page, route, selector, (390, 844)) for route, selector in PHONE_PAGES.items()]
         images["console"] = capture(plant, page, "overview", ".spark", (1360, 620))
         page.emulate_media(color_scheme="dark")
         images["console-dashboard"] = capture(plant, page, "dashboards/pumps?wall=1", "canvas", (1440, 810))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -30,5 +31,6 @@ def call(home: Path, method: str, target: str, body: Any = (), **headers: str) -
     async def send(message: Any) -> None:
         sent.append(message)
 
-    asyncio.run(application.asgi()(scope, receive, send))
+    with ThreadPoolExecutor() as pool:  # Playwright may be running an event loop in this thread
+        pool.submit(asyncio.run, application.asgi()(scope, receive, send)).result()
     return sent[0]["status"], json.loads(sent[1]["body"])

@@ -100,7 +100,7 @@ def merge_entries(alerts: list[Entry], report: dict[str, Any]) -> list[Entry]:
     """List each cause once, by severity, with silenced alerts last. Ties keep the platform's order."""
     entries = {alert["about"]: {"severity": "warning"} | alert for alert in alerts}  # an older platform has none
     for entry in _problem_entries(report):
-        entries[entry["about"]] = entry | entries.get(entry["about"], {})
+        entries[entry["about"]] = entry | entries.get(entry["about"], {}) | {"text": entry["text"]}  # the current one
     return sorted(
         entries.values(),
         key=lambda entry: (bool(entry.get("silence")), _RANKS.get(entry["severity"], 0), bool(entry.get("taken_by"))),

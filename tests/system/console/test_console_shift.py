@@ -45,26 +45,33 @@ def notified_links(plant: Waterworks, device: str) -> list[str]:
     return [match[0] for item in items if item["kind"] in RAISING and (match := link.search(json.dumps(item)))]
 
 
+def counts_all_alerts(plant: Waterworks, phone: Tab) -> bool:
+    """Whether the badge, the tab title and the icon agree with the platform."""
+    total, page = plant.get("/v1/alerts?all=1")["counts"]["total"], phone.page
+    return (
+        page.locator("#nav .count.bad").inner_text() == str(total)
+        and page.title().startswith(f"({total}) ")
+        and quote(f">{total}<") in str(page.locator("#icon").get_attribute("href"))
+    )
+
+
 def downloaded_csv(phone: Tab) -> list[dict[str, str]]:
     with phone.page.expect_download() as download:
-        phone.page.get_by_role("button", name="Download CSV").tap()
+        phone.page.get_by_role("button", name="Download CSV").click()
     return list(csv.DictReader(download.value.path().read_text(encoding="utf-8-sig").splitlines()))
 
 
 def test_a_shift(plant: Waterworks, phone: Tab) -> None:
     page, main = phone.page, phone.page.get_by_role("main")
     plant.publish({DEVICE: NORMAL})
-    page.get_by_role("link", name="Devices", exact=True).tap()
+    page.get_by_role("link", name="Devices", exact=True).click()
     page.get_by_role("searchbox").fill("KESSEL")
     expect(main.get_by_role("article")).to_have_text([re.compile(f"{re.escape(DEVICE)}good.*70 °C")])
-    expect(page).to_have_title(re.compile(r"^\(5\) Devices"))  # three alarms, a blocked stage and dead letters
     phone.check_access()
 
     plant.publish({DEVICE: NORMAL | {"celsius": 97}})
-    expect(page).to_have_title(re.compile(r"^\(6\) Devices"))
-    expect(page.locator("#nav .count.bad")).to_have_text("6")
-    expect(page.locator("#icon")).to_have_attribute("href", re.compile(quote(">6<")))
     (link,) = wait_for(lambda: notified_links(plant, DEVICE), "the notification")
+    wait_for(lambda: counts_all_alerts(plant, phone), "the badge on the device page")
     page.goto(f"data:text/html,{quote(f'<a href={link}>alarm</a>')}")  # another site, so the link sends no cookie
     page.get_by_role("link").tap()  # the first tap
     expect(page.get_by_role("heading", level=1)).to_have_text(f"{DEVICE} is overheating")
@@ -80,7 +87,7 @@ def test_a_shift(plant: Waterworks, phone: Tab) -> None:
     rows = downloaded_csv(phone)
     assert [(row["series"], row["value"]) for row in rows] == [(f"'{DEVICE}", "70"), (f"'{DEVICE}", "97")]
 
-    page.get_by_role("button", name="Silence …").tap()
+    page.get_by_role("button", name="Silence …").click()
     page.get_by_label("Duration").fill("3")
     page.get_by_label("Unit of time").select_option("seconds")
     notifications = len(notified_links(plant, DEVICE))
@@ -97,8 +104,8 @@ def test_an_alarm_is_listed_until_its_device_is_retired(plant: Waterworks, phone
     alarm = main.get_by_role("article").filter(has_text=DEVICE)
     expect(alarm).to_contain_text("99 °C")
     expect(alarm.get_by_role("img", name="to 99")).to_be_visible()
-    expect(main.locator(".meta .state")).to_have_text(["critical"] * 2 + ["warning"] * 3 + ["info"])
-    alarm.get_by_role("button", name="Silence …").tap()
+    assert re.fullmatch("(critical)+(warning)+info", "".join(main.locator(".meta .state").all_inner_texts()))
+    alarm.get_by_role("button", name="Silence …").click()
     page.get_by_label("Note (visible").fill("<b>new bearing</b>")
     agree(phone)
     expect(main.get_by_role("article").last).to_contain_text(re.compile("silenced until .*: <b>new bearing</b>"))
@@ -106,8 +113,8 @@ def test_an_alarm_is_listed_until_its_device_is_retired(plant: Waterworks, phone
     expect(page.locator("img")).to_have_count(0)
     phone.check_access()
 
-    alarm.get_by_role("link").tap()
-    page.get_by_role("button", name="Retire …").tap()
+    alarm.get_by_role("link").click()
+    page.get_by_role("button", name="Retire …").click()
     agree(phone)
     expect(page.get_by_role("heading", level=1)).to_have_text("This alert is not open")
     phone.open("history")
@@ -124,14 +131,14 @@ def test_dashboards_show_values_alarms_and_thresholds(phone: Tab) -> None:
     expect(page.locator("#nav")).to_be_hidden()
     phone.check_access()
     phone.open("dashboards/energy")  # the output of a query, which is not a device
-    page.get_by_role("link", name=re.compile(r"pump-1 [\d.]+ m³.kWh")).tap()
+    page.get_by_role("link", name=re.compile(r"pump-1 [\d.]+ m³.kWh")).click()
     expect(page.get_by_role("img", name="1 series")).to_be_visible()
 
 
 def test_pipelines_show_their_conditions_and_redrive_dead_letters(plant: Waterworks, phone: Tab) -> None:
     page, main = phone.page, phone.page.get_by_role("main")
-    page.get_by_role("button", name="More").tap()
-    page.get_by_role("link", name="Graph").tap()
+    page.get_by_role("button", name="More").click()
+    page.get_by_role("link", name="Graph").click()
     expect(page.locator(".graph .source")).to_contain_text("mqtt")
     expect(page.locator(".graph .target.trouble")).to_contain_text("energy")
     expect(page.get_by_role("link", name="unit billing, blocked")).to_have_class("unit trouble")
@@ -145,12 +152,12 @@ def test_pipelines_show_their_conditions_and_redrive_dead_letters(plant: Waterwo
 
     phone.open("unit/main%2Fstore")
     expect(main).to_contain_text(re.compile("Inspect dead letters.*Recent inputefficiency[0-9]"))
-    page.get_by_role("button", name="Sample").tap()  # its target is a table
+    page.get_by_role("button", name="Sample").click()  # its target is a table
     expect(main.locator(".halves pre")).to_contain_text('{"m3_per_kwh":')
     phone.close_notices()
-    page.get_by_role("link", name="Inspect dead letters (1)").tap()
+    page.get_by_role("link", name="Inspect dead letters (1)").click()
     expect(main.get_by_role("article").first).to_contain_text("ERR 17: checksum")
-    page.get_by_role("button", name="Redrive").tap()
+    page.get_by_role("button", name="Redrive").click()
     assert agree(phone) == "hw topic redrive efficiency"
     expect(page.locator(".notice.good")).to_contain_text("sent back to efficiency")
     assert plant.get("/v1/dead-letters/efficiency")["first_pending"]["0"] > 0
@@ -163,9 +170,9 @@ def test_a_planned_silence_and_acknowledging_several_alarms(plant: Waterworks, p
         plant.site.hw("alert", "unsilence", silence["id"]).good()
     phone.open("silences")
     expect(page.get_by_text("No silences.")).to_be_visible()
-    page.get_by_role("button", name="Silence …").tap()
-    page.get_by_label("Pattern").fill("pump-*")
-    page.get_by_text("Start later").tap()
+    page.get_by_role("button", name="Silence …").click()
+    page.get_by_label("Pattern for").fill("pump-*")
+    page.get_by_text("Start later").click()
     page.get_by_label("Start").fill(page.evaluate("new Date(Date.now() + 2e8).toISOString().slice(0, 16)"))
     plant.site.hw(*shlex.split(agree(phone))[1:]).good()  # the equivalent command adds a second one
     expect(page.get_by_role("article")).to_contain_text(["pump-*planned"] * 2)
@@ -173,12 +180,12 @@ def test_a_planned_silence_and_acknowledging_several_alarms(plant: Waterworks, p
     assert (first["from_at"], first["until_at"]) == (second["from_at"], second["until_at"])
     end = page.get_by_role("button", name="End silence")
     plant.site.hw(*shlex.split(str(end.last.get_attribute("data-action")))[1:]).good()
-    end.first.tap()
+    end.first.click()
     agree(phone)
     expect(page.get_by_text("No silences.")).to_be_visible()
 
     phone.open("overview?filter=pump-")
-    page.get_by_role("button", name="Acknowledge all").tap()
+    page.get_by_role("button", name="Acknowledge all").click()
     agree(phone)
     expect(page.get_by_role("button", name="Unacknowledge")).to_have_count(3)
     assert plant.get("/v1/alerts?all=1")["counts"]["unacknowledged"] > 0

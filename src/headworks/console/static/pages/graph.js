@@ -16,7 +16,12 @@ const cut = (text) => (text.length > LETTERS ? `${text.slice(0, LETTERS - 1)}…
 
 const nameOf = (id) => id.slice(id.indexOf(":") + 1);
 
-const CONDITIONS = { stage: ["blocked", "trouble"], rule: ["in alarm", "trouble"] }; // by kind: the word and the look
+/** The word and the look of a running unit that has a condition. */
+function conditionLook({ kind, severity, failed }) {
+  if (kind === "stage") return ["blocked", "trouble"];
+  if (kind === "rule") return ["in alarm", severity === "critical" ? "trouble" : "held"];
+  return failed ? ["fault", "trouble"] : ["warning", "held"];
+}
 
 /** A device, table or directory. It links to its stage. */
 function externalNode(id, edges, conditions) {
@@ -41,7 +46,7 @@ function nodeOf(id, { states, rates, edges, conditions }) {
     return { id, kind: "topic", name, text, look: read.some((edge) => edge.late) ? "trouble" : "", href: `#/topics/${encodeURIComponent(name)}` };
   }
   const status = states[name] ?? "";
-  const [text, colour] = condition && look(status) === "fine" ? CONDITIONS[condition.kind] ?? (condition.failed ? ["fault", "trouble"] : ["warning", "held"]) : [status, status && look(status)];
+  const [text, colour] = condition && look(status) === "fine" ? conditionLook(condition) : [status, status && look(status)];
   return { id, kind: "unit", name: short(name), text, look: colour, href: linkTo(name) };
 }
 
