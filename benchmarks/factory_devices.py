@@ -21,6 +21,7 @@ from random import Random
 METERS, REGISTERS, TAGS, LINES, SENSORS = 300, 10, 5000, 20, 2000
 SPIKE_CENTS = 9050  # violates one rule
 SLICES = 10  # of a second, over which the changes are spread
+GATEWAYS, RESPONSE_BYTES = 4, 4  # the MQTT connections, and the size of CONNACK and PUBACK
 NAMESPACE = "urn:factory"
 
 
@@ -112,18 +113,21 @@ async def plc(simulator: Simulator, port: int) -> None:
 
 async def sensors(simulator: Simulator, port: int) -> None:
     """Publishes with QoS 1. A client library would be too slow to overload the subscriber."""
-    with socket.create_connection(("127.0.0.1", port)) as connection, connection.makefile("rb") as responses:
-        connection.sendall(b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x00\x00\x01s")
-        responses.read(4)
-        async for numbers in _slices(simulator, SENSORS):
-            packets = []
-            for number in numbers:
-                topic = f"plant/s{number:04}"
-                body = struct.pack(f">H{len(topic)}sH", len(topic), topic.encode(), number + 1)
-                body += b'{"celsius":%.2f}' % (simulator.read(number, topic) / 100)
-                packets.append(bytes((0x32, len(body))) + body)
-            connection.sendall(b"".join(packets))
-            responses.read(4 * len(packets))
+    gateways = [socket.create_connection(("127.0.0.1", port)) for _ in range(GATEWAYS)]
+    for number, gateway in enumerate(gateways):
+        gateway.sendall(b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x00\x00\x01%d" % number)
+        gateway.recv(RESPONSE_BYTES, socket.MSG_WAITALL)
+    async for numbers in _slices(simulator, SENSORS):
+        packets = []
+        for number in numbers:
+            topic = f"plant/s{number:04}"
+            body = struct.pack(f">H{len(topic)}sH", len(topic), topic.encode(), number + 1)
+            body += b'{"celsius":%.2f}' % (simulator.read(number, topic) / 100)
+            packets.append(bytes((0x32, len(body))) + body)
+        for number, gateway in enumerate(gateways):
+            gateway.sendall(b"".join(packets[number::GATEWAYS]))
+        for gateway in gateways:
+            gateway.recv(RESPONSE_BYTES * len(packets) // GATEWAYS, socket.MSG_WAITALL)
 
 
 @contextmanager
