@@ -18,7 +18,7 @@ from support.platform import Platform, running, service, task
 PLACES = (
     "overview", "units", "unit/main%2Frecorder", "unit/main%2Fnightly", "logs", "logs?find=table", "schedule", "topics",
     "topics/plc.raw", "groups", "graph", "versions", "versions/main", "events", "events?show=requests", "health",
-    "services", "devices", "dashboards", "silences",
+    "services", "devices", "dashboards", "silences", "values",
 )  # fmt: skip
 USUAL = {(360, "dark")}  # the others run nightly; most console tests use 1400 and light
 BROKEN = ["sh", "-c", "echo reading; echo the table is missing >&2; exit 3"]

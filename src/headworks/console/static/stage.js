@@ -28,7 +28,7 @@ function definition(stage, { source, targets, lookups }) {
 function progressOf({ target, problem, waiting, counts }) {
   const figure = (title, number) => h("div", {}, h("dt", {}, title), h("dd", {}, count(number)));
   const status = problem === "starting" ? badge("held", problem) : problem ? badge("trouble", "blocked") : badge("fine", "delivering");
-  return h("div", { class: "in target", "data-key": target }, h("div", { class: "tools" }, status, h("span", { class: "mono" }, target), h("span", { class: "soft small" }, "since the stage started")),
+  return h("div", { class: "in target", "data-key": target }, h("div", { class: "tools" }, status, h("span", { class: "mono" }, target), h("span", { class: "soft small" }, "(records in this run)")),
     problem && problem !== "starting" && h("p", { class: "bad" }, problem),
     h("dl", { class: "figures" }, counts && Object.entries(OUTCOMES).filter(([name]) => counts[name] || USUAL.has(name)).map(([name, title]) => figure(title, counts[name])), figure("Waiting", waiting)));
 }
@@ -57,8 +57,9 @@ export async function pipeline(view, instance, stage) {
   if (!detail) return null;
   const summary = (...more) => panel("Pipeline", command(`hw stage try ${short(instance)}`), definition(stage, detail), detail.progress.map(progressOf), more);
   if (nodeIn(instance)) return summary(); // that node may have its own topics
-  const input = isTopic(detail.source) ? detail.source : stage.raw;
   const output = detail.targets.find(isTopic);
+  const isCopy = !(stage.fields?.length || stage.sql || stage.program?.length || stage.plugin);
+  const input = isTopic(detail.source) ? detail.source : stage.raw || (isCopy && output);
   const rejecting = isTopic(detail.source) ? detail.source : output;
   const { pending } = rejecting ? view.background(`v1/dead-letters/${rejecting}`) : {};
   return [summary(pending > 0 && h("footer", {}, h("a", { href: `#/dead-letters/${rejecting}` }, `Inspect dead letters (${count(pending)})`))),

@@ -7,7 +7,7 @@ import { toPoints } from "./series.js";
 import { SeriesChart } from "./series_chart.js";
 import { escapeGlob } from "./thresholds.js";
 
-const HISTORY_S = 86400;
+const HISTORY_S = 3600;
 const [SPARK_WIDTH, SPARK_HEIGHT] = [120, 32];
 
 /** The path of a field in chart requests. */
@@ -43,7 +43,8 @@ export function sparkline(buckets, limits = []) {
   const y = (value) => (SPARK_HEIGHT * (high === low ? 0.5 : (high - value) / (high - low))).toFixed(1);
   const line = points.map(([at, value], index) => (value === null ? "" : `${points[index - 1]?.[1] == null ? "M" : "L"}${x(at)} ${y(value)}h0`)).join("");
   return s("svg", { class: "spark", viewBox: `-2 -2 ${SPARK_WIDTH + 4} ${SPARK_HEIGHT + 4}`, preserveAspectRatio: "none", role: "img", "aria-label": `Trend from ${reading(values[0])} to ${reading(values.at(-1))}` },
-    limits.map((limit) => s("path", { class: "limit", d: `M0 ${y(limit)}H${SPARK_WIDTH}` })), s("path", { d: line }));
+    limits.map((limit) => s("path", { class: "limit", d: `M0 ${y(limit)}H${SPARK_WIDTH}` })), s("path", { d: line }),
+    s("path", { class: "last", d: `M${x(points.findLast(([, value]) => value !== null)[0])} ${y(values.at(-1))}h0` }));
 }
 
 export class TrendChart extends SeriesChart {

@@ -17,7 +17,7 @@ export async function page(view) {
   const response = await view.get(`v1/alerts/history?${new URLSearchParams({ since: Math.floor(now() - period), limit: EPISODES, ...(filter && { pattern: `*${escapeGlob(filter)}*` }) })}`);
   const { episodes, ranking, total, more } = response;
   return [head("Alert history", `${more ? "At least " : ""}${many(total, "alert")} in the last ${PERIODS[period]}.`, alertTabs("history")),
-    h("div", { class: "tools" }, searchField(view, "Filter the history", "Device, rule or unit"), chips("Period", PERIODS, period, (chosen) => { view.set({ period: chosen }); view.draw(); })),
+    h("div", { class: "tools" }, searchField(view, "Filter the history", "Search"), chips("Period", PERIODS, period, (chosen) => { view.set({ period: chosen }); view.draw(); })),
     incomplete(response),
     episodes.length ? h("div", { class: "two" },
       panel(total > episodes.length ? `The newest ${count(episodes.length)}` : "Newest first", command("hw alert history"), episodeList(episodes)),

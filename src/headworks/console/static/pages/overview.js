@@ -104,7 +104,7 @@ function alertsPanel(view, { alerts, counts, offset, total }, query) {
     : nothing(lostNodes().length + offlineNodes().length ? "No alerts on the reachable nodes." : "No alerts.", "Alarms of your rules, failed units and other problems appear here.");
   return h("section", { class: "panel", "aria-label": "Alerts", "data-key": "alerts" },
     (isCompact || query.filter || query.show !== "all") && h("header", {}, chips("Show", labels, query.show, (show) => { view.set({ show, offset: "" }); done(); }),
-      h("div", { class: "tools" }, searchField(view, "Filter alerts", "Device, rule or text"), counts.unacknowledged > 1 && acknowledgeAll(unacknowledged, done))),
+      h("div", { class: "tools" }, searchField(view, "Filter alerts", "Search"), counts.unacknowledged > 1 && acknowledgeAll(unacknowledged, done))),
     alerts.length ? alerts.map((alert) => alertRow(alert, { trend: trends.of(alert), isCompact, done })) : none, pager(view, offset, ALERTS, total));
 }
 

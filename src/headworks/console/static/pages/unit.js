@@ -1,7 +1,7 @@
 // One unit: the explanation of its state, its output, runs and settings.
 
 import { action, runAgain, shellLine } from "../actions.js";
-import { alertLink, care, coded } from "../alerts.js";
+import { alertLink, care, coded, splitText } from "../alerts.js";
 import { remembered } from "../choices.js";
 import { Fault, known, namesOf, nodeIn, nodeOf, now, withoutNode } from "../connection.js";
 import { Log } from "../log.js";
@@ -64,8 +64,8 @@ function reasons(view, why, unit) {
     why.shared_store && [h("dt", {}, "store"), h("dd", { class: "bad" }, why.shared_store)],
     why.faults?.length > 0 && [h("dt", {}, "faults"), h("dd", {}, why.faults.map((fault) => h("p", { class: "bad" }, coded(fault.text))))],
     conditions.length > 0 && [h("dt", {}, "alerts"), h("dd", {}, conditions.slice(0, CONDITIONS_MAX).map(({ id, text, kind }) =>
-      h("p", {}, h("a", { class: kind === "stage" ? "bad" : "warn", href: alertLink(nodeIn(why.instance) ? `${withoutNode(id)}@${nodeIn(why.instance)}` : id) }, short(text)))),
-    conditions.length > CONDITIONS_MAX && h("p", {}, h("a", { href: "#/overview" }, `and ${conditions.length - CONDITIONS_MAX} more`)))],
+      h("p", {}, h("a", { class: kind === "stage" ? "bad" : "warn", href: alertLink(nodeIn(why.instance) ? `${withoutNode(id)}@${nodeIn(why.instance)}` : id) }, splitText({ text })[0]))),
+    conditions.length > CONDITIONS_MAX && h("p", {}, h("a", { href: "#/overview" }, "All alerts")))],
     why.alert && [h("dt", {}, "alert"), h("dd", { class: "tools" }, care(why.alert, () => view.draw()))],
     why.try && [h("dt", {}, "try"), h("dd", {}, command(short(why.try)))])));
 }
