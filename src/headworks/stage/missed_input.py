@@ -23,6 +23,7 @@ class Cause(Enum):
     SKIPPED_POLLS = "polls skipped because the device, the topic or the machine was too slow"
     REFUSED_REQUESTS = "requests refused with status 503"
     SATURATED_SECONDS = "seconds in which the MQTT session was saturated, so that the broker may have dropped messages"
+    DROPPED_BY_BROKER = "messages that the MQTT broker has dropped, judging by its packet ids"
     OVERFLOWS = "overflows of a queue in the server"
     DROPPED_RECORDS = "records dropped because the topic was unavailable or too slow"
     RESTART_GAP = "readings missed while the stage was not running"

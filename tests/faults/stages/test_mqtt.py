@@ -310,7 +310,7 @@ def test_a_queue_in_the_broker_counts_as_saturation(
     hub: Mosquitto, start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     delivery = start(f"{hub.url}/#?version=3.1.1")  # with 20 messages in flight
-    monkeypatch.setattr("headworks.stage.devices.mqtt_window.PERIOD_S", 1.0)
+    monkeypatch.setattr("headworks.stage.devices.mqtt_overload.PERIOD_S", 1.0)
 
     def is_saturated() -> bool:
         hub.publish("a", range(100))
@@ -318,6 +318,20 @@ def test_a_queue_in_the_broker_counts_as_saturation(
         return "the MQTT session was saturated" in delivery.missed.warning
 
     wait_for(is_saturated)
+
+
+def test_messages_that_mosquitto_drops_are_counted(tmp_path: Path, start: Start) -> None:
+    with mosquitto(tmp_path, "max_queued_messages 100") as hub:
+        delivery, sent = start(f"{hub.url}/#", "?every=0s"), 3000
+        hub.publish("a", range(sent))
+
+        def is_accounted_for() -> bool:
+            nonlocal sent
+            hub.publish("a", [sent := sent + 1])  # only a later message reveals a gap
+            delivery._step()
+            return delivery.progress.delivered + delivery.missed.totals["dropped_by_broker"] == sent
+
+        wait_for(is_accounted_for)
 
 
 def test_mutual_tls(tmp_path: Path, start: Start, monkeypatch: pytest.MonkeyPatch) -> None:

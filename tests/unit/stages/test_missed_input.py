@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from headworks.stage import missed_input
-from headworks.stage.devices.mqtt_window import Saturation
+from headworks.stage.devices.mqtt_overload import PacketIdGaps, Saturation
 from headworks.stage.missed_input import CLEAR_S, MissedInput, PollSchedule
 
 
@@ -48,18 +48,36 @@ def test_a_schedule_keeps_its_phase(clock: SimpleNamespace) -> None:
 
 
 @pytest.mark.parametrize(
-    ("counts", "cycle_s", "waited_s", "is_saturated"),
+    ("fill", "cycle_s", "response_s", "idle_s", "is_saturated"),
     [
-        ([1000], 0.05, 0.0, True),  # limited by the CPU
-        ([20], 0.025, 0.02, True),  # by the broker's window and the round trip
-        ([1000], 0.5, 0.4, False),
-        ([1, 2, 1, 9], 0.005, 0.0, False),  # `every=0s`
-        ([1000], 30.0, 0.0, False),  # the topic is unavailable
+        (1.0, 0.05, 0.0, 0.0, True),  # limited by the CPU
+        (1.0, 0.125, 0.12, 0.0, True),  # by the broker or the network
+        (1.0, 0.5, 0.05, 0.4, False),
+        (0.3, 0.005, 0.0, 0.0, False),  # `every=0s`
+        (1.0, 12.0, 0.0, 0.0, False),  # the topic is unavailable
     ],
 )
-def test_saturation(counts: list[int], cycle_s: float, waited_s: float, is_saturated: bool) -> None:
-    saturation, saturated_s = Saturation(0.02), 0
+def test_saturation(fill: float, cycle_s: float, response_s: float, idle_s: float, is_saturated: bool) -> None:
+    saturation, saturated_s = Saturation(), 0
+    saturation.responded()  # to a keepalive
     for number in range(round(62 / cycle_s)):
-        saturation.waited(waited_s)
-        saturated_s += saturation.acknowledged(counts[number % len(counts)], number * cycle_s)
+        saturation.pinged()
+        saturation.waited(response_s)
+        saturation.responded()
+        saturation.waited(idle_s)
+        saturated_s += saturation.acknowledged(fill, number * cycle_s)
     assert saturated_s == (60 if is_saturated else 0)
+
+
+@pytest.mark.parametrize(
+    ("packet_ids", "missing"),
+    [
+        ([*range(65_000, 65_536), 1, 2, 10, 12], 8),
+        ([*range(1, 1001)] * 3, 0),  # reused
+        ([n for n in range(1, 9000) if n % 100], 0),  # shared with other sessions
+    ],
+)
+def test_gaps_in_packet_ids(packet_ids: list[int], missing: int) -> None:
+    gaps = PacketIdGaps()
+    gaps.observe(packet_ids)
+    assert (gaps.take_missing(), gaps.take_missing()) == (missing, 0)

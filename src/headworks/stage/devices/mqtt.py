@@ -32,6 +32,7 @@ from headworks.streams.log.record_batch import Record
 
 PREVIEW_S = 5.0
 LINGER_S = 0.05  # after a small read, so that the next messages share a wake-up
+BUSY_S = 0.25  # while the window fills faster than this, lingering could overflow the broker's queue
 SMALL_RECORDS, SMALL_BYTES = 10, 64 * 1024  # a larger read may have filled the broker's send window
 RECENT_MAX = 3 * BATCH_RECORDS_MAX  # messages whose redelivery is recognized
 log = logging.getLogger("headworks")
@@ -49,7 +50,7 @@ class MqttSource(LiveSource):
         self._filters = filters_in(route.source.resource, self._extra_filters)
         self._connection: MqttConnection | None = None
         self._session: dict[str, str] = {}
-        self._linger_until = 0.0
+        self._linger_until = self._busy_until = self._confirmed_at = 0.0
         self._recent = deque[int](maxlen=RECENT_MAX)
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
@@ -80,10 +81,11 @@ class MqttSource(LiveSource):
             self.close()
             raise
         self._report_duplicates(self._connection)
+        self.missed.add(Cause.DROPPED_BY_BROKER, self._connection.gaps.take_missing())
         is_small = (
             0 < len(records) < SMALL_RECORDS and sum(len(record.value or b"") for record in records) < SMALL_BYTES
         )
-        if is_small and not self._connection.window.is_limiting:
+        if is_small and not self._connection.window.is_limiting and time.monotonic() >= self._busy_until:
             self._linger_until = time.monotonic() + LINGER_S
         return records
 
@@ -127,6 +129,10 @@ class MqttSource(LiveSource):
         memory.remember(memory.SESSION, self.note)
 
     def confirm(self) -> None:
+        now = time.monotonic()
+        if now - self._confirmed_at < min(self.interval_s / 2, BUSY_S):
+            self._busy_until = now + 4 * BUSY_S
+        self._confirmed_at = now
         if self._connection is not None:
             self.missed.add(Cause.SATURATED_SECONDS, self._connection.acknowledge())
 

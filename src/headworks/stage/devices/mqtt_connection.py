@@ -11,13 +11,13 @@ import socket
 import threading
 import time
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from paho.mqtt.client import Client, MQTTMessage, MQTTv5, MQTTv311
-from paho.mqtt.enums import CallbackAPIVersion
+from paho.mqtt.enums import CallbackAPIVersion, MQTTErrorCode
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from paho.mqtt.subscribeoptions import SubscribeOptions
@@ -25,8 +25,9 @@ from paho.mqtt.subscribeoptions import SubscribeOptions
 from headworks.errors import Unavailable
 from headworks.foundation.polling import is_readable, ready
 from headworks.model.stages import Address
+from headworks.stage.devices.mqtt_overload import FULL_SHARE_MIN, PacketIdGaps, Saturation
 from headworks.stage.devices.mqtt_packets import PUBACK, Message, PacketStream, acknowledgements
-from headworks.stage.devices.mqtt_window import InflightWindow, Saturation
+from headworks.stage.devices.mqtt_window import InflightWindow
 from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, malformed
 from headworks.stage.tls import client_context, unreachable
 from headworks.streams.log.record_batch import Record
@@ -40,7 +41,7 @@ SESSION_EXPIRY_S = 0xFFFFFFFF
 PAYLOAD_BYTES_MAX = 8 << 20
 QOS_0_WARNING = "the broker of {} supports only QoS 0, so outages lose messages; to accept that, add the option `qos=0`"
 READ_BYTES = 16 << 10  # one TLS record
-ROUND_TRIP_S_MAX = 0.1
+WINDOW_MIN = 10  # a smaller batch is never taken for a full one
 PINGREQ = b"\xc0\x00"
 INFLIGHT_MAX = 20  # paho's default, above which it queues messages itself
 
@@ -54,6 +55,7 @@ class BatchingClient(Client):
     """paho keeps the session, but sees no messages. This class holds all uses of its private methods."""
 
     stream: PacketStream
+    on_ping_response: Callable[[], None]
     _is_disconnected = False
 
     def read_messages(self) -> list[Message] | None:
@@ -78,6 +80,14 @@ class BatchingClient(Client):
     def acknowledge(self, packet_ids: list[int]) -> None:
         """Acknowledge QoS 1 messages in one write."""
         self._packet_queue(PUBACK, acknowledgements(packet_ids), 0, 1)
+
+    def ping(self) -> None:
+        """Send a ping that paho's keepalive does not wait for."""
+        self._packet_queue(PINGREQ[0], PINGREQ, 0, 0)
+
+    def _handle_pingresp(self) -> MQTTErrorCode:
+        self.on_ping_response()
+        return super()._handle_pingresp()
 
     def _sock_recv(self, bufsize: int) -> bytes:
         data = bytes(self.stream.control[:bufsize])
@@ -113,8 +123,10 @@ class MqttConnection:
         self._unacknowledged: list[int] = []
         self._uncompleted: list[int] = []  # of QoS 2
         self._fingerprints: list[tuple[int, bool]] = []
-        self._size_bytes = self._batch_records = 0
+        self._size_bytes = self._batch_records = self._batch_bytes = 0
         self.saturation = Saturation()
+        self.gaps = PacketIdGaps()
+        client.on_ping_response = self.saturation.responded
         self.window = InflightWindow()
         self._cause = "the connection was closed"
         self._hint = "check the port and TLS settings; for an older broker, add the option `version=3.1.1`"
@@ -140,7 +152,6 @@ class MqttConnection:
         sent_at = time.monotonic()
         flags, reason, self.limits = self._response()
         self.window = InflightWindow(time.monotonic() - sent_at)
-        self.saturation = Saturation(min(time.monotonic() - sent_at, ROUND_TRIP_S_MAX))
         if reason.is_failure:
             self._hint = self._hint if "version" in str(reason) else "check the user name, password and `client_id`"
             raise self._error(f"the broker refused the connection: {reason}")
@@ -190,6 +201,7 @@ class MqttConnection:
             if not self._read():
                 break
         self._batch_records += len(self._records)
+        self._batch_bytes += self._size_bytes
         records, self._records, self._size_bytes = self._records, [], 0
         return records
 
@@ -208,8 +220,14 @@ class MqttConnection:
         self._unacknowledged.clear()
         self._uncompleted.clear()
         self.window.acknowledged(time.monotonic())
-        count, self._batch_records = self._batch_records, 0
-        return self.saturation.acknowledged(min(count, BATCH_RECORDS_MAX), time.monotonic())
+        size = min(max(self.window.size or BATCH_RECORDS_MAX, WINDOW_MIN), BATCH_RECORDS_MAX)
+        fill = min(1.0, max(self._batch_records / size, self._batch_bytes / BATCH_BYTES_MAX))
+        self._batch_records = self._batch_bytes = 0
+        if fill >= FULL_SHARE_MIN:
+            with self._lock:
+                self._client.ping()
+            self.saturation.pinged()
+        return self.saturation.acknowledged(fill, time.monotonic())
 
     def close(self) -> None:
         """Disconnect. Closing a socket with unread data resets it, which can discard the last acknowledgements."""
@@ -229,6 +247,8 @@ class MqttConnection:
         if (connection := client.socket()) is None:
             raise self._error(client.stream.error or self._cause)
         if not self._read():
+            if isinstance(connection, socket.socket):  # with Nagle's algorithm, a broker would stall for 40 ms
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
             began_at = time.monotonic()
             ready([connection], [connection] if client.want_write() else [], timeout_s=wait_s)
             self.saturation.waited(time.monotonic() - began_at)
@@ -261,6 +281,7 @@ class MqttConnection:
                 packet_ids.append(packet_id)
                 self._fingerprints.append((hash((packet_id, key, payload)), is_resent))
         if packet_ids:
+            self.gaps.observe(packet_ids)
             self.window.received(time.monotonic(), len(packet_ids))
         return packet_ids
 

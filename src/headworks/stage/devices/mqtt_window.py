@@ -12,8 +12,6 @@ from math import inf
 PROMPT_S = 0.1  # plus two round trips: a message that follows an acknowledgement this soon was probably queued
 SILENCE_S_MAX = 2.0
 CONFIRMED_S = 30.0  # then one batch waits again, in case the limit is higher than it seemed
-PERIOD_S = 5.0  # over which saturation is judged
-IDLE_SHARE_MAX, FULL_SHARE_MIN = 0.2, 0.7
 
 
 class InflightWindow:
@@ -26,6 +24,11 @@ class InflightWindow:
         self._received_at = self._confirmed_until = -inf
         self._reading_since = -inf  # the first read after the last acknowledgement
         self._prompt_batches = 0  # in a row, including the current one
+
+    @property
+    def size(self) -> int:
+        """The least that the broker's limit can be; 0 before the first QoS 1 batch."""
+        return self._size
 
     @property
     def is_limiting(self) -> bool:
@@ -63,42 +66,3 @@ class InflightWindow:
             self._confirmed_until = now + CONFIRMED_S
             self._silence_s = max(self._silence_s, min(2 * self._silence_s, SILENCE_S_MAX))
         self._count, self._previous_count, self._reading_since = 0, self._count, inf
-
-
-class Saturation:
-    """Detects that messages queue up in the broker: batches are full, and the stage hardly ever waits for one.
-
-    The broker does not report what it drops, so the measure is time.
-    """
-
-    def __init__(self, round_trip_s: float = 0.0) -> None:
-        self._round_trip_s = round_trip_s
-        self._largest = 0
-        self._begin(-inf)
-
-    def _begin(self, now: float) -> None:
-        self._began_at = self._acknowledged_at = now
-        self._messages = self._batches = 0
-        self._idle_s = self._waited_s = 0.0
-
-    def waited(self, seconds: float) -> None:
-        """The stage had nothing to read."""
-        self._waited_s += seconds
-
-    def acknowledged(self, count: int, now: float) -> int:
-        """Count a batch. At the end of a saturated period, returns its length in seconds."""
-        self._largest = max(self._largest, count)
-        if now - self._acknowledged_at > PERIOD_S / 2:  # a quiet time, or an outage of the topic
-            self._begin(now)
-            return 0
-        self._idle_s += max(0.0, self._waited_s - self._round_trip_s)
-        self._waited_s = 0.0
-        self._acknowledged_at = now
-        self._messages += count
-        self._batches += 1
-        if (period_s := now - self._began_at) < PERIOD_S:
-            return 0
-        is_busy = self._idle_s < IDLE_SHARE_MAX * period_s
-        is_full = self._messages >= FULL_SHARE_MIN * self._largest * self._batches
-        self._begin(now)
-        return round(period_s) if is_busy and is_full else 0

@@ -1,0 +1,80 @@
+"""Detects that an MQTT session cannot keep up. Pure. The protocol reports neither a queue nor dropped messages."""
+
+from __future__ import annotations
+
+from math import inf
+
+PERIOD_S, PERIOD_BATCHES_MIN = 5.0, 3  # over which saturation is judged
+PAUSE_S = 10.0  # between two batches: a quiet time, or an outage of the topic
+IDLE_SHARE_MAX, FULL_SHARE_MIN = 0.2, 0.7
+PACKET_IDS = 0xFFFF
+CONSECUTIVE_MIN, GAP_MAX = 500, 30_000  # a larger step is a broker that reuses ids
+
+
+class Saturation:
+    """A session is saturated if its batches are full, and the stage hardly ever waits for new messages.
+
+    Waiting for a slow broker or network is not idleness. So a ping follows the acknowledgements of a full batch, and
+    only the time after its response counts: by then, the broker has sent what it had queued.
+    """
+
+    def __init__(self) -> None:
+        self._pings = 0  # without a response
+        self._begin(-inf)
+
+    def _begin(self, now: float) -> None:
+        self._began_at = self._acknowledged_at = now
+        self._batches = 0
+        self._fill = self._idle_s = 0.0
+
+    def pinged(self) -> None:
+        """A ping was sent."""
+        self._pings += 1
+
+    def responded(self) -> None:
+        """A ping response has arrived, possibly for a keepalive."""
+        self._pings = max(0, self._pings - 1)
+
+    def waited(self, seconds: float) -> None:
+        """The stage had nothing to read."""
+        if not self._pings:
+            self._idle_s += seconds
+
+    def acknowledged(self, fill: float, now: float) -> int:
+        """Count a batch that filled this share of the window. Returns the length of a saturated period, or 0."""
+        if now - self._acknowledged_at > PAUSE_S:
+            self._begin(now)
+            return 0
+        self._acknowledged_at = now
+        self._fill += fill
+        self._batches += 1
+        if (period_s := now - self._began_at) < PERIOD_S or self._batches < PERIOD_BATCHES_MIN:
+            return 0
+        is_busy = self._idle_s < IDLE_SHARE_MAX * period_s
+        is_full = self._fill >= FULL_SHARE_MIN * self._batches
+        self._begin(now)
+        return round(period_s) if is_busy and is_full else 0
+
+
+class PacketIdGaps:
+    """Mosquitto numbers a session's messages before it drops them. Gaps count only if a broker numbers like that."""
+
+    def __init__(self) -> None:
+        self._last = self._consecutive = self._missing = 0
+
+    def observe(self, packet_ids: list[int]) -> None:
+        """Note the ids of received messages."""
+        for packet_id in packet_ids:
+            gap = (packet_id - self._last - 1) % PACKET_IDS
+            self._last = packet_id
+            if not gap:
+                self._consecutive += 1
+            elif gap < GAP_MAX and self._consecutive >= CONSECUTIVE_MIN:
+                self._missing += gap
+            else:
+                self._consecutive = 0
+
+    def take_missing(self) -> int:
+        """The number of skipped ids since the previous call."""
+        missing, self._missing = self._missing, 0
+        return missing
