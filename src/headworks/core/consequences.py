@@ -1,4 +1,4 @@
-"""Finds the blocked stages whose cause has a condition of its own, so that one cause raises one alert. Pure."""
+"""Finds the stages whose cause has a condition of its own, so that one cause raises one alert. Pure."""
 
 from __future__ import annotations
 
@@ -18,12 +18,23 @@ def consequences(state: State, conditions: Collection[Condition]) -> set[str]:
     """
     causes = {condition.id for condition in conditions if not condition.pending} | state.alerts.keys()
     causes |= {condition.id for condition in conditions if f"crashes:{condition.id}" in causes}  # between two crashes
-    return {
+    return _further_late_rules(state, conditions) | {
         condition.id
         for condition in conditions
         if condition.kind == Kind.STAGE and not condition.node and condition.id not in state.alerts
         if not causes.isdisjoint(_possible_causes(state, condition))
     }
+
+
+def _further_late_rules(state: State, conditions: Collection[Condition]) -> set[str]:
+    """The rules of a topic share their input and fall behind together, so one alert stands for all."""
+    by_topic = dict[str, list[str]]()
+    for condition in sorted(conditions, key=lambda item: (item.id not in state.alerts, item.since_at, item.id)):
+        prefix, _, name = condition.id.partition(":")
+        unit = state.unit(name) if prefix == "stage-delay" else None
+        if unit is not None and unit.stage is not None and unit.stage.rule:
+            by_topic.setdefault(unit.stage.source, []).append(condition.id)
+    return {id for ids in by_topic.values() for id in ids[1:] if id not in state.alerts}
 
 
 def _possible_causes(state: State, condition: Condition) -> set[str]:

@@ -17,11 +17,13 @@ from headworks.core.refused_notices import Refusals
 from headworks.core.turn import step
 from headworks.model import codec
 from headworks.model.alert_controls import AlertControlsChanged, Retirement, Silence, SilenceIndex, silences_in
+from headworks.model.alert_rules import RuleSpec
 from headworks.model.alerts import Alert, AlertAcknowledged, Problem
 from headworks.model.conditions import Condition, Kind
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY
 from headworks.model.notifications import Notice, Outbox
 from headworks.model.specs import AlertRoute, AlertSettings, PlatformSpec, UnitSpec
+from headworks.model.stages import StageSpec
 from headworks.model.state import Now, State
 
 START = 1_790_000_000.0
@@ -238,3 +240,15 @@ def test_a_blocked_stage_leaves_the_alert_to_its_cause(cause, explains):
     blocked = Condition("stage:main/copy", "", affects=("main/copy",), kind=Kind.STAGE)
     assert consequences(state, [blocked, Condition(cause, "")]) == ({blocked.id} if explains else set())
     assert not consequences(state, [blocked, Condition(cause, "", pending=True)])
+
+
+def test_the_late_rules_of_a_topic_raise_one_alert():
+    units = {}
+    for name, topic in {"a": "readings", "b": "readings", "c": "levels"}.items():
+        stage = StageSpec(source=topic, targets=(), rule=RuleSpec(name))
+        units[f"main/{name}"] = UnitSpec(app="main", name=name, kind="service", command=(), directory="/", stage=stage)
+    state = State(spec=PlatformSpec("p", units))
+    late = [Condition(f"stage-delay:{name}", "", kind=Kind.STAGE_WARNING) for name in units]
+    assert consequences(state, late) == {"stage-delay:main/b"}
+    state.alerts[late[1].id] = Alert(Problem(late[1].id, ""), 0, 0, 0)
+    assert consequences(state, late) == {"stage-delay:main/a"}

@@ -76,7 +76,7 @@ def ls(cli: CliContext, is_all: bool) -> None:
     from headworks.cli.alert_list import view
 
     cli.show(
-        cli.client().fetch(Alerts, "GET", "/v1/alerts?all=1" if is_all else "/v1/alerts"),
+        cli.client().fetch(Alerts, "GET", "/v1/alerts", all=int(is_all)),
         view,
         lambda response: [entry["about"] for entry in response["alerts"]],
     )
@@ -108,7 +108,7 @@ def _acknowledge_matching(cli: CliContext, pattern: str, body: dict[str, Any]) -
     from headworks.cli.alert_list import acknowledged_view
     from headworks.model.alert_controls import matches_alert
 
-    listed = cli.client().fetch(Alerts, "GET", "/v1/alerts?all=1")["alerts"]
+    listed = cli.client().fetch(Alerts, "GET", "/v1/alerts", all=1)["alerts"]
     if not (ids := [entry["about"] for entry in listed if matches_alert(pattern, entry["about"])]):
         raise NotFound(f"cannot find an alert for {pattern}", hint="list alerts with `hw alert ls`", code="no_alert")
     response = cli.client().fetch(Acknowledged, "POST", "/v1/acknowledgements", {**body, "alerts": ids})
