@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from starlette.requests import Request
@@ -51,4 +52,4 @@ async def check_cache(here: Site, patch: pytest.MonkeyPatch) -> None:
 def test_revocation_and_outage(monkeypatch: pytest.MonkeyPatch) -> None:
     with site() as here:
         here.up()
-        asyncio.run(check_cache(here, monkeypatch))
+        pool.submit(asyncio.run, check_cache(here, monkeypatch)).result()  # Playwright may have a loop in this thread
