@@ -50,6 +50,6 @@ async def check_cache(here: Site, patch: pytest.MonkeyPatch) -> None:
 
 
 def test_revocation_and_outage(monkeypatch: pytest.MonkeyPatch) -> None:
-    with site() as here:
+    with site() as here, ThreadPoolExecutor() as pool:
         here.up()
         pool.submit(asyncio.run, check_cache(here, monkeypatch)).result()  # Playwright may have a loop in this thread
