@@ -13,6 +13,11 @@ class AccessList(TypedDict):
     access: list[Access]
     schema: str
 
+class Acknowledged(TypedDict):
+    alerts: list[AlertShape]
+    missing: list[str]
+    schema: str
+
 class AcknowledgedIncidents(TypedDict):
     incidents: list[StageIncident]
     schema: str
@@ -29,10 +34,59 @@ class Alarm(TypedDict):
     key: str
     text: str
 
+class AlarmReading(TypedDict):
+    topic: str
+    key: str | None
+    by: str
+    field: str
+    threshold: float | None
+    value: float | bool | str | None
+    at: float | None
+
 class Alarms(TypedDict):
     listed: list[Alarm]
     more: int
     newest_at: float
+    is_idle: bool
+
+class AlertCounts(TypedDict):
+    total: int
+    critical: int
+    warning: int
+    info: int
+    unacknowledged: int
+    silenced: int
+
+class AlertEpisode(TypedDict):
+    about: str
+    text: str
+    severity: str
+    rule: str
+    key: str
+    node: str
+    since_at: float
+    resolved_at: float | None
+    taken_by: str
+    note: str
+    silenced: bool
+
+class AlertFrequency(TypedDict):
+    about: str
+    text: str
+    severity: str
+    rule: str
+    key: str
+    node: str
+    count: int
+    total_s: float
+
+class AlertHistory(TypedDict):
+    episodes: list[AlertEpisode]
+    ranking: list[AlertFrequency]
+    total: int
+    more: bool
+    unreachable: list[Unreachable]
+    schema: str
 
 class AlertShape(TypedDict):
     about: str
@@ -45,9 +99,21 @@ class AlertShape(TypedDict):
     taken_at: float | None
     note: str
     output: NotRequired[list[str]]
+    severity: str
+    kind: str
+    fix: str
+    command: str
+    node: str
+    rule: str
+    key: str
+    state: str
+    silence: SilenceShape | None
+    reading: AlarmReading | None
 
 class Alerts(TypedDict):
     alerts: list[AlertShape]
+    counts: NotRequired[AlertCounts]
+    unreachable: NotRequired[list[Unreachable]]
     schema: str
 
 class AppShape(TypedDict):
@@ -145,6 +211,7 @@ class Condition(TypedDict):
     recurred_at: float
     since_at: float
     node: str
+    severity: str
 
 class Config(TypedDict):
     digest: str
@@ -718,6 +785,12 @@ class ResourceLimits(TypedDict):
     cpus: float | None
     pids: int | None
 
+class RetiredDevice(TypedDict):
+    key: str
+    alerts: list[str]
+    unreachable: list[Unreachable]
+    schema: str
+
 class Route(TypedDict):
     port: int
     node: str
@@ -843,6 +916,21 @@ class SetResult(TypedDict):
     taken: int
     refused: dict[str, str]
 
+class SilenceShape(TypedDict):
+    id: str
+    pattern: str
+    exact: bool
+    from_at: float
+    until_at: float
+    by: str
+    note: str
+    node: str
+    state: str
+
+class Silences(TypedDict):
+    silences: list[SilenceShape]
+    schema: str
+
 class SingleCopy(TypedDict):
     kind: str
     name: str
@@ -883,6 +971,11 @@ class StoreSecret(TypedDict):
     text: str
     at: float
 
+class StoredSilence(TypedDict):
+    silence: SilenceShape
+    unreachable: list[Unreachable]
+    schema: str
+
 class TargetResult(TypedDict):
     instance: str
     status: str
@@ -909,6 +1002,8 @@ class TargetState(TypedDict):
     alarms: Alarms | None
     evaluated_s: float
     counts: RecordCounts | None
+    missed: dict[str, int]
+    missed_warning: str
 
 class Topics(TypedDict):
     bootstrap: str
