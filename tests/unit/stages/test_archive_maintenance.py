@@ -131,7 +131,8 @@ def test_merging_keeps_every_value_of_late_and_changing_records(archive, monkeyp
         rows = [(row["key"] or "", row["time"], row["n"]) for row in pq.read_table(file.location).to_pylist()]
         assert rows == sorted(rows) and {str(row[1].date()) for row in rows} == {file.name.day} and len(rows) <= 6
     query = f"select count(*), count(distinct n) from read_parquet('{archive.path}/**/*.parquet', union_by_name=true)"
-    assert duckdb.sql(query).fetchall() == [(84, 84)]
+    with duckdb.connect() as database:
+        assert database.sql(query).fetchall() == [(84, 84)]
     assert archive.lineage().complete_from_ms == 0 and {*archive.lineage().merged} == {f.name.text for f in merged}
     (archive.path / ".s.last").unlink()
     assert ParquetTarget(str(archive.path), "s").load() == {0: Position(84)}
@@ -204,6 +205,12 @@ def test_no_file_changes_during_a_query_backup_or_recompute(archive, tmp_path, o
     assert archive.names() == [("", 1), ("", 2)] and not (archive.path / ".s.staged").exists()
     archive.maintain(options)
     assert ("", 1) not in archive.names()
+
+
+def test_an_empty_archive_needs_no_work(archive):
+    archive.path.mkdir()
+    archive.maintain("merge=daily&retention=1d")
+    assert archive.names() == []
 
 
 def test_backups_omit_only_scratch_files(archive):

@@ -24,7 +24,7 @@ from headworks.foundation.timeline import AHEAD_S_MAX, Moment
 from headworks.model.stages import stage_of_group
 from headworks.stage.archives.file_index import FileIndex, Summary
 from headworks.stage.archives.file_names import DAY_MS, RECOMPUTED
-from headworks.stage.archives.parquet_columns import common_schema
+from headworks.stage.archives.parquet_columns import united_schema
 from headworks.stage.archives.rewrite import Rewrite
 from headworks.stage.archives.storage import DirectoryStorage, Storage, StoredFile
 from headworks.stage.positions.claims import TAG
@@ -209,6 +209,6 @@ def next_merge(candidates: Sequence[StoredFile], index: FileIndex, now: float) -
 def _of_same_types(originals: Sequence[StoredFile], index: FileIndex) -> Iterator[StoredFile]:
     schema = index.schema(originals[0])
     for file in originals:
-        if (schema := common_schema([schema, index.schema(file)])) is None:
+        if (schema := united_schema([schema, index.schema(file)])) is None:
             return
         yield file

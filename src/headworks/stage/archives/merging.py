@@ -32,7 +32,7 @@ from headworks.stage.archives.external_sort import sorted_tables
 from headworks.stage.archives.file_index import FileIndex, unreadable
 from headworks.stage.archives.file_names import DAY_MAX, DAY_MS, day_of
 from headworks.stage.archives.lineage import lineage_path, read_lineage
-from headworks.stage.archives.parquet_columns import TIME, common_schema, with_columns
+from headworks.stage.archives.parquet_columns import TIME, united_schema, with_columns
 from headworks.stage.archives.rewrite import Rewrite
 from headworks.stage.archives.storage import DirectoryStorage, StoredFile
 
@@ -62,7 +62,7 @@ class Merge:
         if not disk_space(self._directory).has_room_for_cache(needed_bytes):
             raise Unavailable("the disk has too little free space")
         self._continue_lineage(rewritten)
-        schema = common_schema(map(self._index.schema, inputs))
+        schema = united_schema(map(self._index.schema, inputs))
         tables = (_sortable(with_columns(table, schema)) for file in inputs for table in _row_groups(file))
         days = groupby(_by_day(sorted_tables(tables, (_DAY, "key", "time"), self._staged)), itemgetter(0))
         written = sum(self._write_day(day, map(itemgetter(1), parts)) for day, parts in days)
@@ -79,11 +79,11 @@ class Merge:
             for entry in _days(table).value_counts().to_pylist():
                 new_rows[day_of(entry["values"] * DAY_MS)] += entry["counts"]
         budgets = {day: max(REWRITE_ROWS, REWRITE_RATIO * rows) for day, rows in new_rows.items()}
-        chosen, schema = list[StoredFile](), common_schema(map(self._index.schema, self._originals))
+        chosen, schema = list[StoredFile](), united_schema(map(self._index.schema, self._originals))
         for file in reversed(self._merged):
             if (day := file.name.day) in budgets:
                 budgets[day] -= self._index.summary(file).rows
-                if budgets[day] < 0 or (wider := common_schema([schema, self._index.schema(file)])) is None:
+                if budgets[day] < 0 or (wider := united_schema([schema, self._index.schema(file)])) is None:
                     del budgets[day]
                 else:
                     chosen.insert(0, file)

@@ -166,7 +166,7 @@ class Columns:
         return names
 
 
-def common_schema(schemas: Iterable[pa.Schema]) -> pa.Schema | None:
+def united_schema(schemas: Iterable[pa.Schema]) -> pa.Schema | None:
     """All columns of these schemas; None if one has several types or spellings."""
     fields = dict[str, pa.Field]()
     for field in (field for schema in schemas for field in schema):
