@@ -26,7 +26,6 @@ from headworks.client.responses import (
 from headworks.errors import Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import strip_controls
-from headworks.foundation.http_client import with_query
 from headworks.foundation.outbound import DIRECT, Outbound
 from headworks.notifications.message import Alert, Record
 
@@ -189,7 +188,7 @@ def history(cli: CliContext, pattern: str, since: str, limit: int) -> None:
     from headworks.operations.times import instant
 
     query = {"pattern": pattern, "since": max(0.0, instant(since, time.time())), "limit": limit}
-    response = cli.client().fetch(AlertHistory, "GET", with_query("/v1/alerts/history", query))
+    response = cli.client().fetch(AlertHistory, "GET", "/v1/alerts/history", **query)
     cli.show(response, history_view, lambda response: [entry["about"] for entry in response["episodes"]])
 
 
