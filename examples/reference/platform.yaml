@@ -13,6 +13,7 @@ engines:                        # storage backends
 
 console:                        # the web console; `console: true` uses the defaults
   listen: 127.0.0.1:8480
+  https:                        # a host name for the built-in proxy, instead of `url` and `proxy`
   url: https://ops.example.com/reference/   # public URL behind a reverse proxy
   proxy:                        # the proxy authenticates users
     addresses: 127.0.0.1

@@ -38,6 +38,7 @@ def test_a_path_contains_the_name_of_the_module_that_answers() -> None:
     """So `GET /v1/units` is found in `units.py`, and `GET /v1/self/values` in `values.py`."""
     modules = {one.path: one.handler.__module__.rpartition(".")[2] for one in endpoints()}
     resources = {"shared_data": "shared", "assignments": "shares", "build_logs": "build-log"}  # spelled differently
+    resources["dead_letters"] = "dead-letters"
     modules = {path: resources.get(module, module) for path, module in modules.items()}
     elsewhere = {path: module for path, module in modules.items() if module not in re.split("[/.]", path)}
     assert elsewhere == {"/livez": "health", "/readyz": "health"}

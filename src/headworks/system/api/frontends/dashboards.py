@@ -1,14 +1,10 @@
-"""The definitions from which the console draws trends: dashboards, and the fields and thresholds of alert rules."""
+"""The definitions of the console's dashboards."""
 
 from __future__ import annotations
-
-from collections.abc import Mapping
 
 import msgspec
 
 from headworks.model.dashboards import DashboardSpec
-from headworks.model.merged_response import MergedResponse
-from headworks.model.thresholds import Threshold, fields_in, thresholds_in
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 
@@ -20,48 +16,8 @@ class Dashboards(msgspec.Struct, frozen=True):
     schema: str = "hw.dashboards/1"
 
 
-class RuleThresholds(msgspec.Struct, frozen=True):
-    """The data that an alert rule watches. `key` and `by` are as configured."""
-
-    unit: str
-    topic: str
-    key: str
-    by: str
-    fields: list[str]
-    thresholds: list[Threshold]
-
-
-class Thresholds(MergedResponse, frozen=True):
-    """Response of GET /v1/thresholds. `own_topics` is true if the node stores its topics itself."""
-
-    rules: list[RuleThresholds]
-    own_topics: bool = True
-    schema: str = "hw.thresholds/1"
-
-    @classmethod
-    def joined(cls, answers: Mapping[str, Thresholds], here: str, query: Mapping[str, str]) -> Thresholds:
-        """If two nodes both store topics, equal names refer to different data, so the other's rules are omitted."""
-        own_topics = here in answers and answers[here].own_topics
-        relevant = [
-            response for node, response in answers.items() if node == here or not (own_topics and response.own_topics)
-        ]
-        return cls([rule for response in relevant for rule in response.rules], own_topics)
-
-
 @endpoint("GET", "/v1/dashboards")
 async def dashboards(context: ApiContext, http: Http) -> Dashboards:
     """List the configured dashboards."""
     spec = context.controller.state.spec
     return Dashboards(list(spec.dashboards) if spec is not None else [])
-
-
-@endpoint("GET", "/v1/thresholds", anywhere=True)
-async def thresholds(context: ApiContext, http: Http) -> Thresholds:
-    """List the fields and thresholds of the alert rules."""
-    spec = context.controller.state.spec
-    rules = [
-        RuleThresholds(name, unit.stage.source, rule.key, rule.by, fields_in(rule.when), thresholds_in(rule.when))
-        for name, unit in (spec.units.items() if spec is not None else ())
-        if unit.stage is not None and (rule := unit.stage.rule) is not None and rule.notifies
-    ]
-    return Thresholds(rules, own_topics=not (context.broker.is_remote or context.broker.external))

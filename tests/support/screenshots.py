@@ -1,4 +1,4 @@
-"""Regenerates the screenshots in docs/images: `PYTHONPATH=tests .venv/bin/python scripts/screenshot.py`.
+"""Regenerates the screenshots in docs/images: `PYTHONPATH=tests .venv/bin/python -m support.screenshots`.
 
 Runs the plant of `tests/support/waterworks.py` for about a minute. Needs Chromium.
 """
@@ -13,7 +13,7 @@ from playwright.sync_api import Page
 from support.browser import chromium
 from support.waterworks import Waterworks, pump_readings, waterworks
 
-IMAGES = Path(__file__).resolve().parents[1] / "docs/images"
+IMAGES = Path(__file__).resolve().parents[2] / "docs/images"
 SETTLE_MS = 3000
 PHONE_PAGES = {"overview": ".spark", "alerts/rule:hot:pump-3": "canvas", "devices": ".device"}
 

@@ -1,8 +1,6 @@
-"""One stage with its source, targets and progress, and the backlog of a dead-letter topic, for the console."""
+"""One stage with its source, targets and progress, for its page in the console."""
 
 from __future__ import annotations
-
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -13,10 +11,6 @@ from headworks.model.merged_response import NodeResponse
 from headworks.model.stages import TargetState
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.streaming.records import with_client
-
-if TYPE_CHECKING:
-    from headworks.streams.client.interface import KafkaClient
 
 
 class StageDetail(NodeResponse, frozen=True):
@@ -27,14 +21,6 @@ class StageDetail(NodeResponse, frozen=True):
     lookups: dict[str, str]
     progress: list[TargetState]
     schema: str = "hw.stage/1"
-
-
-class DeadLetterBacklog(msgspec.Struct, frozen=True):
-    """Response of GET /v1/dead-letters/{topic}. `first_pending`: by partition, the first offset not yet redriven."""
-
-    pending: int
-    first_pending: dict[str, int]
-    schema: str = "hw.dead-letters/1"
 
 
 @endpoint("GET", "/v1/stages/{name:path}", anywhere=True)
@@ -52,21 +38,3 @@ async def stage_detail(context: ApiContext, http: Http) -> StageDetail:
         lookups={table: shown_address(address) for table, address in unit.stage.lookups.items()},
         progress=[msgspec.structs.replace(report, alarms=None) for report in reports],
     )
-
-
-@endpoint("GET", "/v1/dead-letters/{topic}")
-async def dead_letter_backlog(context: ApiContext, http: Http) -> DeadLetterBacklog:
-    """Count the dead letters of a topic that were not redriven."""
-    return await with_client(context, lambda client: _backlog(client, http.path_params["topic"]))
-
-
-def _backlog(client: KafkaClient, source: str) -> DeadLetterBacklog:
-    from headworks.streams.client.dead_letter_backlog import first_pending, pending_dead_letters
-    from headworks.streams.client.dead_letters import topic_for
-
-    name = topic_for(source)
-    if (topic := client.topics().get(name)) is None:
-        return DeadLetterBacklog(0, {})
-    starts = first_pending(client, [(name, partition.number) for partition in topic.partitions])
-    pending = pending_dead_letters(client, {source}, {}).get(source, 0)
-    return DeadLetterBacklog(pending, {str(number): offset for (_, number), offset in starts.items()})
