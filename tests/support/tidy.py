@@ -36,8 +36,12 @@ DRIVERS: dict[str, str | tuple[str, ...]] = {
         "src/headworks/stage/databases/sqlite",
         "src/headworks/stage/windowing/window_buffer.py",
     ),
-    "asyncua": ("examples/", "src/headworks/stage/devices/opcua_s"),
-    "pymodbus": ("examples/", "src/headworks/stage/devices/modbus_connection.py"),
+    "asyncua": ("examples/", "src/headworks/stage/devices/opcua_"),
+    "pymodbus": (
+        "examples/",
+        "src/headworks/stage/devices/modbus_connection.py",
+        "src/headworks/stage/devices/modbus_host.py",
+    ),
     "psycopg": (
         "src/headworks/store/postgres",
         "src/headworks/stage/capture/postgresql",

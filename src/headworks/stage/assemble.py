@@ -30,7 +30,7 @@ from headworks.stage.interface import Ends, Source, Target
 from headworks.stage.kafka.chain import Chain
 from headworks.stage.kafka.chain_state import Wiring
 from headworks.stage.kafka.topics import TopicSource
-from headworks.stage.live_delivery import LiveDelivery
+from headworks.stage.live_delivery import LiveSourceDelivery
 from headworks.stage.live_source import LiveSource
 from headworks.stage.positions.claimed_target import ClaimedTarget
 from headworks.stage.raw_payloads import RawPayloadDelivery
@@ -96,7 +96,7 @@ def _delivery_of(title: str, ends: Ends, route: Route) -> Delivery:
     if spec.raw:
         return RawPayloadDelivery(title, ends, transform, route)
     if isinstance(ends.source, LiveSource):
-        return LiveDelivery(title, ends, transform, route)
+        return LiveSourceDelivery(title, ends, transform, route)
     return Delivery(title, ends, transform if TARGETS[route.target.kind].transactional else WithOffsets(transform))
 
 

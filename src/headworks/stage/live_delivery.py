@@ -89,7 +89,7 @@ def _shape(value: bytes) -> int:
         return 0
 
 
-class LiveDelivery(Delivery):
+class LiveSourceDelivery(Delivery):
     """`running.py` reports `missed` and sends `feed`."""
 
     def __init__(self, name: str, ends: Ends, transform: Transform, route: Route) -> None:

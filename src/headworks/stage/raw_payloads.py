@@ -7,14 +7,14 @@ from typing import cast
 
 from headworks.stage.interface import Ends, Position
 from headworks.stage.kafka.topic_target import TopicTarget
-from headworks.stage.live_delivery import LiveDelivery
+from headworks.stage.live_delivery import LiveSourceDelivery
 from headworks.stage.live_source import LiveSource
 from headworks.stage.route import Route
 from headworks.stage.transforms.transform import Transform
 from headworks.streams.log.record_batch import Record
 
 
-class RawPayloadDelivery(LiveDelivery):
+class RawPayloadDelivery(LiveSourceDelivery):
     """Appends the received records to the raw topic, in the transaction that writes their results."""
 
     def __init__(self, name: str, ends: Ends, transform: Transform, route: Route) -> None:

@@ -24,7 +24,7 @@ from headworks.model.stages import StageSpec, TargetState, group_of
 from headworks.stage import incidents, memory
 from headworks.stage.assemble import deliveries_of
 from headworks.stage.delivery import IDLE_S_MAX, Delivery, Progress
-from headworks.stage.live_delivery import LiveDelivery
+from headworks.stage.live_delivery import LiveSourceDelivery
 from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.run_context import current_run
 from headworks.stage.watchdog import Watchdog
@@ -145,13 +145,13 @@ class Reporter:
             self._targets = targets
             self._unit.talker.put(lambda outbox: outbox.state("targets", targets=msgspec.to_builtins(targets)))
         for delivery in self._deliveries:
-            if isinstance(delivery, LiveDelivery):
+            if isinstance(delivery, LiveSourceDelivery):
                 delivery.feed.send()
 
 
 def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
     progress = delivery.progress
-    if isinstance(delivery, LiveDelivery):
+    if isinstance(delivery, LiveSourceDelivery):
         missed = delivery.missed
         previous = msgspec.structs.replace(previous, missed=missed.totals, missed_warning=missed.warning[:DETAIL_MAX])
     return msgspec.structs.replace(

@@ -32,7 +32,8 @@ from headworks.streams.log.record_batch import Record
 
 PREVIEW_S = 5.0
 LINGER_S = 0.05  # after a small read, so that the next messages share a wake-up
-BUSY_S = 0.25  # while the window fills faster than this, lingering could overflow the broker's queue
+BUSY_S = 0.25  # while the window fills faster than this, a long pause could overflow the broker's queue
+BUSY_LINGER_S = 0.003
 SMALL_RECORDS, SMALL_BYTES = 10, 64 * 1024  # a larger read may have filled the broker's send window
 RECENT_MAX = 3 * BATCH_RECORDS_MAX  # messages whose redelivery is recognized
 log = logging.getLogger("headworks")
@@ -85,8 +86,9 @@ class MqttSource(LiveSource):
         is_small = (
             0 < len(records) < SMALL_RECORDS and sum(len(record.value or b"") for record in records) < SMALL_BYTES
         )
-        if is_small and not self._connection.window.is_limiting and time.monotonic() >= self._busy_until:
-            self._linger_until = time.monotonic() + LINGER_S
+        if is_small and not self._connection.window.is_limiting:
+            now = time.monotonic()
+            self._linger_until = now + (BUSY_LINGER_S if now < self._busy_until else LINGER_S)
         return records
 
     def _report_duplicates(self, connection: MqttConnection) -> None:
