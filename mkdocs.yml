@@ -52,11 +52,13 @@ nav:
       - guides/readings.md
       - guides/modbus.md
       - guides/opcua.md
+      - guides/device-lists.md
       - guides/mqtt.md
       - guides/http.md
       - guides/csv.md
       - guides/s3.md
       - guides/query.md
+      - guides/history.md
       - guides/replicated-topics.md
       - guides/replicated-postgresql.md
       - guides/external-kafka.md
@@ -73,6 +75,7 @@ nav:
       - guides/edge-nodes.md
   - Operate:
       - guides/console-and-logs.md
+      - guides/shift.md
       - guides/monitoring.md
       - guides/volumes.md
       - guides/backup.md
@@ -107,10 +110,12 @@ nav:
           - reference/stage-sql.md
           - reference/stage-state.md
           - reference/alert-rules.md
+          - reference/alerts.md
           - reference/stage-windows.md
           - reference/stage-processes.md
           - reference/stage-positions.md
           - reference/connectors.md
+          - reference/live-sources.md
           - reference/table-sources.md
           - reference/change-capture.md
           - reference/table-targets.md

@@ -50,6 +50,7 @@ ENTRY_POINTS = {
     "headworks/recipes/postgresql/member.py": "its recipe starts it",
     "headworks/recipes/postgresql/start_patroni.py": "its recipe starts it",
     "headworks/recipes/zookeeper/member.py": "its recipe starts it",
+    "headworks/console/relay.py": "`console.https` runs it as a service",
     "headworks/stage/worker.py": "the first stage starts it",
     "headworks/tools/cli/main.py": "the script of an older installation begins there",
     "headworks/unit/aio.py": "units import it",

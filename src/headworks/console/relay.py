@@ -11,15 +11,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from headworks.home import Layout
-
-CHUNK_BYTES = 65536
-
-
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with closing(writer), suppress(OSError):
-        while data := await reader.read(CHUNK_BYTES):
-            writer.write(data)
-            await writer.drain()
+from headworks.streams.relay import relay
 
 
 async def _forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -27,7 +19,8 @@ async def _forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -
     with closing(writer), suppress(OSError, ValueError):
         host, _, port = Path(os.environ["HEADWORKS_HOME"], Layout.CONSOLE_ADDRESS).read_text().rpartition(":")
         console_reader, console_writer = await asyncio.open_connection(host.strip("[]"), int(port))
-        await asyncio.gather(_copy(reader, console_writer), _copy(console_reader, writer))
+        with closing(console_writer):
+            await relay((reader, writer), (console_reader, console_writer))
 
 
 async def main() -> None:

@@ -177,6 +177,10 @@ def wiring_of(spec: StageSpec) -> Wiring:
 
 def source_of(route: Route) -> Source:
     """Create the source of a route."""
+    if route.spec.rule is not None:
+        from headworks.stage.rules.rule_source import RuleSource
+
+        return RuleSource(route)
     return cast(Source, _construct(SOURCES[route.source.kind], route.source, route))
 
 

@@ -230,7 +230,7 @@ class RecordQuery:
         columns |= {name: [None] * count for name in prepared.absent}
         columns |= {_ORIGINAL % index: _originals(name, batch) for index, name in enumerate(prepared.originals)}
         self._deadline = 0.0
-        query = partial(scan, self._cursor, prepared.scan_sql or prepared.sql, digit, columns or {"time": [None]})
+        query = partial(scan, self._database, prepared.scan_sql or prepared.sql, digit, columns or {"time": [None]})
         try:
             digits = self._aggregates.run(query, self._reader.warn, batch.layout.types)
         except (sqlite3.Error, OverflowError, ValueError) as error:

@@ -1,6 +1,6 @@
-"""Relays bytes between two connections, for the TLS proxies in front of the broker.
+"""Relays bytes between two connections, for the TLS proxies in front of the broker and the console.
 
-Used by `broker/server/tls_proxy.py` and `nodes/topic_link.py`, which close the connections themselves.
+Callers close the connections themselves.
 """
 
 from __future__ import annotations

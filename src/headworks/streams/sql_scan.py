@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any
 
+from headworks.streams.sql_functions import QueryDatabase
 from headworks.streams.sql_text import quoted_name
 
 CHUNK_ROWS = (256, 32, 1)  # few sizes, because each needs a compiled statement
 PARAMETERS_MAX = 999  # in SQLite before 3.32
 
 
-def scan(cursor: sqlite3.Cursor, sql: str, digit: str, columns: Mapping[str, Sequence[Any]]) -> str:
+def scan(database: QueryDatabase, sql: str, digit: str, columns: Mapping[str, Sequence[Any]]) -> str:
     """The digit of each row. `sql` maps each row of `records` to one result, and `digit` is an expression on that."""
     width, remaining = len(columns), len(next(iter(columns.values())))
     parameters: list[Any] = [None] * (width * remaining)
@@ -26,7 +26,7 @@ def scan(cursor: sqlite3.Cursor, sql: str, digit: str, columns: Mapping[str, Seq
             count = min(rows, remaining)
             chunk = parameters[start : start + count * width]
             chunk += chunk[-width:] * (rows - count)  # repeating a row cannot cause a new error
-            ((result,),) = cursor.execute(_statement(sql, digit, tuple(columns), rows), chunk).fetchall()
+            ((result,),) = database.execute(_statement(sql, digit, tuple(columns), rows), chunk).fetchall()
             digits.append(result[:count])
             start += count * width
             remaining -= count

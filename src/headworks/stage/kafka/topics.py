@@ -278,10 +278,6 @@ def has_redriven(records: Sequence[Record]) -> bool:
 
 def create_source(route: Route) -> TopicSource:
     """The constructor of topic sources."""
-    if route.spec.rule is not None:
-        from headworks.stage.rules.rule_source import RuleSource
-
-        return RuleSource(route)
     client = route.client(route.source)
     if isinstance(client, EmbeddedClient) and isinstance(route.stopping, PollableEvent):
         client.cancel = route.stopping
