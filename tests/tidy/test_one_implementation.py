@@ -54,7 +54,7 @@ CONCERNS = {
     "the app of a unit": Concern(
         r'app, _, \w+ = \S+\.partition\("/"|(unit|instance|full)\.partition\("/"', ("names.py",)
     ),
-    "relaying a connection": Concern(r"while \w+ := await \w+\.read\(.*\n +\w+\.write\(", ("streams/relay.py",)),
+    "relaying a connection": Concern(r"while \w+ := await \w+\.read\(.*\n +\w+\.write\(", ("foundation/relay.py",)),
     "renewing a lease": Concern(r"engine\.lease\(KeepAlive\(", ("store/kept_lease.py",)),
     "keys of the store": Concern(r'key\.split\("/"', ("model/keys.py",)),
     "having boot start or stop a process": Concern(  # own processes, units, and an example in a docstring

@@ -102,7 +102,7 @@ COMMANDS: dict[str, dict[str, tuple[str, str]]] = {
         "health": ("health", "Show the health of the platform and its machine."),
         "events": ("history", "Show the event history."),
         "requests": ("history", "List change requests and their results."),
-        "alert": ("alert", "List, acknowledge and send alerts."),
+        "alert": ("alert", "List, acknowledge, silence and send alerts."),
         "metrics": ("metrics", "Print platform and machine metrics in Prometheus format."),
         "doctor": ("doctor", "Diagnose problems and suggest fixes."),
         "bundle": ("bundle", "Create a support bundle with secrets redacted."),

@@ -10,8 +10,8 @@ import os
 from contextlib import closing, suppress
 from pathlib import Path
 
+from headworks.foundation.relay import relay
 from headworks.home import Layout
-from headworks.streams.relay import relay
 
 
 async def _forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -31,6 +31,7 @@ BROKER = (
     "foundation/procfs.py",
     "foundation/redact.py",
     "foundation/regexes.py",
+    "foundation/relay.py",
     "foundation/sd_notify.py",
     "foundation/sockets.py",
     "foundation/timeline.py",

@@ -17,12 +17,12 @@ from contextlib import suppress
 import msgspec
 
 from headworks.errors import Unavailable
+from headworks.foundation.relay import CHUNK_BYTES, Streams
 from headworks.nodes.calls import EDGE_KEEP_ALIVE, EDGE_TIMEOUT_S, context_of, unreachable
 from headworks.nodes.host_addresses import ATTEMPT_DELAY_S
 from headworks.nodes.identity import Identity, Peer, host_and_port, server_name
 from headworks.streams.access import BrokerUser
 from headworks.streams.handover import NodeClient
-from headworks.streams.relay import CHUNK_BYTES, Streams
 
 PROTOCOL = "headworks-topics/1"
 GREETING_BYTES_MAX = 4096

@@ -28,6 +28,7 @@ from typing import Any
 import msgspec
 
 from headworks.errors import Error, NotFound
+from headworks.foundation.relay import CHUNK_BYTES, Streams, relay
 from headworks.foundation.sd_notify import Notify
 from headworks.home import Layout
 from headworks.nodes import identity as identities
@@ -40,7 +41,6 @@ from headworks.streams.address import bind
 from headworks.streams.broker.server.peer_user import owner
 from headworks.streams.broker.server.server import raise_descriptor_limit
 from headworks.streams.handover import NodeClient
-from headworks.streams.relay import CHUNK_BYTES, Streams, relay
 
 HANDSHAKES_MAX = 100  # unauthenticated connections; the oldest is dropped at the limit
 SETTINGS_S = 1.0

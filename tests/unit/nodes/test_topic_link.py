@@ -14,6 +14,7 @@ import pytest
 
 from headworks.errors import Unavailable
 from headworks.foundation import files
+from headworks.foundation.relay import Streams
 from headworks.home import Layout
 from headworks.nodes import topic_link
 from headworks.nodes.identity import Identity, Peer
@@ -21,7 +22,6 @@ from headworks.nodes.topic_calls import LinkSettings, calling_context, open_link
 from headworks.nodes.topic_link import TopicLink
 from headworks.streams import handover
 from headworks.streams.handover import NodeClient
-from headworks.streams.relay import Streams
 from support.nodes import Authority
 from support.store import asynchronous
 from support.waiting import TIMEOUT_S, until

@@ -16,8 +16,8 @@ import threading
 from collections.abc import Callable
 from contextlib import closing, suppress
 
+from headworks.foundation.relay import CHUNK_BYTES, Streams, relay
 from headworks.streams.certificate import name_used
-from headworks.streams.relay import CHUNK_BYTES, Streams, relay
 
 HANDSHAKE_S = 10.0
 SHUTDOWN_S = 5.0  # for a client to read the remaining data
