@@ -32,6 +32,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
     "mqtt --rounds 1 --messages 5000": ("| stage ÷ paho |",),
     "devices modbus --count 10 --seconds 3": ("per record",),
     "whole_platform --seconds 2 --warm-up 1 --settle 1": ("| plant | plain loop |", "| 20 idle stages | Headworks |"),
+    "factory --seconds 10 --loop-seconds 10 --warm-up 0": ("| reading to alarm, p99, s |",),
     "recovery --megabytes 10 --rounds 1 --interval 1": ("| increment (median) |", "| recovery from the kit |"),
     "query --rounds 1 --records 5000": ("| hw query ÷ peer |",),
     "history --days 1 --rounds 1": ("| 1 | bytes per reading |",),
@@ -76,6 +77,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # what to run: lines that must be in the 
 ALONE = (
     "upgrades ",  # its good releases have little time to become ready, as its bad ones are to fail quickly
     "store_faults ",  # watchers of etcd 3.4 catch up only with idle CPUs
+    "factory ",  # needs both CPUs
 )
 
 
