@@ -74,7 +74,8 @@ def silence_view(response: StoredSilence, display: Display) -> list[str]:
     text = f"silenced {silence['pattern']} from {begin} until {end} (ID {silence['id']})"
     if silence["state"] == "expired":
         text = f"ended the silence of {silence['pattern']}"
-    return [strip_controls(text), *_unreachable(response["unreachable"], is_change=True)]
+    lines = filter(None, (text, response["warning"]))
+    return [*map(strip_controls, lines), *_unreachable(response["unreachable"], is_change=True)]
 
 
 def silences_view(response: Silences, display: Display) -> list[str]:

@@ -31,7 +31,7 @@ READ = re.compile(
     r"|fleet|inventory|usage/.+|services|apps/[^/]+/(releases|build-log))"
 )
 FILE = re.compile(r"v1/records/[^/]+/\d+/\d+")  # raw bytes, with secrets redacted
-SEARCHED = re.compile(r"v1/(units|logs|search|records/.+|devices)")  # the platform redacts before it searches
+SEARCHED = re.compile(r"v1/(units|logs|search|records/.+|devices|alerts/history)")  # redacted before the search
 CLUSTER_WIDE_PATHS = re.compile(
     r"v1/(units|problems|events|requests|next|pauses|schedule|logs|volumes|services|devices|thresholds)"
 )

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from fnmatch import fnmatchcase
 from math import inf
 
-from headworks.core.alerts import attended_groups
+from headworks.core.alerts import attended_groups, complete_groups
 from headworks.model.alert_rules import split_alarm_id
 from headworks.model.alerts import Alert, Problem
 from headworks.model.specs import AlertRoute, AlertSettings
@@ -17,9 +17,12 @@ def withheld(alerts: Mapping[str, Alert], settings: AlertSettings, url: str, now
     """The alerts that are not due at a destination, with the seconds until they escalate to it, or infinity."""
     routes = _routes_to(settings, url)
     attended, waiting = attended_groups(alerts), dict[str, float]()
+    groups = complete_groups(alerts)
     for id, alert in alerts.items():
         delay_s = min((route.escalate_after_s for route in routes if _matches(route, alert.problem)), default=inf)
-        age_s = now - max(alert.raised_at, alert.resumed_at)
+        members = (alerts[member] for member in groups.get(id, ()))
+        unattended = [item for item in members if not (item.taken_by or item.is_silenced)] or [alert]
+        age_s = now - min(max(item.raised_at, item.resumed_at) for item in unattended)
         if alert.is_silenced or (delay_s and (alert.taken_by or id in attended)):
             waiting[id] = inf
         elif abs(age_s) < delay_s:  # after a large clock step back, it is due at once
@@ -30,6 +33,13 @@ def withheld(alerts: Mapping[str, Alert], settings: AlertSettings, url: str, now
 def receives_warnings(settings: AlertSettings, url: str) -> bool:
     """Whether a destination would hear that another one is failing."""
     return any(_matches(route, Problem("", "")) for route in _routes_to(settings, url))
+
+
+def destination_name(settings: AlertSettings, url: str) -> str:
+    """Its number in `hw alert test`, and its place in the configuration. The URL may hold a credential."""
+    number = settings.to.index(url) + 1 if url in settings.to else "?"
+    routes = (f"(route {n} of `alerts.routes`)" for n, route in enumerate(settings.routes, 1) if url in route.to)
+    return f"destination {number} {next(routes, 'of `alerts.to`')}"
 
 
 def _routes_to(settings: AlertSettings, url: str) -> list[AlertRoute]:

@@ -68,6 +68,7 @@ class Alarms(msgspec.Struct, frozen=True):
     more: int = 0
     newest_at: float = 0.0
     is_idle: bool = False  # the rule has no state for any key, so it has no device to retire
+    dropped: list[str] = []  # the listed alarms that a reset has ended without a recovery
 
 
 class AlarmDetail(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -87,9 +88,9 @@ class AlarmReport(msgspec.Struct, frozen=True):
 
 
 class KeysToRetire(msgspec.Struct, frozen=True):
-    """Response of POST /v1/self/stage/alarms: the keys that the rule must forget, by the ID of the retirement."""
+    """Response of POST /v1/self/stage/alarms: the key and the wall-clock time of each retirement, by its ID."""
 
-    keys: dict[str, str]
+    keys: dict[str, tuple[str, float]]
     schema: str = "hw.stage.alarms/1"
 
 

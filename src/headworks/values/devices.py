@@ -187,6 +187,9 @@ def _device(stage: str, header: DeviceUpdate, records: list[LatestRecord], *, is
 
 
 def _quality(record: LatestRecord) -> Quality:
+    """A record whose readings are all null is bad, whatever it declares."""
+    if b"null" in record.value and {value for _, value in _flattened(_fields(record.value))} == {None}:
+        return "bad"
     try:
         return _decode_quality(record.value).quality
     except (msgspec.DecodeError, ValueError, RecursionError):

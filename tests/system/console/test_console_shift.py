@@ -113,10 +113,12 @@ def test_an_alarm_is_listed_until_its_device_is_retired(plant: Waterworks, phone
     expect(page.locator("img")).to_have_count(0)
     phone.check_access()
 
+    assert plant.get("/v1/devices?search=kessel")["total"] == 1
     alarm.get_by_role("link").click()
     page.get_by_role("button", name="Retire …").click()
     agree(phone)
     expect(page.get_by_role("heading", level=1)).to_have_text("This alert is not open")
+    assert plant.get("/v1/devices?search=kessel")["total"] == 0
     phone.open("history")
     expect(page.get_by_role("list", name="Most frequent")).to_contain_text(DEVICE)
     expect(main.get_by_role("listitem").filter(has_text=f"{DEVICE} is overheating")).to_contain_text("lasted")
@@ -189,3 +191,13 @@ def test_a_planned_silence_and_acknowledging_several_alarms(plant: Waterworks, p
     agree(phone)
     expect(page.get_by_role("button", name="Unacknowledge")).to_have_count(3)
     assert plant.get("/v1/alerts?all=1")["counts"]["unacknowledged"] > 0
+
+
+def test_a_stopped_rule_is_reported(plant: Waterworks, phone: Tab) -> None:
+    plant.site.hw("stop", "alert-pressure").good()
+    try:
+        for address in ("dashboards/pumps", "overview"):
+            phone.open(address)
+            expect(phone.page.get_by_role("main")).to_contain_text("Rule pressure is not running")
+    finally:
+        plant.site.hw("start", "alert-pressure").good()

@@ -118,3 +118,52 @@ def test_alarms_are_routed_and_escalated_and_a_refused_one_blocks_no_other():
         assert not alarms(here)["long"]["taken_by"]
         wait_for(lambda: "refused the message about rule:hot:spam" in here.hw("status", "--json").out, "the report")
         assert {about for _, about in pager.alerts()} == {"rule:hot:spam", "rule:hot:long"}
+
+
+APP = """
+version: 1
+app: shop
+alerts:
+  rules:
+    hot: {topic: readings, by: device, when: celsius > 90}
+"""
+
+
+def test_the_rule_of_an_app_is_routed_silenced_and_retired():
+    with http_server() as pager, site() as here:
+        here.up(f"topics: {{readings: {{}}}}\nalerts: {{after: 0s, routes: [{{to: {pager.url}/, rules: shop/hot}}]}}")
+        (app := here.root / "shop").mkdir()
+        (app / "app.yaml").write_text(APP)
+        here.hw("deploy", str(app)).good()
+        assert "'rule:shop/hot:*'" in here.hw("alert", "silence", "shop/hot", "--for", "1h").good().out
+        here.hw("alert", "silence", "rule:shop/hot:q*", "--for", "1h").good()
+        send(here, {"quiet": 95, "gone": 95, "back": 95, "in/hunter 22/x": 95})
+        wait_for(lambda: len(pager.alerts()) == 3 and len(alarms(here)) == 4, "the routed alarms")
+
+        here.hw("alert", "retire", "back").good()
+        send(here, {"back": 99})
+        here.hw("alert", "retire", "gone").good()
+        wait_for(lambda: ("AlertSolved", "rule:shop/hot:gone") in pager.alerts(), "the retirement")
+        wait_for(lambda: alarms(here).get("back", {}).get("reading", {}).get("value") == 99, "the returned device")
+        assert ("AlertRaised", "rule:shop/hot:quiet") not in pager.alerts()
+
+        def history(query: str) -> list[dict]:
+            return Client(here.home).call("GET", f"/v1/alerts/history?{query}")["episodes"]
+
+        here.hw("secret", "set", "token", before=("sh", "-c", 'printf "hunter 22/x" | "$@"', "sh")).good()
+        wait_for(lambda: not history("pattern=*hunt*&redacted=1"), "the secret to be unsearchable")
+        (episode,) = history("pattern=in/*&redacted=1")
+        assert history("pattern=*hunt*") and "hunt" not in episode["about"]
+
+
+def test_a_new_key_pattern_announces_no_false_recovery():
+    with http_server() as chat, site() as here:
+        config = CONFIG.replace("URL", chat.url)
+        here.up(config.replace("by: device", "key: '*'"))
+        bootstrap = wait_for(lambda: Client(here.home).platform()["bootstrap"], "the broker")
+        produce(bootstrap, "readings", [{"key": key, "celsius": 95} for key in ("pump", "fan")])
+        wait_for(lambda: len(alarms(here)) == 2, "both alarms")
+        here.write(config.replace("by: device", "key: 'p*'"))
+        here.hw("apply").good()
+        wait_for(lambda: "rule changed, state unknown: rule hot: fan" in str(chat.posts), "the excluded key")
+        assert "pump" in alarms(here) and ("AlertSolved", "rule:hot:pump") not in chat.alerts()

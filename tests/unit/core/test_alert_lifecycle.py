@@ -12,7 +12,7 @@ from headworks.core.alert_history import episodes_of, rank
 from headworks.core.alerts import GROUPED_MAX, Findings, Memory, judge
 from headworks.core.cluster import alert_exchange
 from headworks.core.consequences import consequences
-from headworks.core.notification_routes import receives_warnings, withheld
+from headworks.core.notification_routes import destination_name, receives_warnings, withheld
 from headworks.core.refused_notices import Refusals
 from headworks.core.turn import step
 from headworks.model import codec
@@ -252,3 +252,18 @@ def test_the_late_rules_of_a_topic_raise_one_alert():
     assert consequences(state, late) == {"stage-delay:main/b"}
     state.alerts[late[1].id] = Alert(Problem(late[1].id, ""), 0, 0, 0)
     assert consequences(state, late) == {"stage-delay:main/a"}
+
+
+def test_a_destination_is_named_by_its_place_in_the_configuration():
+    settings = AlertSettings(to=("chat", "pager"), routes=(AlertRoute(("pager",)),))
+    assert destination_name(settings, "chat") == "destination 1 of `alerts.to`"
+    assert destination_name(settings, "pager") == "destination 2 (route 1 of `alerts.routes`)"
+
+
+def test_a_flood_escalates_with_its_oldest_unacknowledged_member():
+    settings = replace(SETTINGS, routes=(AlertRoute(("url",), escalate_after_s=60.0),))
+    node = Node()
+    node.check(0, OTHERS, member("early"))
+    node.fold(AlertAcknowledged(member("early").about, "ann"))
+    node.check(50, OTHERS, member("early"), member("late"))
+    assert withheld(node.state.alerts, settings, "url", START + 70)[OTHERS.about] == 40

@@ -33,6 +33,6 @@ def test_an_alarm_keeps_its_first_message_and_follows_the_value_until_it_is_reti
     rule.check_timers(0, 0)
     details = rule.alarm_details()
     assert (details["a"].text, details["a"].value) == ("a: at 95", 97)
-    assert [record.key for record in rule.retire({"unknown", *details} - {"a"})] == [b"\xff"]
+    assert [record.key for record in rule.retire(dict.fromkeys({"unknown", *details} - {"a"}, 2))] == [b"\xff"]
     rule.check_timers(0, 0)
     assert list(rule.alarm_details()) == ["a"]

@@ -188,3 +188,52 @@ def test_a_misspelt_nested_field_is_reported():
     watch = Watch(when="probe ->> 'celcius' > 90")
     watch.send("a", probe={"celsius": 95})
     assert watch.rule.warning == "no record so far has the field `probe.celcius`"
+
+
+@pytest.mark.parametrize("settings", [{"when": "c > 90"}, {"when": "c > 90", "for_s": 5}, {"silent_s": 30}])
+@pytest.mark.parametrize(("is_current", "clock_error_s"), [(False, 0), (True, -3600), (True, 3600)])
+def test_a_retirement_spares_a_device_that_has_reported_since(settings, is_current, clock_error_s):
+    watch = Watch(**settings)
+    watch.rule.is_current = is_current
+    for key in ("gone", "back"):
+        watch.send(key, time.time() + clock_error_s, c=95)
+    retired_at = time.time()
+    watch.send("back", retired_at + clock_error_s + 1, c=99)
+    watch.wait(1)
+    watch.rule.retire({"gone": retired_at, "back": retired_at})
+    watch.wait(100, PUMPS)
+    assert watch.listed() == ["back"]
+
+
+def test_a_restarted_rule_retires_by_timestamps():
+    watch, now = Watch(when="c > 90"), time.time()
+    for key, at in (("gone", now - 20), ("back", now - 5), ("ahead", now + 3600)):
+        watch.send(key, at, c=95)
+    watch.restart()
+    watch.rule.retire({"gone": now - 10, "back": now - 10, "ahead": time.time()})
+    watch.wait(1)
+    assert watch.listed() == ["back"]
+
+
+def test_a_placeholder_is_reported_until_a_record_has_its_field():
+    watch = Watch(when="c > 90", message="{key} {c} {hall}")
+    watch.send("a", c=95)
+    assert "uses `hall`, which" in watch.rule.warning
+    watch.send("b", c=95, hall=1)
+    watch.send("c", c=95)
+    assert not watch.rule.warning
+
+
+@pytest.mark.parametrize(
+    ("change", "is_rewound", "kept", "dropped"),
+    [({"key": "a*"}, False, ["a"], ["b"]), ({"by": "c"}, False, [], ["a", "b"]), ({}, True, [], ["a", "b"])],
+)
+def test_a_reset_keeps_only_the_alarms_that_still_apply(change, is_rewound, kept, dropped):
+    old, new = Watch(when="c > 90"), Watch(when="c > 90", **change)
+    for key in "ab":
+        old.send(key, c=95)
+    new.rule.store = old.rule.store
+    new.rule.reset(is_rewound=is_rewound)
+    new.rule.restore()
+    new.wait(1)
+    assert (new.listed(), new.rule.alarms.dropped) == (kept, dropped)

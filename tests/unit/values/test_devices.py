@@ -104,3 +104,9 @@ def test_secrets_are_removed_before_searching_and_truncating(tmp_path: Path) -> 
 def test_keys_and_units_reach_other_nodes_unchanged(tmp_path: Path) -> None:
     listed = msgspec.to_builtins(devices(filled(tmp_path, ("plant/pump", b'{"value":1,"unit":"l/s"}'))[1]))
     assert Marks("edge", ["plant"]).marked(listed) == listed
+
+
+def test_a_device_with_only_nulls_is_bad(tmp_path: Path) -> None:
+    _, table = filled(tmp_path, ("a", b'{"x":null}'), ("b", b"null"), ("c", b'{"x":null,"y":0}'), ("d", b'"null"'))
+    assert [device.quality for device in devices(table)] == ["bad", "bad", "good", "good"]
+    assert keys(table, only_bad=True) == ["a", "b"]

@@ -345,7 +345,8 @@ def _other_conditions(response: Platform) -> list[Condition]:
 
 def _faults(faults: Sequence[Fault | Condition], display: Display) -> list[str]:
     lines = [""] if faults else []
-    for fault in faults[:UNMET_MAX]:
+    alarms_last = sorted(faults, key=lambda fault: fault.get("kind") == "rule")  # a flood must not hide other faults
+    for fault in alarms_last[:UNMET_MAX]:
         mark = display.paint("✗", "red") if fault.get("failed", True) else display.paint("!", "yellow")
         lines += wrap_line(f"  {mark} {strip_controls(fault['text'])}", display.width, hang=4)
         if fault["fix"]:

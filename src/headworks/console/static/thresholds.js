@@ -3,6 +3,7 @@
 import { get, on, withoutNode } from "./connection.js";
 
 const CACHE_MS = 60_000;
+const STATE_MS = 5000;
 let rules = [], request = null, loadedAt = -Infinity;
 on("events", (events) => { if (events.some(({ kind }) => kind === "ConfigApplied")) loadedAt = -Infinity; });
 
@@ -32,7 +33,15 @@ function matchesGlob(text, pattern) {
   }
 }
 
+const watches = (rule, topic, keys) => rule.topic === topic && (!rule.key || keys.some((key) => matchesGlob(key, rule.key)));
+
+/** The rules that are stopped or blocked. The page does not wait for them. */
+export const inactiveRules = (view) => (view.background("v1/thresholds", STATE_MS).rules ?? []).filter((rule) => !rule.evaluating);
+export const inactiveText = (rule) => `Rule ${ruleName(rule)} is not running, so it raises no alarms.`;
+export const inactiveRulesFor = (view, topic, field, keys = []) => inactiveRules(view)
+  .filter((rule) => watches(rule, topic, keys) && (!rule.fields.length || rule.fields.includes(field)));
+
 /** `[{ value, label }]` for the rules that watch a field for any of these keys. Without `keys`, only rules for all keys count. */
 export const thresholdsFor = (topic, field, keys = []) => rules
-  .filter((rule) => rule.topic === topic && (!rule.key || keys.some((key) => matchesGlob(key, rule.key))))
+  .filter((rule) => watches(rule, topic, keys))
   .flatMap((rule) => rule.thresholds.filter((threshold) => threshold.field === field).map(({ value }) => ({ value, label: ruleName(rule) })));

@@ -21,11 +21,11 @@ TIMEOUT_S = 2.0
 
 
 class AlarmReports:
-    """`retiring` holds the keys that the rule must forget, by the ID of the retirement."""
+    """`retiring` holds the key and the time of each pending retirement, by its ID."""
 
     def __init__(self, rule: AlertRule) -> None:
         self._rule = rule
-        self.retiring = dict[str, str]()
+        self.retiring = dict[str, tuple[str, float]]()
         self._retired = set[str]()
         self._sent_keys = set[bytes]()
         self._due_at = 0.0

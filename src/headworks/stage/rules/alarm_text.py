@@ -31,6 +31,12 @@ def render_message(template: str, subject: str, record: Record | None) -> str:
     return re.sub(PLACEHOLDER, substitute, template)[:TEXT_CHARS_MAX]
 
 
+def missing_fields(template: str, record: Record | None) -> set[str]:
+    """The placeholders that would appear as `?`."""
+    names = {name for name, _ in re.findall(PLACEHOLDER, template)} - {"key"}
+    return {name for name in names if record is None or _field(record, name) is None}
+
+
 def with_subject(template: str, subject: str, message: str) -> str:
     """Make sure that a rendered message names its device."""
     return message if "{key}" in template and subject in message else f"{subject}: {message}"

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import heapq
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import compress, repeat
 from operator import gt, itemgetter
@@ -26,7 +26,7 @@ from headworks.model.predicate import parse
 from headworks.model.record_counts import Outcome
 from headworks.stage.notices import LASTS_S, Notices
 from headworks.stage.positions.claims import digest
-from headworks.stage.rules.alarm_text import alarm_detail, render_message, with_subject
+from headworks.stage.rules.alarm_text import alarm_detail, missing_fields, render_message, with_subject
 from headworks.stage.rules.decoded_batch import SUBJECT_PREFIX, DecodedBatch, shortened, subject_of
 from headworks.stage.rules.verdicts import (
     DECISIVE,
@@ -82,6 +82,7 @@ class Timers(msgspec.Struct, array_like=True):
     heard_s: float = 0.0  # the time in which records have been arriving
     resumed_s: float = 0.0  # its value at the end of the last outage
     has_matched: bool = False  # whether any record has matched `key`
+    keyed_topic: str = ""  # the topic, if the subjects are its keys and the rule has a threshold
 
 
 _decode, _encode = msgspec.msgpack.Decoder(Subject).decode, msgspec.msgpack.Encoder().encode
@@ -97,17 +98,24 @@ class AlertRule:
         self._listed_at, self._notices = dict[bytes, float](), Notices()
         self._late_keys = LateKeys(self._notices)
         self._ignored_at: float | None = None  # when the first record did not match `key`
-        self._key_warning = ""
+        self._key_warning = self._message_warning = ""
         self._key_matches = dict[bytes, bool]()  # cached results of `_matches_key`, by shortened key
         self._matched_at = 0.0
         self.alarms: Alarms | None = None
         self._detailed = list[tuple[bytes, Subject]]()  # the oldest alarms, as of the last check
         self._latest = dict[bytes, Record]()  # of the keys in alarm
+        self._keyed_topic = topic if spec.when and not (spec.by or spec.where) else ""
+        self._dropped = list[str]()
+        self._started_at = time.time()
+        self._arrived_at = dict[bytes, float]()  # wall clock, of the latest record of each key that has state
+        self._unseen_fields = missing_fields(spec.message, None)
         self.restore()
 
     @property
     def warning(self) -> str:
-        return "; ".join(filter(None, (self._sql.warning, self._key_warning, str(self._notices))))
+        return "; ".join(
+            filter(None, (self._sql.warning, self._key_warning, self._message_warning, str(self._notices)))
+        )
 
     @property
     def alarm_keys(self) -> set[bytes]:
@@ -119,22 +127,48 @@ class AlertRule:
         alarms = ((self._alarm(key, subject), self._latest.get(key)) for key, subject in self._detailed)
         return {alarm.key: alarm_detail(alarm.text, field, latest) for alarm, latest in alarms}
 
-    def retire(self, names: set[str]) -> list[Record]:
-        """Forget devices, given by their keys or as alarms display them."""
-        subjects = [key for key in self.store.entries if key.startswith(_KEY)] if names else []
-        keys = {_KEY + name.encode() for name in names}
-        keys.update(key for key in subjects if _text(key[1:], KEY_CHARS_MAX) in names)
+    def retire(self, retired_at: Mapping[str, float]) -> list[Record]:
+        """Forget devices, given by their keys or as alarms display them, unless they have reported since."""
+        subjects = [key for key in self.store.entries if key.startswith(_KEY)] if retired_at else []
+        names = [(_KEY + name.encode(), name) for name in retired_at]
+        names += [(key, name) for key in subjects if (name := _text(key[1:], KEY_CHARS_MAX)) in retired_at]
+        keys = {key for key, name in names if self._last_arrival(key) <= retired_at[name]}
         return [transition for key in sorted(keys) for transition in self._forget(key)]
+
+    def _last_arrival(self, key: bytes) -> float:
+        """After a restart, only timestamps are known, and a device's clock may be ahead."""
+        since_ms = _decode(stored).since_ms if (stored := self.store.entries.get(key)) else 0
+        newest_ms = max(since_ms, self._newest_ms.get(shortened(key), 0))
+        return self._arrived_at.get(key, min(newest_ms / 1000, self._started_at))
+
+    def reset(self, *, is_rewound: bool) -> None:
+        """Discard the stored state. If only `key` has changed, the keys that still match keep theirs."""
+        entries = self.store.entries
+        old = msgspec.msgpack.decode(entries[_TOPIC], type=Timers) if _TOPIC in entries else Timers(Subject())
+        is_valid = bool(self._keyed_topic) and old.keyed_topic == self._keyed_topic and not is_rewound
+        firing = [(old.topic.fired_at, "")] if old.topic.is_firing else []
+        for key in [key for key in entries if key.startswith(_KEY)]:
+            if not (is_valid and fnmatchcase(key[1:].decode(errors="replace"), self._spec.key or "*")):
+                if (subject := _decode(entries[key])).is_firing:
+                    firing.append((subject.fired_at, _text(key[1:], KEY_CHARS_MAX)))
+                self.store.put(key, None)
+        self._dropped = [name for _, name in heapq.nsmallest(ALARMS_MAX, firing)]
+        if is_valid:
+            self.store.put(_TOPIC, _encode(msgspec.structs.replace(old, has_matched=False)))
+        else:
+            self.store.clear()
 
     def restore(self) -> None:
         """Continue from the contents of the store."""
         stored = self.store.entries.get(_TOPIC)
         self.timers = msgspec.msgpack.decode(stored, type=Timers) if stored else Timers(Subject())
+        self.timers.keyed_topic = self._keyed_topic
         self._saved_at = self.timers.now
         self.timers.has_matched |= self.has_subjects()  # version 0.3.0 did not store it
         stored = self.store.entries.get(_TIMES)
         self._newest_ms = msgspec.msgpack.decode(stored, type=NewestTimes).by_key if stored else {}
         self._times_due_at = 0.0
+        self.is_current = False  # whether records are applied as they arrive, and not from a backlog
         self._key_matches.clear()
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
@@ -237,6 +271,8 @@ class AlertRule:
 
     def _apply_evaluated(self, key: bytes, record: Record, verdict: Verdict) -> list[Record] | Outcome:
         subject = _decode(stored) if (stored := self.store.entries.get(key)) else None
+        if subject is not None or verdict.violates or not self._spec.when:
+            self._arrived_at[key] = time.time() if self.is_current else min(time.time(), record.timestamp_ms / 1000)
         if not self._spec.when:
             return self._record_arrival(key, subject)
         has_verdict = verdict.violates is not None or verdict.recovers is not None
@@ -293,6 +329,10 @@ class AlertRule:
 
     def _sample(self, key: bytes, record: Record) -> str:
         if self._spec.message:
+            if self._unseen_fields:
+                self._unseen_fields &= missing_fields(self._spec.message, record)
+                names = ", ".join(f"`{name}`" for name in sorted(self._unseen_fields))
+                self._message_warning = names and f"`message` uses {names}, which no violating record has had so far"
             return render_message(self._spec.message, _text(key[1:], KEY_CHARS_MAX) or self._topic, record)
         return f"{self._spec.when[:200]}: {_text(record.value or b'', SAMPLE_BYTES_MAX)}"
 
@@ -343,9 +383,12 @@ class AlertRule:
         self._detailed = heapq.nsmallest(DETAILED_MAX, listed, key=lambda pair: (pair[1].fired_at, pair[0]))
         kept = self.alarm_keys if len(self._latest) > DETAILED_MAX else self.store.entries
         self._latest = {key: record for key, record in self._latest.items() if key in kept}
+        self._arrived_at = {key: at for key, at in self._arrived_at.items() if key in self.store.entries}
         oldest = self._detailed[:ALARMS_MAX]
         newest_at = max((subject.fired_at for _, subject in listed), default=0.0)
-        self.alarms = Alarms([self._alarm(*pair) for pair in oldest], len(listed) - len(oldest), newest_at)
+        self.alarms = Alarms(
+            [self._alarm(*pair) for pair in oldest], len(listed) - len(oldest), newest_at, dropped=self._dropped
+        )
         return transitions
 
     def _forget(self, key: bytes) -> list[Record]:
@@ -377,6 +420,7 @@ class AlertRule:
         subject.is_firing, subject.since_at = not subject.is_firing, None
         subject.fired_at = subject.fired_at or time.time()
         alarm, state = self._alarm(key, subject), FIRING if subject.is_firing else "resolved"
+        self._dropped = [name for name in self._dropped if name != alarm.key]
         value = {"rule": self._spec.name, "state": state, "subject": alarm.key or None, "text": alarm.text}
         return Record(None if key == _TOPIC else key[1:] or None, msgspec.json.encode(value))
 

@@ -19,6 +19,7 @@ from headworks.stage.route import Route
 from headworks.stage.rules.alarm_reports import AlarmReports
 from headworks.stage.rules.alert_rule import BATCH_RECORDS_MIN, AlertRule
 from headworks.stage.rules.rule_source import RuleSource
+from headworks.stage.transforms.state_store import Checkpoint
 from headworks.stage.transforms.stateful import StatefulDelivery
 from headworks.stage.transforms.transform import Result
 from headworks.streams.client.group_offsets import offsets_at
@@ -51,6 +52,11 @@ class RuleDelivery(StatefulDelivery):
         super()._resume(known or self._skip_history())
         self._rule.restore()
         self._ticked_at, self._awaited = time.monotonic(), None
+
+    def _reset_state(self, checkpoint: Checkpoint) -> None:
+        if not checkpoint.kind.startswith("rule "):  # of an ordinary stage that had this name
+            self._store.clear()
+        self._rule.reset(is_rewound=checkpoint.kind == self._store.kind or self._check_rewound(checkpoint))
 
     def _skip_history(self) -> Mapping[int, Position]:
         """A new rule begins slightly in the past, so that it misses no record that arrives while it starts."""
@@ -92,8 +98,9 @@ class RuleDelivery(StatefulDelivery):
         ends, *clocks = self._awaited
         if has_caught_up := all(self._positions[number].offset >= end for number, end in ends.items()):
             self._awaited = None
+        self._rule.is_current = has_caught_up or (self._rule.is_current and timers.now - clocks[0] < STEP_S_MAX)
         began_at = time.thread_time()
-        transitions = self._rule.retire(set(self._reports.retiring.values()))
+        transitions = self._rule.retire(dict(sorted(self._reports.retiring.values())))
         transitions += self._rule.check_timers(*clocks if has_caught_up else (-inf, -inf))
         self._check_at = now + max(CHECK_S, (time.thread_time() - began_at) / TIME_FRACTION)
         if self._store.has_changes:

@@ -54,12 +54,16 @@ class StatefulDelivery(Delivery):
         super()._resume(known)
         checkpoint = self._store.load(self._topic_target.client, self._topic, self._route.report)
         if checkpoint is not None and (checkpoint.kind != self._store.kind or self._check_rewound(checkpoint)):
+            self._reset_state(checkpoint)
             checkpoint = None
-            self._store.clear()
         if not self._store.matches(checkpoint, self._positions):
             self._commit_state([], self._positions)
         remember_changelog(self._topic)
         self._merge = self._create_merge(known)
+
+    def _reset_state(self, checkpoint: Checkpoint) -> None:
+        """Discard state that was stored under other settings, or at a later position."""
+        self._store.clear()
 
     def _create_merge(self, known: Mapping[int, Position]) -> PartitionMerge | None:
         if len(self._positions) < 2:

@@ -17,7 +17,7 @@ from headworks.core.alert_controls import next_change_s
 from headworks.core.alerts import Findings, Memory, judge, next_check_s
 from headworks.core.consequences import consequences
 from headworks.model.alert_controls import AlertControlsChanged, silences_in
-from headworks.model.alert_rules import AlarmDetail, split_alarm_id
+from headworks.model.alert_rules import AlarmDetail, rule_unit, split_alarm_id
 from headworks.model.alerts import Alert, AlertsSeen, Problem
 from headworks.model.conditions import Condition
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY, PLATFORM_KEY
@@ -42,6 +42,7 @@ class AlertWatch:
         self._controller, self._survey, self._notifier = context.controller, survey, notifier
         self._unit_data = context.unit_data
         self.replication = AlertReplication(context)
+        self._outlasted = dict[str, float]()  # by alert: the time of a retirement after which its device reported
         self.details: AlarmDetails = {}
         self._memory = Memory()
         self._changed, self._urgent = asyncio.Event(), asyncio.Event()
@@ -94,9 +95,16 @@ class AlertWatch:
         problems, alerts = self._problems(state, conditions), self._open_alerts()
         controls, node = state.alert_controls, self.replication.node
         retired_at = {item.key: item.at for item in sorted(controls.retirements.values(), key=lambda item: item.at)}
+        self._outlasted = {id: at for id, at in self._outlasted.items() if id in alerts}
+        for id in alerts if retired_at else ():
+            rule, key = split_alarm_id(id)
+            unit = rule_unit(rule)
+            if key in retired_at and key in self.details.get(unit, ()) and unit not in controls.pending:
+                self._outlasted[id] = retired_at[key]
 
         def is_retired(alert: Alert) -> bool:
-            return retired_at.get(split_alarm_id(alert.problem.about)[1], -inf) >= alert.since_at
+            at = retired_at.get(split_alarm_id(alert.problem.about)[1], -inf)
+            return at >= alert.since_at and at != self._outlasted.get(alert.problem.about)
 
         def resolution(id: str, alert: Alert | None) -> str:
             if id in conditions or id in problems:

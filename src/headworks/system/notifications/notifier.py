@@ -22,7 +22,7 @@ import msgspec
 
 from headworks.config.known_secrets import KnownSecrets
 from headworks.core import notifications
-from headworks.core.notification_routes import receives_warnings, withheld
+from headworks.core.notification_routes import destination_name, receives_warnings, withheld
 from headworks.core.refused_notices import Refusals
 from headworks.errors import Error
 from headworks.foundation import files
@@ -332,11 +332,11 @@ class Notifier:
         blocked = {id for id in failing if self._destinations[id].outbox.queue}
         working = (item.url for id, item in self._destinations.items() if id not in blocked)
         all_failing = bool(blocked) and not any(receives_warnings(self._settings, url) for url in working)
-        numbers = {destination_id(url): number for number, url in enumerate(self._settings.to, 1)}
+        names = {id: destination_name(self._settings, item.url) for id, item in self._destinations.items()}
         conditions = [
             Condition(
                 ID_PREFIX + id,
-                f"cannot send alerts to destination {numbers.get(id, '?')} of `alerts.to`: {error.message}",
+                f"cannot send alerts to {names[id]}: {error.message}",
                 error.hint or "check the URL and the receiver; Headworks retries automatically",
                 "hw alert test",
                 kind=Kind.NOTIFICATION,
@@ -347,7 +347,7 @@ class Notifier:
         conditions += [
             Condition(
                 f"{ID_PREFIX}{id}:refused",
-                f"destination {numbers.get(id, '?')} of `alerts.to` has refused {destination.dropped}",
+                f"{names[id]} has refused {destination.dropped}",
                 "check the receiver's limits and filters; it accepts other messages",
                 "hw alert test",
                 kind=Kind.NOTIFICATION,

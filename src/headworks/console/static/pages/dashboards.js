@@ -5,7 +5,7 @@ import { Fault, known, now } from "../connection.js";
 import { csvButton } from "../csv.js";
 import { age, badge, clock, errorTitle, h, head, many, nothing, qualityBadge, span } from "../parts.js";
 import { SERIES_MAX, poll } from "../series_chart.js";
-import { loadRules, thresholdsFor } from "../thresholds.js";
+import { inactiveRulesFor, inactiveText, loadRules, thresholdsFor } from "../thresholds.js";
 import { TrendChart, historyLink, loadTrend, measured, pathOf } from "../trends.js";
 
 const POLL_MS = 3000;
@@ -51,9 +51,10 @@ function tile(spec, entry, result, period_s) {
 
 function drawPanel(view, { period_s }, spec, index, result = {}) {
   const { values, chart, fault } = result, unit = spec.unit || result.unit;
-  const thresholds = thresholdsFor(spec.topic, spec.field, values?.map(({ key }) => key));
+  const keys = values?.map(({ key }) => key), thresholds = thresholdsFor(spec.topic, spec.field, keys);
   const figure = () => view.keep(`chart ${index}`, () => new TrendChart(view, Math.max(CHART_PX, view.query.wall ? Math.round(innerHeight * WALL_CHART_FRACTION) : 0)));
-  const notes = [fault && errorTitle(fault.message), chart?.warning, result.hasMore && `Showing only the first ${SERIES_MAX} keys.`].filter(Boolean);
+  const notes = [...inactiveRulesFor(view, spec.topic, spec.field, keys).map(inactiveText),
+    fault && errorTitle(fault.message), chart?.warning, result.hasMore && `Showing only the first ${SERIES_MAX} keys.`].filter(Boolean);
   return h("section", { class: "panel", "data-key": `panel ${index}` },
     h("header", {}, h("h2", {}, spec.title, spec.trend && unit && h("span", { class: "soft" }, ` (${unit})`)),
       spec.trend ? chart && csvButton(`${spec.topic}-${spec.field}`, () => chart.series) : h("span", { class: "soft small" }, thresholds.map(({ label, value }) => `${label}: ${value}`).join(" · "))),
@@ -64,7 +65,8 @@ function drawPanel(view, { period_s }, spec, index, result = {}) {
 
 export async function page(view) {
   view.refresh({ every_s: 10 });
-  const { dashboards } = await view.get("v1/dashboards");
+  // Only the first draw waits, so that the ages keep counting while the platform hangs.
+  const dashboards = view.background("v1/dashboards", POLL_MS).dashboards ?? (await view.get("v1/dashboards")).dashboards;
   if (!dashboards.length) return [head("Dashboards"), h("section", { class: "panel" }, nothing("No dashboards yet.", "Define one in platform.yaml and apply the file:"), h("div", { class: "in" }, h("pre", { class: "source" }, EXAMPLE)))];
   const dashboard = view.args[0] ? dashboards.find(({ name }) => name === view.args[0]) : dashboards[0];
   if (!dashboard) throw new Fault({ message: `cannot find the dashboard ${view.args[0]}`, hint: "It is not in the applied configuration." });

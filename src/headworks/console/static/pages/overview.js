@@ -8,6 +8,7 @@ import { Fault, known, loadAlerts, loadCounts, now, on } from "../connection.js"
 import { chips, command, count, eventText, h, head, isRequest, linkTo, many, nothing, pager, panel, searchField, short, span, time, when } from "../parts.js";
 import { lastSeen, lostNodes, nodesPanel, offlineNodes } from "../nodes.js";
 import { pauseOfAll } from "../pauses.js";
+import { inactiveRules, inactiveText } from "../thresholds.js";
 
 const ALERTS = 25; // per page
 const TREND_S = 3600;
@@ -39,7 +40,7 @@ const behind = (view) => view.keep("behind", () => {
   return seen;
 }).found;
 
-function title({ alerts, counts: { all }, report: { unmet } }, counts) {
+function title({ alerts, counts: { all }, report: { unmet } }, counts, inactive) {
   const lost = lostNodes();
   if (lost.length) return `${lost.length > 1 ? `${lost.length} nodes are` : `${lost[0].name} is`} unreachable`;
   const deployments = alerts.filter(({ kind }) => kind === "deployment").length;
@@ -48,6 +49,7 @@ function title({ alerts, counts: { all }, report: { unmet } }, counts) {
   const isSuperseded = unmet > 0 && deployments === all; // by the one in progress
   if (all && !isSuperseded) return many(all, "alert");
   if (unmet) return "Deployment in progress"; // only units that are being deployed are unmet without being a problem
+  if (inactive.length) return `${many(inactive.length, "rule is", "rules are")} not running`;
   const offline = offlineNodes();
   if (offline.length) return `${many(counts.ok, "unit is", "units are")} healthy; ${offline.length > 1 ? `${offline.length} edge nodes are` : `${offline[0].name} is`} offline`;
   return counts.all === 1 ? "1 unit is healthy" : `All ${count(counts.all)} units are healthy`;
@@ -119,10 +121,13 @@ export async function page(view) {
   }
   const late = behind(view).filter(({ unit }) => !listing.alerts.some(({ about }) => about === `stage:${unit}`)); // a blocked stage lags too
   const lost = lostNodes();
+  const inactive = inactiveRules(view);
   const slow = (report.unreachable ?? []).map((node) => node.node).filter((name) => !known.nodes.some((node) => node.lost && node.name === name));
   return [
-    head(title(listing, counts), listing.counts.all > 0 && [`${count(listing.counts.unacknowledged)} unacknowledged. `,
+    head(title(listing, counts, inactive), listing.counts.all > 0 && [`${count(listing.counts.unacknowledged)} unacknowledged. `,
       report.waiting > 0 && [h("a", { href: "#/units?show=waiting" }, many(report.waiting, "dependent unit is waiting", "dependent units are waiting")), ". "], `${many(counts.ok, "unit is", "units are")} healthy.`], alertTabs("overview")),
+    inactive.length > 0 && h("p", { class: "warn", "data-key": "inactive rules" }, h("a", { href: linkTo(inactive[0].unit) }, inactiveText(inactive[0])),
+      inactive.length > 1 && ` The same applies to ${many(inactive.length - 1, "other rule")}.`),
     alertsPanel(view, listing, query),
     lost.length + late.length > 0 && h("section", { class: "panel", "aria-label": "Platform problems" },
       lost.map((node) => h("article", { class: "problem", "data-key": `@${node.name}` }, h("p", { class: "cause bad" }, `Node ${node.name} is unreachable`, lastSeen(node)),

@@ -10,10 +10,11 @@ from headworks.model.merged_response import MergedResponse
 from headworks.model.thresholds import Threshold, fields_in, thresholds_in
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.health.sources.rules import is_evaluating
 
 
 class RuleThresholds(msgspec.Struct, frozen=True):
-    """The data that an alert rule watches. `key` and `by` are as configured."""
+    """The data that a rule watches. `key` and `by` are as configured. A stopped rule is not `evaluating`."""
 
     unit: str
     topic: str
@@ -21,6 +22,7 @@ class RuleThresholds(msgspec.Struct, frozen=True):
     by: str
     fields: list[str]
     thresholds: list[Threshold]
+    evaluating: bool
 
 
 class Thresholds(MergedResponse, frozen=True):
@@ -43,9 +45,17 @@ class Thresholds(MergedResponse, frozen=True):
 @endpoint("GET", "/v1/thresholds", anywhere=True)
 async def thresholds(context: ApiContext, http: Http) -> Thresholds:
     """List the fields and thresholds of the alert rules."""
-    spec = context.controller.state.spec
+    spec, targets = context.controller.state.spec, context.unit_data.stage_targets()
     rules = [
-        RuleThresholds(name, unit.stage.source, rule.key, rule.by, fields_in(rule.when), thresholds_in(rule.when))
+        RuleThresholds(
+            name,
+            unit.stage.source,
+            rule.key,
+            rule.by,
+            fields_in(rule.when),
+            thresholds_in(rule.when),
+            is_evaluating(targets, name),
+        )
         for name, unit in (spec.units.items() if spec is not None else ())
         if unit.stage is not None and (rule := unit.stage.rule) is not None and rule.notifies
     ]

@@ -23,4 +23,5 @@ async def report_alarms(context: ApiContext, http: Http) -> KeysToRetire:
     context.alerts.record_details(name, report.alarms)
     if report.retired:
         await context.alerts.replication.commit([AlertControlsChanged(applied={name: report.retired})])
-    return KeysToRetire(context.controller.state.alert_controls.retiring(name))
+    controls = context.controller.state.alert_controls
+    return KeysToRetire({id: (key, controls.retirements[id].at) for id, key in controls.retiring(name).items()})

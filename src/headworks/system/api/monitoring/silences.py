@@ -16,8 +16,10 @@ from headworks.model.alert_controls import (
     AlertControlsChanged,
     Pattern,
     Silence,
+    SilenceIndex,
     Time,
 )
+from headworks.model.alert_rules import RULE, rule_unit
 from headworks.model.merged_response import Unreachable
 from headworks.system.alerts.shapes import SilenceShape, silence_shape
 from headworks.system.api.context import ApiContext
@@ -57,6 +59,7 @@ class StoredSilence(msgspec.Struct, frozen=True):
 
     silence: SilenceShape
     unreachable: list[Unreachable]
+    warning: str = ""
     schema: str = "hw.silence/1"
 
 
@@ -87,9 +90,18 @@ async def add_silence(context: ApiContext, http: Http) -> StoredSilence:
     if len(stored) >= CONTROLS_MAX or (silence.has_wildcards and wildcards >= WILDCARDS_MAX):
         text = f"cannot add the silence: the limit is {CONTROLS_MAX:,}, of which {WILDCARDS_MAX} may have wildcards"
         raise Refused(text, hint="list them with `hw alert silences`")
-    return StoredSilence(
-        silence_shape(silence, now), await context.alerts.replication.publish(AlertControlsChanged((silence,)))
-    )
+    unreachable = await context.alerts.replication.publish(AlertControlsChanged((silence,)))
+    return StoredSilence(silence_shape(silence, now), unreachable, _pattern_warning(context, silence))
+
+
+def _pattern_warning(context: ApiContext, silence: Silence) -> str:
+    """A silence may precede its alerts, so a pattern without matches is not an error."""
+    state, index = context.controller.state, SilenceIndex([silence], context.alerts.replication.node)
+    if any(map(index.find, state.alerts)):
+        return ""
+    rule = silence.pattern.removeprefix(f"{RULE}:")
+    hint = f"; to silence the devices of the rule, use '{RULE}:{rule}:*'" if rule_unit(rule) in state.instances else ""
+    return f"the pattern currently matches no open alert{hint}"
 
 
 @endpoint("POST", "/v1/silences/{id}", body=SilenceEnd)

@@ -96,7 +96,10 @@ def rule_resolution(state: State, targets: StageTargets, id: str, text: str) -> 
     name = id.split(":")[1]
     if (unit := rule_unit(name)) not in state.instances:
         return f"rule {name} no longer runs on this node"
-    return "" if _alarms(targets, unit) is None else f"resolved: {text or id}"
+    if (alarms := _alarms(targets, unit)) is None:
+        return ""
+    is_dropped = len(alarms.dropped) == ALARMS_MAX if id == others_id(name) else split_alarm_id(id)[1] in alarms.dropped
+    return f"{'rule changed, state unknown' if is_dropped else 'resolved'}: {text or id}"
 
 
 def _alarms(targets: StageTargets, instance: str) -> Alarms | None:
