@@ -48,6 +48,7 @@ class Alarms(TypedDict):
     more: int
     newest_at: float
     is_idle: bool
+    dropped: list[str]
 
 class AlertCounts(TypedDict):
     total: int
@@ -974,6 +975,7 @@ class StoreSecret(TypedDict):
 class StoredSilence(TypedDict):
     silence: SilenceShape
     unreachable: list[Unreachable]
+    warning: str
     schema: str
 
 class TargetResult(TypedDict):
