@@ -26,7 +26,7 @@ class Cause(Enum):
     DROPPED_BY_BROKER = "messages that the MQTT broker has dropped, judging by its packet ids"
     OVERFLOWS = "overflows of a queue in the server"
     DROPPED_RECORDS = "records dropped because the topic was unavailable or too slow"
-    RESTART_GAP = "readings missed while the stage was not running"
+    RESTART_GAP = "readings missed while the stage was not running, at least"
 
 
 @dataclass

@@ -115,5 +115,5 @@ def test_the_polls_between_two_runs_are_counted() -> None:
         source, stopped_at = poller.source, time.time() - 4.5 * 3600
         positions = source.resume({0: Position(7, f"at={stopped_at * 1000:.0f}")})
         (batch,) = wait_for(lambda: source.read(positions, 0.1))
-        assert source.missed.warning == "readings missed while the stage was not running: 6"
+        assert source.missed.warning == "readings missed while the stage was not running, at least: 6"
         assert int(batch.following.note.removeprefix("at=")) / 1000 > stopped_at + 4 * 3600

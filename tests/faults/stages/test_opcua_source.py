@@ -195,7 +195,7 @@ def test_variables_that_changed_between_two_runs_are_counted(plc: tuple[int, Any
     reader.source.resume({0: Position(5, f"at={(time.time() - 3600) * 1000:.0f}")})
     reader.expect("old", value=1)
     reader.expect("new", value=1)
-    assert reader.source.missed.warning == "readings missed while the stage was not running: 1"
+    assert reader.source.missed.warning == "readings missed while the stage was not running, at least: 1"
 
 
 class Accounts:
