@@ -67,7 +67,7 @@ def test_nothing_is_read_after_a_malformed_message(bad: str) -> None:
 
 
 def test_acknowledgements_keep_their_order() -> None:
-    assert acknowledgements([258, 1]).hex() == "4002010240020001"
+    assert acknowledgements([258, 1, 1]).hex() == "400201024002000140020001"
 
 
 TIMES = st.none() | st.datetimes(datetime(1601, 1, 1), timezones=st.just(UTC))

@@ -335,3 +335,38 @@ def test_the_index_spares_footers_and_notices_changes_and_damage(archive, monkey
     assert footers_read() == 1
     archive.storage.write_index(archive.storage.read_index()[:-1])
     assert footers_read() == 3
+
+
+def test_a_merge_that_repeats_rows_is_not_committed(archive, monkeypatch):
+    archive.fill(5, 0)
+    monkeypatch.setattr(merging, "_groups", lambda tables: iter([*tables] * 2))
+    with pytest.raises(Corrupt, match="2 rows instead of 1"):
+        archive.maintain()
+
+
+def test_a_merge_does_not_reuse_the_name_of_a_file_that_was_moved_away(archive):
+    archive.fill(5, 5)
+    archive.maintain()
+    (path,) = archive.path.glob("s+*")
+    path.unlink()
+    archive.fill(0)
+    archive.maintain()
+    assert archive.numbers() == [1, 2] and [*archive.lineage().merged] == [f"s+{day_of(ago(5))}-000000002.parquet"]
+
+
+def test_late_rows_stay_behind_a_merged_file_with_other_types(archive):
+    for fields in ({}, {"v": 1}, {"v": 1.5}, {}):
+        archive.write(*[ago(5)] * (1 if archive.count else 9), keys=[b"a"], **fields)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(merging, "REWRITE_ROWS", 0 if fields else 100)
+            archive.maintain()
+    assert [row["n"] for row in archive.rows()] == [*range(12)]
+
+
+def test_a_stopping_stage_deletes_no_further_file(archive, monkeypatch):
+    archive.fill(30, 30, 0)
+    expiring, delete = route(target="parquet:x?retention=2d", group="main.s.to.x"), archive.storage.delete
+    monkeypatch.setattr(archive.storage, "delete", lambda file: (delete(file), expiring.stopping.set()))
+    with pytest.raises(Unavailable, match="stopping"):
+        Maintenance(expiring, archive.storage, 1).run_once()
+    assert archive.numbers() == [1, 2]
