@@ -7,12 +7,14 @@ offsets on, have each record exactly once, whatever their timestamps.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import groupby
 
 import pyarrow as pa
 
 from headworks.operations.topics.chunks import OffsetRanges, offset_ranges
-from headworks.stage.archives.file_index import FileIndex, may_have_keys
-from headworks.stage.archives.file_names import day_of
+from headworks.stage.archives.file_index import TIME_MIN, FileIndex, may_have_keys
+from headworks.stage.archives.file_names import DAY_MS, RECOMPUTED, day_of
+from headworks.stage.archives.lineage import lineage_path, read_lineage
 from headworks.stage.archives.maintenance import same_writers
 from headworks.stage.archives.parquet import Head
 from headworks.stage.archives.storage import DirectoryStorage, Storage, StoredFile
@@ -22,9 +24,14 @@ from headworks.streams.client.interface import KafkaClient
 
 
 class ArchiveSnapshot:
-    """List the files within `storage.reading()`. Afterwards, a merge can delete them."""
+    """List the files within `storage.reading()`. Afterwards, a merge can delete them.
 
-    def __init__(self, storage: Storage, period: range) -> None:
+    With `origin`, files of another origin are omitted. Rows before `kept_from_ms` may have expired.
+    """
+
+    def __init__(self, storage: Storage, period: range, origin: str = "", kept_from_ms: int = TIME_MIN) -> None:
+        self._origin, self._kept_from_ms = origin, kept_from_ms
+        self._missing_days = list[str]()
         self.storage, self._period = storage, period
         self.files = self._listed = list[StoredFile]()
         self.index = FileIndex(storage)
@@ -54,23 +61,70 @@ class ArchiveSnapshot:
             if file.name.writer in own
             and not (file.name.is_original and file.name.writer == writer and file.name.number > head.number)
         ]
+        self._missing_days = sorted({*self._find_missing_days(own)})
 
-    def topic_ranges(self, cluster: KafkaClient, topic: str) -> tuple[OffsetRanges, OffsetRanges]:
-        """The offsets before the archive's oldest row, which it has skipped or deleted, and those after its end."""
-        ranges, earlier, later = offset_ranges(cluster, topic, self._period.start), OffsetRanges(), OffsetRanges()
-        oldest_ms = self._oldest_ms()
-        archived = None if oldest_ms is None else offset_ranges(cluster, topic, oldest_ms)
+    def _find_missing_days(self, writers: set[str]) -> Iterator[str]:
+        """The days of the period that have lost a merged file. A recompute deletes such files on purpose."""
+        storage, period = self.storage, self._period
+        if not isinstance(storage, DirectoryStorage) or RECOMPUTED in writers:
+            return
+        for writer in writers:
+            lineage = read_lineage(lineage_path(storage.directory, storage.prefix + writer))
+            lineage.note_missing({file.name.text for file in self.files})
+            for start_ms in (newest_ms - newest_ms % DAY_MS for newest_ms in lineage.missing.values()):
+                if max(self._kept_from_ms, period.start - DAY_MS) < start_ms < period.stop:
+                    yield day_of(start_ms)
+
+    def topic_ranges(self, cluster: KafkaClient, topic: str) -> list[tuple[OffsetRanges, range]]:
+        """The offsets and times of the records before the archive's oldest row, and of those after its end.
+
+        A late record can have any offset. Searching all of them is slow, and needed only if files are missing.
+        """
+        period, earlier, later = self._period, OffsetRanges(), OffsetRanges()
+        ranges = offset_ranges(cluster, topic, period.start)
+        if (oldest_ms := self._oldest_ms()) is None:
+            return [(ranges, period)]
+        archived = offset_ranges(cluster, topic, oldest_ms)
+        lacks_files = period.start < self._kept_from_ms or self._omits_files()
         for partition, offsets in ranges.items():
             position = self.head.positions.get(partition[1])
-            end = max(offsets.start, position.offset if position and archived else 0)
-            earlier[partition] = range(offsets.start, min(end, archived[partition].start if archived else 0))
+            end = max(offsets.start, position.offset if position else 0)
+            earlier[partition] = range(
+                offsets.start, min(end, offsets.stop if lacks_files else archived[partition].start)
+            )
             later[partition] = range(end, offsets.stop)
-        return earlier, later
+        before = range(period.start, min(period.stop, oldest_ms))
+        return [(earlier, before), (later, period)] if before else [(later, period)]
 
     def _oldest_ms(self) -> int | None:
-        first = min((file.name.partition for file in self.files if file.name.partition), default="")
-        summaries = (self.index.summary(file) for file in self.files if file.name.partition in ("", first))
-        return min((summary.oldest_ms for summary in summaries if summary.rows), default=None)
+        """Of the `date=` directories, only the first with rows is read."""
+        times_ms = list[int]()
+        by_date = sorted(self.files, key=lambda file: file.name.partition)
+        for date, files in groupby(by_date, lambda file: file.name.partition):
+            summaries = [summary for summary in map(self.index.summary, filter(self.has_origin, files)) if summary.rows]
+            times_ms += (summary.oldest_ms for summary in summaries)
+            if date and summaries:
+                break
+        return min(times_ms, default=None)
+
+    def has_origin(self, file: StoredFile) -> bool:
+        """Files of earlier releases do not record their origin, and are trusted."""
+        return not self._origin or self.index.summary(file).origin in ("", self._origin)
+
+    def _omits_files(self) -> bool:
+        omitted = (file for file in self.candidates() if not self.has_origin(file))
+        return any(self.index.summary(file).overlaps(self._period) for file in omitted)
+
+    @property
+    def warning(self) -> str:
+        """Set if files of the period are omitted or missing. Call `fill_index` first."""
+        if self._missing_days:
+            reason = f"merged files of {self.storage.prefix} are missing, the first from {self._missing_days[0]}"
+        elif self._omits_files():
+            reason = f"it omits the files that {self.storage.prefix} wrote while it did not copy this topic unchanged"
+        else:
+            return ""
+        return f"the history of {self._origin} may be incomplete: {reason}"
 
     def candidates(self) -> list[StoredFile]:
         """The files that determine the columns: in a bucket, those of the period's dates, or else the last one."""
@@ -87,4 +141,4 @@ class ArchiveSnapshot:
     def is_needed(self, file: StoredFile, key_prefixes: Sequence[str]) -> bool:
         """Whether a file may have rows of the period whose key starts with one of the prefixes."""
         summary = self.index.summary(file)
-        return summary.overlaps(self._period) and may_have_keys(summary.keys, key_prefixes)
+        return self.has_origin(file) and summary.overlaps(self._period) and may_have_keys(summary.keys, key_prefixes)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,6 +13,7 @@ import msgspec
 from headworks.connectors.table import TARGETS, connectors_of
 from headworks.errors import NotFound, Refused
 from headworks.extras import install_command, is_installed
+from headworks.foundation.durations import duration
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stages import Address, StageSpec, group_of, without_topic_options
 from headworks.names import short, split_app
@@ -54,8 +56,10 @@ class ParquetArchive:
         if not is_installed(extra := self._target.kind):
             message = f"cannot read {self._target.shown}: the extra `{extra}` is not installed"
             raise Refused(message, hint=install_command(extra))
+        from headworks.stage.archives.origin import stage_origin
         from headworks.stage.archives.parquet import file_prefix
 
+        self._origin = stage_origin(stage)
         self._prefix = file_prefix(group_of(stage.position_name(*split_app(unit.full_name)), self._target))
         self.warning = f"{name} has several Parquet targets; reading {self._target.shown}" if targets[1:] else ""
 
@@ -77,10 +81,13 @@ class ParquetArchive:
     def history(self, period: range, cluster: KafkaClient, topic: str) -> Iterator[ArchiveSnapshot]:
         """Like `snapshot`, for continuing in the archive's topic. There may be no files yet."""
         from headworks.operations.archive_snapshot import ArchiveSnapshot
+        from headworks.stage.archives.file_index import TIME_MIN
 
         storage, head_of = self._open()
+        retention = self._target.options.get("retention")
+        kept_from_ms = round((time.time() - duration(retention)) * 1000) if retention else TIME_MIN
         with storage.reading():
-            snapshot = ArchiveSnapshot(storage, period)
+            snapshot = ArchiveSnapshot(storage, period, self._origin, kept_from_ms)
             snapshot.list_committed(cluster, topic, head_of)
             yield snapshot
 

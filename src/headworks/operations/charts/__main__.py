@@ -93,18 +93,20 @@ class Charts:
     def _draw(self, request: ChartRequest, period: range, archive: ParquetArchive | None) -> Iterator[Response]:
         """A scan may be abandoned, so it holds no lock on the archive, and starts again if a file vanishes."""
         for attempt in range(1, ATTEMPTS_MAX + 1):
-            downsampler = Downsampler(request.visible)
+            downsampler, warnings = Downsampler(request.visible), [archive.warning] if archive else []
             try:
-                for extract in self._extracts(request, period, archive):
+                for extract in self._extracts(request, period, archive, warnings):
                     downsampler.add(extract)
                     yield {"pending": downsampler.count}
                 break
             except FileNotFoundError:
                 if attempt == ATTEMPTS_MAX:
                     raise
-        yield downsampler.result() | {"warning": archive.warning if archive else ""}
+        yield downsampler.result() | {"warning": "; ".join(filter(None, warnings))}
 
-    def _extracts(self, request: ChartRequest, period: range, archive: ParquetArchive | None) -> Iterator[Extract]:
+    def _extracts(
+        self, request: ChartRequest, period: range, archive: ParquetArchive | None, warnings: list[str]
+    ) -> Iterator[Extract]:
         settings = request.selection, self._zone, self._secrets.redactor(), self._cache
         if archive is None:
             with connected(self._client) as (cluster, _):
@@ -122,8 +124,9 @@ class Charts:
             with archive.history(period, cluster, request.topic) as snapshot:
                 archived = ArchiveScanner(*settings).scan(snapshot, period)
             yield from (Extract({}) for _ in snapshot.fill_index())
-            for ranges in snapshot.topic_ranges(cluster, request.topic):  # first, before retention deletes them
-                yield from TopicScanner(*settings).scan(cluster, ranges, period)
+            warnings.append(snapshot.warning)
+            for ranges, times in snapshot.topic_ranges(cluster, request.topic):  # first, before retention deletes them
+                yield from TopicScanner(*settings).scan(cluster, ranges, times)
         yield from archived
 
 

@@ -11,11 +11,13 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 import duckdb
+import pyarrow as pa
 
 from headworks.errors import Error, Refused
 from headworks.model.device_values import example
 from headworks.operations.query.scan import ALL_TIME, expressions, narrowed, needed_keys, select_of
-from headworks.operations.query.tables import TableCatalog, column_types
+from headworks.operations.query.tables import TableCatalog, stored_columns
+from headworks.stage.archives.parquet_columns import exact_type
 
 FETCH_ROWS = 2048
 TIME_MS_MAX = 9 * 10**15  # DuckDB counts microseconds in 64 bits
@@ -118,18 +120,17 @@ def _create_view(database: duckdb.DuckDBPyConnection, catalog: TableCatalog, sch
     types = [
         {column.lower(): str(kind) for column, kind in zip(part.columns, part.types, strict=True)} for part in relations
     ]
-    mixed = {
-        column
-        for column, stored in column_types([*chain(*writers)]).items()
-        if len(stored) > 1 and ("string" in stored or len({own[column] for own in types if column in own}) > 1)
-    }
-    for column in sorted(mixed):
-        catalog.warn_mixed(name, column)
+    casts = dict[str, str]()
+    for column, fields in sorted(stored_columns([*chain(*writers)]).items()):
+        stored = {str(field.type) for field in fields}
+        if len(stored) > 1 and ("string" in stored or len({own[column] for own in types if column in own}) > 1):
+            if (exact := exact_type(fields)) is None:
+                catalog.warn_mixed(name, column)
+            casts[column] = "::varchar" if exact is None else f"::{_sql_type(exact)}"
     selects, where = [], _where(catalog.scan.period)
     for paths, relation in zip(writers, relations, strict=True):
         columns = ", ".join(
-            f"{_quoted(column)}{'::varchar' * (column.lower() in mixed)} as {_quoted(column)}"
-            for column in relation.columns
+            f"{_quoted(column)}{casts.get(column.lower(), '')} as {_quoted(column)}" for column in relation.columns
         )
         files = ", ".join(_quoted(str(path), "'") for path in paths)
         selects.append(f"select {columns} from read_parquet([{files}], union_by_name=1, hive_partitioning=0) {where}")
@@ -138,6 +139,12 @@ def _create_view(database: duckdb.DuckDBPyConnection, catalog: TableCatalog, sch
     view = f"{_quoted(schema or 'main')}.{_quoted(name)}"
     database.execute(f"create view {view} as {' union all by name '.join(selects)}")
     return view
+
+
+def _sql_type(number: pa.DataType) -> str:
+    if pa.types.is_list(number):
+        return f"{_sql_type(number.value_type)}[]"
+    return f"decimal({number.precision}, {number.scale})" if pa.types.is_decimal(number) else str(number)
 
 
 def _where(period: range) -> str:

@@ -6,7 +6,6 @@ import tempfile
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
-from itertools import chain
 from pathlib import Path
 
 import pyarrow as pa
@@ -109,15 +108,17 @@ class TableCatalog:
     ) -> list[Path]:
         """With `archive`, only the records that it lacks."""
         period, rows = self.scan
-        parts = archive.topic_ranges(cluster, name) if archive else [offset_ranges(cluster, name, period.start)]
+        parts = (
+            archive.topic_ranges(cluster, name) if archive else [(offset_ranges(cluster, name, period.start), period)]
+        )
         keys = self.keys if archive else ()  # the columns of a topic depend on all of its keys
         self.has_skipped_keys |= bool(keys)
         with closing(QueryCache(self._client().home)) as cache:
             topic = TopicConversion(name, reader, directory, cache)
             if archive:
                 topic.continue_from(archive.head.schema)
-            for chunk in chain.from_iterable(chunks_in(cluster, ranges) for ranges in parts):
-                topic.add_chunk(chunk, period, keys)
+            for chunk, times in ((chunk, times) for ranges, times in parts for chunk in chunks_in(cluster, ranges)):
+                topic.add_chunk(chunk, times, keys)
                 if rows is not None and topic.rows >= rows:
                     break
         if not topic.paths:  # a record outside the period provides the columns
@@ -133,12 +134,12 @@ class TableCatalog:
 
     def _archive(self, archive: ParquetArchive, snapshot: ArchiveSnapshot, directory: Path) -> dict[str, list[Path]]:
         """Skipping files must not change the columns, so an empty file stands for each of their schemas."""
-        if archive.warning:
-            self.warn(archive.warning)
         for _ in snapshot.fill_index():
             pass
+        for warning in filter(None, (archive.warning, snapshot.warning)):
+            self.warn(warning)
         writers, schemas = defaultdict[str, list[Path]](list), set[tuple[str, int]]()
-        for file in snapshot.candidates():
+        for file in filter(snapshot.has_origin, snapshot.candidates()):
             schema = file.name.writer, snapshot.index.summary(file).schema
             is_needed = snapshot.is_needed(file, self.keys or [""])
             if schema in schemas and not is_needed:
@@ -155,13 +156,13 @@ class TableCatalog:
         return writers
 
 
-def column_types(paths: Sequence[Path]) -> dict[str, set[str]]:
-    """The types that each column has in these files, by lower-case name."""
-    types = defaultdict[str, set[str]](set)
+def stored_columns(paths: Sequence[Path]) -> dict[str, list[pa.Field]]:
+    """The definitions of each column in these files, by lower-case name."""
+    columns = defaultdict[str, list[pa.Field]](list)
     for path in paths:
         try:
             for field in pq.read_schema(path):
-                types[field.name.lower()].add(str(field.type))
+                columns[field.name.lower()].append(field)
         except pa.ArrowInvalid as error:
             raise Corrupt(f"cannot read {path.name}: {error}", hint="restore the file, or move it away") from error
-    return types
+    return columns

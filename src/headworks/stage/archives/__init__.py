@@ -4,6 +4,7 @@ parquet.py       writes the records as they arrive; `parquet_s3.py` does so for 
 file_names.py    the names of a stage's files
 storage.py       lists and opens them; `s3_storage.py` does so for a bucket
 file_index.py    the time range, keys and columns of each file
+origin.py        the topic that a file is a copy of
 maintenance.py   applies `retention` and `merge` in the background
 merging.py       chooses and merges files, using `external_sort.py`; `lineage.py` records which were merged
 rewrite.py       replaces several files atomically

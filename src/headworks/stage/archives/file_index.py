@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from headworks.errors import Corrupt
+from headworks.stage.archives.origin import file_origin
 from headworks.stage.archives.parquet_columns import TIME
 from headworks.stage.archives.storage import Storage, StoredFile
 
@@ -34,6 +35,7 @@ class Summary(NamedTuple):
     keys: tuple[str, str] | None
     schema: int  # equal numbers mean equal columns
     is_stage_output: bool
+    origin: str
 
     def overlaps(self, period: range) -> bool:
         """Whether it may have rows of a period."""
@@ -97,8 +99,9 @@ class FileIndex:
         keys = _file_bounds(footer, "key") if is_ours and file.name.day else None
         number = self._stored.schemas.index(columns)
         is_output = is_ours and (times is not None or not footer.num_rows)
+        origin = file_origin(footer)
         return Summary(
-            file.size_bytes, file.modified_ns, footer.num_rows, oldest_ms, newest_ms, keys, number, is_output
+            file.size_bytes, file.modified_ns, footer.num_rows, oldest_ms, newest_ms, keys, number, is_output, origin
         )
 
 

@@ -202,13 +202,13 @@ def next_merge(candidates: Sequence[StoredFile], index: FileIndex, now: float) -
         end = next((number for number, file in enumerate(own) if last_day(file) > day), len(own))
         if end < len(own) and index.summary(own[end]).oldest_ms // DAY_MS <= day:
             end += 1
-        return list(_of_same_types(own[:end], index))
+        return list(_mergeable(own[:end], index))
     return []
 
 
-def _of_same_types(originals: Sequence[StoredFile], index: FileIndex) -> Iterator[StoredFile]:
-    schema = index.schema(originals[0])
+def _mergeable(originals: Sequence[StoredFile], index: FileIndex) -> Iterator[StoredFile]:
+    schema, origin = index.schema(originals[0]), index.summary(originals[0]).origin
     for file in originals:
-        if (schema := united_schema([schema, index.schema(file)])) is None:
+        if (schema := united_schema([schema, index.schema(file)])) is None or index.summary(file).origin != origin:
             return
         yield file

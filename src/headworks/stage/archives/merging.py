@@ -2,7 +2,7 @@
 
 Every row goes to the day of its own timestamp, so late records need no special case. The files that a day already has
 are rewritten only if that costs little compared with its new rows; otherwise the day gets another file. No value is
-ever converted: files in which a column has different types are not merged with each other.
+ever converted: files are not merged with each other if they differ in the type of a column, or in their origin.
 
 `maintenance.py` runs this module as a process, which only prepares files, and commits them (`rewrite.py`).
 """
@@ -32,6 +32,7 @@ from headworks.stage.archives.external_sort import sorted_tables
 from headworks.stage.archives.file_index import FileIndex, unreadable
 from headworks.stage.archives.file_names import DAY_MAX, DAY_MS, day_of
 from headworks.stage.archives.lineage import lineage_path, read_lineage
+from headworks.stage.archives.origin import ORIGIN
 from headworks.stage.archives.parquet_columns import TIME, united_schema, with_columns
 from headworks.stage.archives.rewrite import Rewrite
 from headworks.stage.archives.storage import DirectoryStorage, StoredFile
@@ -49,6 +50,7 @@ class Merge:
     def __init__(self, storage: DirectoryStorage, originals: Sequence[StoredFile]) -> None:
         self._directory, self._originals = storage.directory, originals
         self._index, writer = FileIndex(storage), originals[0].name.writer
+        self._origin = self._index.summary(originals[0]).origin
         self._prefix = storage.prefix + writer
         self._staged = Rewrite(storage.directory, storage.prefix).staged
         self._merged = [file for file in storage.list_files() if file.name.day and file.name.writer == writer]
@@ -81,7 +83,7 @@ class Merge:
         budgets = {day: max(REWRITE_ROWS, REWRITE_RATIO * rows) for day, rows in new_rows.items()}
         chosen, schema = list[StoredFile](), united_schema(map(self._index.schema, self._originals))
         for file in reversed(self._merged):
-            if (day := file.name.day) in budgets:
+            if (day := file.name.day) in budgets and self._index.summary(file).origin == self._origin:
                 budgets[day] -= self._index.summary(file).rows
                 if budgets[day] < 0 or (wider := united_schema([schema, self._index.schema(file)])) is None:
                     del budgets[day]
@@ -108,7 +110,8 @@ class Merge:
         numbers = count(max(used + 1, self._originals[0].name.number))  # nor the name of a file that was moved away
         for first in groups:
             path = self._staged / f"{self._prefix}+{date}-{next(numbers):09}"
-            with files.creating(path, mode=0o666) as file, merged_writer(file, first.schema) as writer:
+            schema = first.schema.with_metadata({ORIGIN: self._origin})
+            with files.creating(path, mode=0o666) as file, merged_writer(file, schema) as writer:
                 for group in chain([first], islice(groups, FILE_GROUPS_MAX - 1)):
                     writer.write_table(group)
             rows += pq.read_metadata(path).num_rows

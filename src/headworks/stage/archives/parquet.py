@@ -33,6 +33,7 @@ from headworks.foundation.durations import duration
 from headworks.model.stages import stage_of_group
 from headworks.stage.archives.lineage import POSITIONS
 from headworks.stage.archives.maintenance import Maintenance
+from headworks.stage.archives.origin import ORIGIN, stage_origin
 from headworks.stage.archives.parquet_columns import Columns
 from headworks.stage.archives.storage import DirectoryStorage
 from headworks.stage.interface import Position
@@ -118,6 +119,7 @@ class ParquetTarget:
         self._stored: dict[int, Position] = {}  # in a file
         self._buffer, self._since = RecordBuffer(), 0.0
         self.maintenance: Maintenance | None = None
+        self.origin = ""
 
     @property
     def warning(self) -> str:
@@ -196,7 +198,7 @@ class ParquetTarget:
             self._store(self._schema.with_metadata(self._metadata(self._number)))
 
     def _metadata(self, number: int) -> dict[bytes, str]:
-        return {POSITIONS: json.dumps(self._positions), NUMBER: str(number)}
+        return {POSITIONS: json.dumps(self._positions), NUMBER: str(number), ORIGIN: self.origin}
 
     def _store(self, schema: pa.Schema) -> None:
         """Write the hidden file."""
@@ -269,4 +271,5 @@ def create_target(route: Route) -> ParquetTarget:
     name, every_s = file_settings(route)
     target = ParquetTarget(route.target.place, name, every_s, route.stopping)
     target.maintenance = Maintenance(route, DirectoryStorage(Path(route.target.place), TAG.sub("", name)), every_s)
+    target.origin = stage_origin(route.spec)
     return target

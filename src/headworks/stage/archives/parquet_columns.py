@@ -176,6 +176,15 @@ def united_schema(schemas: Iterable[pa.Schema]) -> pa.Schema | None:
     return pa.schema(fields.values())
 
 
+def exact_type(fields: Iterable[pa.Field]) -> pa.DataType | None:
+    """A numeric type that holds every value of these columns; None if there is none."""
+    columns = {ColumnState(field_type_of(field.type), FITS_DOUBLE in (field.metadata or {})) for field in fields}
+    for candidate in (*(column.type for column in columns), FLOAT64):
+        if candidate != TEXT and all(column.type == candidate or _widens(column, candidate) for column in columns):
+            return _arrow_type(candidate)
+    return None
+
+
 def with_columns(table: pa.Table, schema: pa.Schema) -> pa.Table:
     """Add the missing columns, filled with null."""
     present = set(table.column_names)

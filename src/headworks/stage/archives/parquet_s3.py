@@ -28,6 +28,7 @@ from headworks.errors import Unavailable
 from headworks.stage.archives.bucket import Bucket
 from headworks.stage.archives.file_names import day_of
 from headworks.stage.archives.maintenance import Maintenance
+from headworks.stage.archives.origin import stage_origin
 from headworks.stage.archives.parquet import EVERY_S, Head, ParquetTarget, RecordBuffer, file_settings
 from headworks.stage.archives.parquet_columns import Columns
 from headworks.stage.archives.s3_storage import STATE, BucketStorage
@@ -138,4 +139,5 @@ def create_target(route: Route) -> S3Target:
     name, every_s = file_settings(route)
     target = S3Target(Bucket(route.target), name, every_s, route.stopping, by_date=by_date)
     target.maintenance = Maintenance(route, BucketStorage(Bucket(route.target), TAG.sub("", name)), every_s)
+    target.origin = stage_origin(route.spec)
     return target

@@ -26,6 +26,7 @@ from headworks.model.field_types import TEXT, FieldType
 from headworks.stage.archives.external_sort import sorted_tables
 from headworks.stage.archives.file_names import stage_names
 from headworks.stage.archives.lineage import lineage_path, read_lineage
+from headworks.stage.archives.origin import NO_TOPIC
 from headworks.stage.archives.parquet import file_prefix
 from headworks.stage.archives.parquet_columns import field_type_of
 from headworks.stage.archives.rewrite import Rewrite
@@ -107,6 +108,8 @@ class ArchiveInput:
         ends = self._lineage.ends
         if any(topic_id != topic.id for _, topic_id in ends.values()):
             raise self._refusal(f"its files are not from the current topic {topic.name}")
+        if self._lineage.origin == NO_TOPIC:
+            raise self._refusal("its newest file was written while the stage changed the records")
         offsets = dict.fromkeys(topic.starts, 0) | {number: offset for number, (offset, _) in ends.items()}
         if any(offsets[number] < start for number, start in topic.starts.items()):
             raise self._refusal(f"{topic.name} has deleted records that it does not have yet")

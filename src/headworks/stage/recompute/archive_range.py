@@ -23,6 +23,7 @@ from headworks.foundation import files
 from headworks.foundation.file_locks import locked
 from headworks.stage.archives.file_names import RECOMPUTED, stage_names
 from headworks.stage.archives.merging import merged_writer
+from headworks.stage.archives.origin import ORIGIN, stage_origin
 from headworks.stage.archives.parquet import BYTES_MAX, RECORDS_MAX, RecordBuffer, file_prefix
 from headworks.stage.archives.parquet_columns import TIME, Columns
 from headworks.stage.archives.rewrite import Rewrite
@@ -102,7 +103,7 @@ class ArchiveRange:
         numbers, total = count(file_number(newest) + 1 if newest else 1), 0
         for buffer in _buffers(chunks):
             with files.creating(self._staged / f"{self._prefix}{RECOMPUTED}-{next(numbers):09}", mode=0o666) as file:
-                buffer.write(file, columns, {})
+                buffer.write(file, columns, {ORIGIN: stage_origin(self._route.spec)})
             total += buffer.count
         return total
 
