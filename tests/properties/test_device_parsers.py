@@ -111,3 +111,8 @@ def test_opcua_changes_equal_those_of_asyncua(values: list[ua.DataValue]) -> Non
 def test_a_truncated_opcua_response_is_never_read_in_part(values: list[ua.DataValue], length: int) -> None:
     with suppress(ua.UaError):
         assert len(parse_response(Buffer(response_with(values)[:length]))[1]) == 2 * len(values)
+
+
+def test_a_split_mqtt_message_is_returned_with_its_last_byte() -> None:
+    data = publish(message := (b"a", b"1", 1, False), None)
+    assert parsed(data * 2, [len(data) + 3], False) == ([message] * 2, b"", False)

@@ -370,3 +370,19 @@ def test_a_stopping_stage_deletes_no_further_file(archive, monkeypatch):
     with pytest.raises(Unavailable, match="stopping"):
         Maintenance(expiring, archive.storage, 1).run_once()
     assert archive.numbers() == [1, 2]
+
+
+def test_files_that_expire_are_not_merged_in_the_same_round(archive):
+    archive.fill(30, 5, 0)
+    archive.maintain("retention=20d&merge=daily")
+    assert archive.names() == [(day_of(ago(5)), 2), ("", 3)]
+
+
+def test_retention_is_not_held_up_by_an_emptied_file_or_a_day_from_a_wrong_clock(archive):
+    archive.write(5000, ago(30))
+    archive.fill(30)
+    archive.maintain()
+    archive.fill(30, 0)
+    pq.ParquetWriter(path := archive.path / "s-000000002.parquet", pq.read_schema(path)).close()
+    archive.maintain("retention=20d")
+    assert archive.names() == [("1970-01-01", 1), ("", 4)]
