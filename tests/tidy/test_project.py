@@ -21,7 +21,7 @@ PERMISSIVE = re.compile(
 COPYLEFT = re.compile(r"GPL|GNU|Mozilla|MPL|EUPL|CDDL|proprietary", re.IGNORECASE)
 
 # Opt-in extras with unmodified LGPL code (psycopg, paramiko, asyncua) or MPL data (certifi).
-CHOSEN_BY_USERS = {"postgresql", "patroni", "machine", "opcua", "acme"}
+CHOSEN_BY_USERS = {"postgresql", "patroni", "machine", "opcua", "acme", "apprise"}
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 
