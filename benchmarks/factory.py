@@ -253,8 +253,8 @@ def main() -> None:
     options = parser.parse_args()
     print(f"{machine.describe()}\n")
     remarks = list[str]()
-    ours = run(headworks, options, remarks)
     theirs = {} if options.alone else run(plain_loop, options, remarks)
+    ours = run(headworks, options, remarks)
     print("| | Headworks | plain loop | Headworks ÷ loop |\n|---|---|---|---|")
     for name, value in ours.items():
         form = ",.0f" if value >= 30 else ".1f"
