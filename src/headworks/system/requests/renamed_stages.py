@@ -15,28 +15,55 @@ from headworks.names import short
 
 Ways = dict[tuple[str, str, str, str], UnitSpec]
 _CREDENTIALS = re.compile(r"(?<=://)(?:\$\{[^}]*\}|[^/?@])*+@")
+_STORES = ("parquet:", "s3:", "sqlite:", "postgresql:", "postgres:", "service:")
+_MAINTENANCE_OPTIONS = ("retention", "merge")
+_WRITING_OPTIONS = ("every", "partition", "ca", "credentials", "session_token", "sslmode", "connect_timeout")
 REWIRE = "to remove or reorder stages, change their `from` and leave each `to` unchanged"
 
 
 def check_renamed(old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]) -> None:
     """Raise Refused if a new stage would copy the source of a removed stage to its target from the beginning."""
     before, now = _routes(old), _routes(new)
+    _check_replaced(before, now)
+    _check_replaced(_by_destination(before), _by_destination(now), only_same_records=True)
+    _check_shortcuts(before, now)
+    _check_respelled(before, now)
+
+
+def _check_replaced(before: Ways, now: Ways, *, only_same_records: bool = False) -> None:
     removed = {route[1:]: (route[0], unit) for route, unit in before.items() if route not in now}
     for route, unit in now.items():
         if route not in before and route[1:] in removed and unit.stage is not None and unit.stage.start == "oldest":
             name, former = removed[route[1:]]
+            if only_same_records and _processing(former) != _processing(unit):
+                continue
             renamed = (
                 f"set `formerly: {name.partition('.')[2]}` to keep the position; to start over, remove the old "
                 "stage first"
             )
+            change = f"replace the stage {short(former.full_name)} with {short(unit.full_name)}: the new stage"
+            if former.full_name == unit.full_name:
+                change = f"change `formerly` of {short(unit.full_name)}: the stage"
             raise Refused(
-                f"cannot replace the stage {short(former.full_name)} with {short(unit.full_name)}: the new stage "
-                "would write all records again",
+                f"cannot {change} would write all records again",
                 hint=REWIRE if any(old_route[0] == route[0] for old_route in before) else renamed,
                 code="renamed_stage",
             )
-    _check_shortcuts(before, now)
-    _check_respelled(before, now)
+
+
+def _processing(unit: UnitSpec) -> object:
+    stage = unit.stage
+    return stage and (stage.sql, stage.program, stage.plugin, stage.options, stage.fields, stage.window_s, unit.env)
+
+
+def _by_destination(routes: Ways) -> Ways:
+    """The routes from topics that append to files or tables, regardless of how they write. Upserts repeat no row."""
+    found: Ways = {}
+    for (name, app, source, target), unit in routes.items():
+        place, _, query = _without_options(target, _WRITING_OPTIONS).partition("?")
+        if _topic_address(source) and target.startswith(_STORES) and "upsert=" not in query:
+            found[name, app, source, f"{place.rstrip('/')}?{'&'.join(sorted(query.split('&')))}"] = unit
+    return found
 
 
 def _check_respelled(before: Ways, now: Ways) -> None:
@@ -104,7 +131,7 @@ def _routes(units: Mapping[str, UnitSpec]) -> Ways:
             unit.stage.position_name(unit.app, unit.name),
             unit.app,
             _without_credentials(unit.stage.source),
-            _without_credentials(target),
+            _without_options(_without_credentials(target), _MAINTENANCE_OPTIONS),
         ): unit
         for unit in units.values()
         if unit.stage is not None
@@ -114,3 +141,12 @@ def _routes(units: Mapping[str, UnitSpec]) -> Ways:
 
 def _without_credentials(address: str) -> str:
     return _CREDENTIALS.sub("", address, count=1)
+
+
+def _without_options(address: str, names: tuple[str, ...]) -> str:
+    """A variable may stand for the start of a store's address. In other addresses, a query can identify the target."""
+    if not address.startswith((*_STORES, "${")):
+        return address
+    place, *options = re.split(r"[?&]", address)
+    query = "&".join(option for option in options if option.partition("=")[0] not in names)
+    return f"{place}?{query}" if query else place
