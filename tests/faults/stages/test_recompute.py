@@ -569,3 +569,16 @@ def test_a_table_is_indexed_and_recomputed_rows_expire_again(line, target, monke
     line.step_until(target, [1])
     line.recompute()
     line.step_until(target, [10])
+
+
+@pytest.mark.parametrize("target", ["postgresql"], indirect=True)
+def test_a_locked_row_delays_only_its_own_expiry(line, target, monkeypatch):
+    monkeypatch.setattr(table_retention, "INTERVAL_S", 0)
+    line.send(-9001, -9000, 1)
+    line.stage(target)
+    with psycopg.connect(target.partition("?")[0]) as other:
+        other.execute("select from results where n = -9000 for update")
+        line.stage(f"{target}&retention=5d")
+        line.send(2)
+        line.step_until(target, [-9000, 1, 2])
+    line.step_until(target, [1, 2])

@@ -40,7 +40,7 @@ class PostgresqlWriter(PostgresqlDatabase):
         return table_name(self, table)
 
     def rows_in(self, clauses: str) -> str:
-        return f"ctid = any(array(select ctid {clauses}))"
+        return f"ctid = any(array(select ctid {clauses} for update skip locked))"
 
     def describe(self, table: str) -> Table:
         columns = {

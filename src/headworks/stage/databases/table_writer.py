@@ -58,7 +58,7 @@ class TableWriter(Database, Protocol):
         """The quoted name of a table for CREATE INDEX."""
 
     def rows_in(self, clauses: str) -> str:
-        """The condition for the rows that `select … CLAUSES` returns."""
+        """The condition for the rows that `select … CLAUSES` returns, skipping those that others have locked."""
 
     def describe(self, table: str) -> Table:
         """Read the definition of a table."""
