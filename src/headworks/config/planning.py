@@ -26,6 +26,7 @@ from typing import Any, Literal
 import msgspec
 
 from headworks.config.reading.value_parsers import size_text
+from headworks.connectors.device_lists import unpack
 from headworks.connectors.table import shown_address
 from headworks.foundation.durations import duration_text
 from headworks.home import Layout
@@ -71,7 +72,7 @@ _PARTS = {  # nested spec field → configuration key
 }
 _DAILY = re.compile(r"(?:(\d+) )?(\d+) (\d+) \* \* \*")  # the cron expression of a time of day
 _TOPIC_KEYS = {"retention_s": "retention", "retention_bytes": "retention.size", "backoff_s": "backoff"}
-_STAGE_KEYS = {"source": "from", "targets": "to", "program": "command"}
+_STAGE_KEYS = {"source": "from", "targets": "to", "program": "command", "devices": "hosts"}
 _BYPASSED = ("sql", "program", "plugin", "window_s")  # the settings that `bypass: true` removes from a stage
 _TASK_RESTART = Restart("never", backoff_s=60.0, backoff_max_s=600.0)
 TEXT_MAX = 60  # characters of a value in a reason
@@ -313,8 +314,22 @@ def _explain_stage(old: StageSpec, new: StageSpec, omitted: tuple[str, ...]) -> 
                 " ".join(map(shown_address, value if key == "to" else [value])) for value in (before, after)
             )
             yield f"{key}: settings changed for {after}" if before == after else f"{key}: {before} → {after}"
+        elif key in ("hosts", "tags"):
+            yield f"{key}: {_explain_rows(before, after)}"
         else:
             yield from _explain_change(key, before, after)
+
+
+def _explain_rows(old: str, new: str) -> str:
+    """Name the rows that differ between two packed lists."""
+    before, after = ({row["name"]: row for row in unpack(text)} for text in (old, new))
+    changes = {
+        "added": [name for name in after if name not in before],
+        "removed": [name for name in before if name not in after],
+        "changed": [name for name, row in after.items() if before.get(name, row) != row],
+    }
+    described = (f"{verb} {len(names)} ({_truncate(', '.join(names))})" for verb, names in changes.items() if names)
+    return ", ".join(described) or "order or format changed"
 
 
 def _is_numbered(unit: UnitSpec) -> bool:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from headworks.config.planning import plan
 from headworks.config.reading.diagnostics import ConfigError
 from headworks.connectors.device_lists import unpack
 from headworks.connectors.modbus import device_address
@@ -48,6 +49,19 @@ def test_a_register_map(tmp_path: Path) -> None:
     content = "Name;Table;Address;Type;Scale;Offset;Null\nt;Input;0x10;INT16;0,1;-40;0x8000\npump;coil;0;;1;0;\n"
     registers = [row["register"] for row in unpack(stage_of(tmp_path, REGISTERS, content).tags)]
     assert registers == ["input 0x10 int16 * 0.1 -40 null=0x8000", "coil 0"]
+
+
+@pytest.mark.parametrize(
+    ("settings", "key", "header", "cell"),
+    [(HOSTS, "hosts", "host", "plc"), (NODES, "tags", "node", "i="), (REGISTERS, "tags", "table,address", "coil,")],
+)
+def test_a_plan_names_the_edited_rows(tmp_path: Path, settings: str, key: str, header: str, cell: str) -> None:
+    specs, text = [], f"version: 1\nplatform: plant\nstages:\n  poll: {{{settings}, to: readings}}\n"
+    for rows in ({"a": 1, "b": 2, "c": 3}, {"b": 2, "c": 4, "d": 5}):
+        (tmp_path / "list.csv").write_text(f"name,{header}\n" + "".join(f"{n},{cell}{v}\n" for n, v in rows.items()))
+        specs.append(loaded_from(tmp_path, text).spec)
+    reasons = [reason for change in plan(*specs).changes for reason in change.why]
+    assert reasons == [f"{key}: added 1 (d), removed 1 (a), changed 1 (c)"]
 
 
 def test_thousands_of_nodes(tmp_path: Path) -> None:
