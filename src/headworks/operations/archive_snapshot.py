@@ -11,8 +11,10 @@ from itertools import groupby
 
 import pyarrow as pa
 
+from headworks.operations.archive_overlap import unarchived_ranges
 from headworks.operations.topics.chunks import OffsetRanges, offset_ranges
-from headworks.stage.archives.file_index import TIME_MIN, FileIndex, may_have_keys
+from headworks.stage.archives.expiry_mark import expired_before_ms
+from headworks.stage.archives.file_index import TIME_MIN, FileIndex, Summary, may_have_keys
 from headworks.stage.archives.file_names import DAY_MS, RECOMPUTED, day_of
 from headworks.stage.archives.lineage import lineage_path, read_lineage
 from headworks.stage.archives.maintenance import same_writers
@@ -32,6 +34,7 @@ class ArchiveSnapshot:
     def __init__(self, storage: Storage, period: range, origin: str = "", kept_from_ms: int = TIME_MIN) -> None:
         self._origin, self._kept_from_ms = origin, kept_from_ms
         self._missing_days = list[str]()
+        self._expired_before_ms, self._uncompared = TIME_MIN, range(0)
         self.storage, self._period = storage, period
         self.files = self._listed = list[StoredFile]()
         self.index = FileIndex(storage)
@@ -54,6 +57,7 @@ class ArchiveSnapshot:
             self.list_all()
             return
         self._listed = self.storage.list_files()
+        self._expired_before_ms = expired_before_ms(self.storage)
         own = same_writers(self.storage, self._listed, writer)
         self.files = [
             file
@@ -71,12 +75,13 @@ class ArchiveSnapshot:
         for writer in writers:
             lineage = read_lineage(lineage_path(storage.directory, storage.prefix + writer))
             lineage.note_missing({file.name.text for file in self.files})
-            for start_ms in (newest_ms - newest_ms % DAY_MS for newest_ms in lineage.missing.values()):
+            unexpired = (newest_ms for newest_ms in lineage.missing.values() if newest_ms >= self._expired_before_ms)
+            for start_ms in (newest_ms - newest_ms % DAY_MS for newest_ms in unexpired):
                 if max(self._kept_from_ms, period.start - DAY_MS) < start_ms < period.stop:
                     yield day_of(start_ms)
 
     def topic_ranges(self, cluster: KafkaClient, topic: str) -> list[tuple[OffsetRanges, range]]:
-        """The offsets and times of the records before the archive's oldest row, and of those after its end.
+        """The offsets and times of the records before the archive's oldest row, in its gaps, and after its end.
 
         A late record can have any offset. Searching all of them is slow, and needed only if files are missing.
         """
@@ -85,7 +90,8 @@ class ArchiveSnapshot:
         if (oldest_ms := self._oldest_ms()) is None:
             return [(ranges, period)]
         archived = offset_ranges(cluster, topic, oldest_ms)
-        lacks_files = period.start < self._kept_from_ms or self._omits_files()
+        complete_from_ms = max([self._expired_before_ms, *(summary.newest_ms + 1 for summary in self._omitted())])
+        lacks_files = period.start < max(self._kept_from_ms, complete_from_ms)
         for partition, offsets in ranges.items():
             position = self.head.positions.get(partition[1])
             end = max(offsets.start, position.offset if position else 0)
@@ -94,7 +100,18 @@ class ArchiveSnapshot:
             )
             later[partition] = range(end, offsets.stop)
         before = range(period.start, min(period.stop, oldest_ms))
-        return [(earlier, before), (later, period)] if before else [(later, period)]
+        parts = [(earlier, before)] if before else []
+        if partial := range(max(period.start, oldest_ms), min(period.stop, complete_from_ms)):
+            parts += [(run, partial) for run in self._gaps(cluster, earlier, partial)]
+        return [*parts, (later, period)]
+
+    def _gaps(self, cluster: KafkaClient, ranges: OffsetRanges, period: range) -> list[OffsetRanges]:
+        own = filter(self.has_origin, self.candidates())
+        files = [file for file in own if self.index.summary(file).overlaps(period)]
+        runs = unarchived_ranges(cluster, ranges, period, self.storage, files) if files else [ranges]
+        if runs is None:
+            self._uncompared = period
+        return runs or []
 
     def _oldest_ms(self) -> int | None:
         """Of the `date=` directories, only the first with rows is read."""
@@ -111,17 +128,20 @@ class ArchiveSnapshot:
         """Files of earlier releases do not record their origin, and are trusted."""
         return not self._origin or self.index.summary(file).origin in ("", self._origin)
 
-    def _omits_files(self) -> bool:
-        omitted = (file for file in self.candidates() if not self.has_origin(file))
-        return any(self.index.summary(file).overlaps(self._period) for file in omitted)
+    def _omitted(self) -> list[Summary]:
+        omitted = (self.index.summary(file) for file in self.candidates() if not self.has_origin(file))
+        return [summary for summary in omitted if summary.overlaps(self._period)]
 
     @property
     def warning(self) -> str:
-        """Set if files of the period are omitted or missing. Call `fill_index` first."""
+        """Set if files of the period are omitted or missing. Call `fill_index` and `topic_ranges` first."""
         if self._missing_days:
             reason = f"merged files of {self.storage.prefix} are missing, the first from {self._missing_days[0]}"
-        elif self._omits_files():
+        elif self._omitted():
             reason = f"it omits the files that {self.storage.prefix} wrote while it did not copy this topic unchanged"
+        elif self._uncompared:
+            days = f"{day_of(self._uncompared[0])} to {day_of(self._uncompared[-1])}"
+            reason = f"it omits the records from {days} that have expired in {self.storage.prefix}; query the topic"
         else:
             return ""
         return f"the history of {self._origin} may be incomplete: {reason}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 import time
 import uuid
 from contextlib import closing
@@ -13,6 +14,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from headworks.model.stages import StageSpec
+from headworks.operations import archive_overlap
 from headworks.operations.archive_snapshot import ArchiveSnapshot
 from headworks.operations.query import engine
 from headworks.operations.query.scan import ALL_TIME, Scan
@@ -71,7 +73,8 @@ class History:
         snapshot = ArchiveSnapshot(self.storage, period, self.topic, **options)
         snapshot.list_committed(self.cluster, self.topic, lambda _: ParquetTarget(str(self.path), "s").head())
         files = [file for file in snapshot.files if snapshot.is_needed(file, [""])]
-        values = [value for file in files for value in pq.read_table(file.location)["v"].to_pylist()]
+        rows = [row for file in files for row in pq.read_table(file.location).to_pylist()]
+        values = [row["v"] for row in rows if round(row["time"].timestamp() * 1000) in period]
         for ranges, times in snapshot.topic_ranges(self.cluster, self.topic):
             for chunk in chunks_in(self.cluster, ranges):
                 values += [json.loads(row.value)["v"] for row in chunk.records() if row.timestamp_ms in times]
@@ -113,6 +116,57 @@ def test_a_late_record_that_has_expired_in_the_archive_comes_from_the_topic(hist
     history.maintain("merge=daily&retention=5d")
     assert len(history.storage.list_files()) == 3
     assert history.read(kept_from_ms=ago(5)) == ([1, 2, 3, 4], "")
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_history_has_every_record_despite_late_data_merging_and_changing_retention(history, broker, seed):
+    chance, times_ms, ends, topic = random.Random(seed), [], [0, 0], f"{history.topic}-wide"
+    with Wire(broker.address) as wire:
+        create(wire, topic, partitions=2, retention_ms="-1")
+    history.topic, note = topic, id_of(history.cluster, topic)[0]
+    for step in range(10):
+        records = []
+        for partition, keys in enumerate([(None, b"a"), (b"\xff", b"b")]):
+            ages = [chance.randrange(40) / 2 if chance.random() < 0.3 else 10 - step for _ in range(3)]
+            batch = [record(n, age)._replace(key=chance.choice(keys)) for n, age in enumerate(ages, len(times_ms))]
+            history.cluster.producer().append(topic, batch, partition)
+            ends[partition] += len(batch)
+            times_ms += map(ago, ages)
+            records += batch
+        assert history.read() == ([*range(len(times_ms))], "")
+        with closing(ParquetTarget(str(history.path), "s")) as target:
+            target.open(topic, [0, 1])
+            target.write(records, {partition: Position(end, note) for partition, end in enumerate(ends)})
+            target.flush()
+        days = chance.choice([2, 5, 9, 60, 60])
+        history.maintain(f"retention={days}d" + "&merge=daily" * (seed % 4 > 0))
+        for period in (ALL_TIME, range(ago(start := chance.randrange(20)), ago(start - 6))):
+            expected = [n for n, time_ms in enumerate(times_ms) if time_ms in period]
+            assert history.read(period, kept_from_ms=ago(days)) == (expected, "")
+
+
+def test_a_late_record_does_not_hide_the_records_of_omitted_files(history):
+    history.add(6, 5, source="other")
+    history.add(4, 20)
+    assert history.read()[0] == [1, 2, 3, 4]
+
+
+def test_too_many_records_to_compare_are_reported(history, monkeypatch):
+    history.add(9, 8, 0, 20)
+    history.maintain("retention=5d")
+    monkeypatch.setattr(archive_overlap, "RECORDS_MAX", 3)
+    assert history.read() == ([1, 2, 3, 4], "")
+    monkeypatch.setattr(archive_overlap, "RECORDS_MAX", 2)
+    values, warning = history.read()
+    assert values == [3, 4] and f"{day_of(ago(20))} to {day_of(ago(8))}" in warning
+
+
+def test_files_expire_even_if_the_mark_cannot_be_written(history):
+    history.add(9, 0)
+    (history.path / ".s.expired").mkdir()
+    with pytest.raises(IsADirectoryError):
+        history.maintain("retention=5d")
+    assert len(history.storage.list_files()) == 1
 
 
 def test_a_missing_day_is_reported_until_it_returns_or_expires(history):

@@ -124,9 +124,9 @@ class Charts:
             with archive.history(period, cluster, request.topic) as snapshot:
                 archived = ArchiveScanner(*settings).scan(snapshot, period)
             yield from (Extract({}) for _ in snapshot.fill_index())
-            warnings.append(snapshot.warning)
             for ranges, times in snapshot.topic_ranges(cluster, request.topic):  # first, before retention deletes them
                 yield from TopicScanner(*settings).scan(cluster, ranges, times)
+            warnings.append(snapshot.warning)
         yield from archived
 
 

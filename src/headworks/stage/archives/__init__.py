@@ -6,6 +6,7 @@ storage.py       lists and opens them; `s3_storage.py` does so for a bucket
 file_index.py    the time range, keys and columns of each file
 origin.py        the topic that a file is a copy of
 maintenance.py   applies `retention` and `merge` in the background
+expiry_mark.py   how far retention has deleted
 merging.py       chooses and merges files, using `external_sort.py`; `lineage.py` records which were merged
 rewrite.py       replaces several files atomically
 """

@@ -22,7 +22,8 @@ from headworks.errors import Corrupt, Error, Unavailable
 from headworks.foundation.durations import CLOCK_UNSET_BEFORE, backoff_s, duration
 from headworks.foundation.timeline import AHEAD_S_MAX, Moment
 from headworks.model.stages import stage_of_group
-from headworks.stage.archives.file_index import FileIndex, Summary
+from headworks.stage.archives.expiry_mark import mark_expired
+from headworks.stage.archives.file_index import TIME_MIN, FileIndex, Summary
 from headworks.stage.archives.file_names import DAY_MS, RECOMPUTED
 from headworks.stage.archives.parquet_columns import united_schema
 from headworks.stage.archives.rewrite import Rewrite
@@ -109,13 +110,22 @@ class Maintenance:
         index.save(listed)
         if expired := expired_files(summaries, trusted_now(), self._keep_s) if self._keep_s else []:
             with unobserved:
-                for file in expired:
-                    self._pause(0)
-                    self._storage.delete(file)
+                self._delete({file: summaries[file] for file in expired})
             log.info("deleted %s expired files of %s", len(expired), self._route.target.shown)
         if damage:
             raise damage
         return sorted(summaries.keys() - expired)
+
+    def _delete(self, expired: dict[StoredFile, Summary]) -> None:
+        """The mark is written first, unless the storage is too full. Rows of a wrong clock cannot move it far."""
+        before_ms = max((summary.newest_ms + 1 for summary in expired.values() if summary.rows), default=TIME_MIN)
+        before_ms = min(before_ms, round((time.time() - self._keep_s) * 1000))
+        with suppress(OSError, Unavailable):
+            mark_expired(self._storage, before_ms)
+        for file in expired:
+            self._pause(0)
+            self._storage.delete(file)
+        mark_expired(self._storage, before_ms)
 
     def _prepare(self, storage: DirectoryStorage, originals: Sequence[StoredFile], lock: int) -> list[str]:
         """The process inherits the lock, and exits when its stdin closes."""

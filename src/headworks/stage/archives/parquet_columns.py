@@ -92,7 +92,7 @@ class Columns:
     def table(self, records: Sequence[Record]) -> pa.Table:
         """Convert records, adding and widening columns as needed."""
         rows, declared = self._rows(records)
-        keys = _array([text_or_bytes(record.key) for record in records], TEXT)
+        keys = key_column(record.key for record in records)
         arrays = [keys, pa.array([record.timestamp_ms for record in records], TIME)]
         for name in dict.fromkeys([*self._columns, *declared]):
             values, before = [row.get(name) for row in rows], self._columns.get(name)
@@ -164,6 +164,11 @@ class Columns:
                 taken.add(name.casefold())
             names.append(name)
         return names
+
+
+def key_column(keys: Iterable[bytes | None]) -> pa.Array:
+    """The keys of records, as a file stores them."""
+    return _array([text_or_bytes(key) for key in keys], TEXT)
 
 
 def united_schema(schemas: Iterable[pa.Schema]) -> pa.Schema | None:

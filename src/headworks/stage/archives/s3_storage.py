@@ -24,6 +24,7 @@ class BucketStorage:
     def __init__(self, bucket: Bucket, prefix: str) -> None:
         self.bucket, self.prefix = bucket, prefix
         self._index = f"{STATE}/{prefix}/index"
+        self._expiry = f"{STATE}/{prefix}/expired"
 
     def reading(self) -> AbstractContextManager[object]:
         return nullcontext()
@@ -58,6 +59,12 @@ class BucketStorage:
     def write_index(self, data: bytes) -> None:
         with suppress(Unavailable):
             self.bucket.upload(self._index, data)
+
+    def read_expiry(self) -> bytes:
+        return self.bucket.read(self._expiry)[0]
+
+    def write_expiry(self, data: bytes) -> None:
+        self.bucket.upload(self._expiry, data)
 
     def delete(self, file: StoredFile) -> None:
         self.bucket.delete(file.location)

@@ -55,6 +55,12 @@ class Storage(Protocol):
     def write_index(self, data: bytes) -> None:
         """Does nothing if the storage is not writable."""
 
+    def read_expiry(self) -> bytes:
+        """The mark of `expiry_mark.py`; empty if there is none."""
+
+    def write_expiry(self, data: bytes) -> None:
+        """Replace the mark durably."""
+
     def delete(self, file: StoredFile) -> None:
         """The file may reappear after a power cut."""
 
@@ -65,6 +71,7 @@ class DirectoryStorage:
     def __init__(self, directory: Path, prefix: str) -> None:
         self.directory, self.prefix = directory, prefix
         self._index = directory / f"{ARCHIVE_INDEX}{prefix}"
+        self._expiry = directory / f".{prefix}.expired"
 
     def reading(self) -> AbstractContextManager[object]:
         return locked(self.directory, shared=True)
@@ -104,6 +111,14 @@ class DirectoryStorage:
     def write_index(self, data: bytes) -> None:
         with suppress(OSError):
             files.replace(self._index, data, durable=False, mode=0o666, shared=True)
+
+    def read_expiry(self) -> bytes:
+        with suppress(FileNotFoundError):
+            return self._expiry.read_bytes()
+        return b""
+
+    def write_expiry(self, data: bytes) -> None:
+        files.replace(self._expiry, data, durable=True, mode=0o666)
 
     def delete(self, file: StoredFile) -> None:
         os.unlink(file.location)
