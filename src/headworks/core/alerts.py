@@ -97,7 +97,7 @@ def _due_alerts(
 ) -> dict[str, Alert]:
     """Note the problems in `memory`, and return new alerts for those that have lasted long enough."""
     raised = dict[str, Alert]()
-    counts = Counter(bool(alert.problem.group) for alert in alerts.values())
+    counts = Counter(bool(alert.problem.group) for alert in alerts.values() if not alert.problem.is_standby)
     memory.final.clear()
     for problem in problems:
         if problem.final:
@@ -120,7 +120,19 @@ def _change(
         silence = expired.find(problem.about)  # its end is the same on all servers, unlike the time of this check
         return AlertChange(problem, False, (silence.ended_at or silence.until_at) if silence else now.wall)
     updated = replace(alert.problem, severity=problem.severity, kind=problem.kind, group=problem.group)
+    updated = replace(updated, is_standby=problem.is_standby)
     return None if (updated, is_silenced) == (alert.problem, alert.is_silenced) else AlertChange(updated, is_silenced)
+
+
+def reopened(
+    alerts: Mapping[str, Alert], problems: Mapping[str, Problem], retired_at: Mapping[str, float], now: float
+) -> tuple[AlertChange, ...]:
+    """Alarms that outlast the retirement of their device lose an earlier acknowledgement, and are sent again."""
+    return tuple(
+        AlertChange(replace(alert.problem, text=problems[id].text), alert.is_silenced, now)
+        for id, at in retired_at.items()
+        if id in problems and (alert := alerts[id]).taken_by and max(alert.taken_at, alert.resumed_at) < at <= now
+    )
 
 
 def _needs_reminder(alert: Alert, problem: Problem, settings: AlertSettings, now: Now) -> bool:
@@ -197,7 +209,8 @@ def acknowledge(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
         return
     alert = replace(alert, taken_serial=event.serial or max(int(now.wall * 1000), alert.taken_serial + 1))
     if event.released:
-        updated = replace(alert, taken_by="", taken_at=0.0, note="", told_at=now.wall)
+        resumed_at = max(alert.resumed_at, min(event.at, now.wall))  # a copy is sent again like its original
+        updated = replace(alert, taken_by="", taken_at=0.0, note="", told_at=now.wall, resumed_at=resumed_at)
         text = f"acknowledgement withdrawn by {event.by}"
     else:
         updated = replace(alert, taken_by=event.by, taken_at=event.at or now.wall, note=event.note)

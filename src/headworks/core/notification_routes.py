@@ -10,7 +10,9 @@ from headworks.core.alerts import attended_groups, complete_groups
 from headworks.model.alert_rules import split_alarm_id
 from headworks.model.alerts import Alert, Problem
 from headworks.model.specs import AlertRoute, AlertSettings
-from headworks.names import short
+from headworks.names import short, split_node
+
+CONFIRMATION_S = 20.0
 
 
 def withheld(alerts: Mapping[str, Alert], settings: AlertSettings, url: str, now: float) -> dict[str, float]:
@@ -19,7 +21,7 @@ def withheld(alerts: Mapping[str, Alert], settings: AlertSettings, url: str, now
     attended, waiting = attended_groups(alerts), dict[str, float]()
     groups = complete_groups(alerts)
     for id, alert in alerts.items():
-        delay_s = min((route.escalate_after_s for route in routes if _matches(route, alert.problem)), default=inf)
+        delay_s = _delay_s(routes, alert.problem)
         members = (alerts[member] for member in groups.get(id, ()))
         unattended = [item for item in members if not (item.taken_by or item.is_silenced)] or [alert]
         age_s = now - min(max(item.raised_at, item.resumed_at) for item in unattended)
@@ -28,6 +30,18 @@ def withheld(alerts: Mapping[str, Alert], settings: AlertSettings, url: str, now
         elif abs(age_s) < delay_s:  # after a large clock step back, it is due at once
             waiting[id] = delay_s - age_s
     return waiting
+
+
+def escalates(problem: Problem, settings: AlertSettings, url: str) -> bool:
+    """Whether a destination receives an alert only after a delay."""
+    return 0 < _delay_s(_routes_to(settings, url), problem) < inf
+
+
+def unconfirmed(alerts: Mapping[str, Alert], started_at: float, uptime_s: float) -> set[str]:
+    """The copies from before a restart, until their nodes have had time to report whether they are still open."""
+    if uptime_s >= CONFIRMATION_S:
+        return set()
+    return {id for id, alert in alerts.items() if split_node(id)[1] and alert.raised_at < started_at}
 
 
 def receives_warnings(settings: AlertSettings, url: str) -> bool:
@@ -44,6 +58,10 @@ def destination_name(settings: AlertSettings, url: str) -> str:
 
 def _routes_to(settings: AlertSettings, url: str) -> list[AlertRoute]:
     return [route for route in settings.routes if url in route.to] or [AlertRoute((url,))]
+
+
+def _delay_s(routes: list[AlertRoute], problem: Problem) -> float:
+    return min((route.escalate_after_s for route in routes if _matches(route, problem)), default=inf)
 
 
 def _matches(route: AlertRoute, problem: Problem) -> bool:

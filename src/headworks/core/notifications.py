@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from headworks.core.alerts import GROUPED_MAX, raised_text, reminder_text, resolved_text
 from headworks.model.alerts import Alert
-from headworks.model.conditions import Condition
+from headworks.model.conditions import Condition, Kind
 from headworks.model.notifications import Declarations, Notice, Outbox, PeerOutbox, Receipt
 from headworks.model.specs import AlertRoute, AlertSettings
 from headworks.names import on_node, split_node
@@ -155,6 +155,19 @@ def next_batch(
     outbox.queue = remaining
     single = [notice for notice in batch if not notice.alert.problem.group]
     return single[:BATCH_MAX] or [item for item in batch if item.alert.problem.group == batch[0].alert.problem.group]
+
+
+def doubtful_recoveries(outbox: Outbox, failing: Container[str], *, has_lost_store: bool) -> set[str]:
+    """The queued recoveries whose problem has returned. They wait until it ends, or a new alert follows them.
+
+    The topics often fail together with the cluster store, but their outage takes longer to confirm.
+    """
+    return {
+        notice.id
+        for notice in outbox.queue
+        if notice.kind == "AlertSolved" and notice.id not in outbox.announced
+        if notice.id in failing or (has_lost_store and notice.alert.problem.kind == Kind.TOPICS)
+    }
 
 
 def needs_message(batch: Sequence[Notice]) -> bool:

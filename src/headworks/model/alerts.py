@@ -30,6 +30,7 @@ class Problem(msgspec.Struct, frozen=True):
     severity: str = "warning"
     kind: str = ""  # of its condition
     group: str = ""  # in a flood, the condition that stands for this problem and others, such as `rule:hot:+`
+    is_standby: bool = False  # taken over from an unavailable server, so it is sent only as an escalation
 
 
 class AlertChange(msgspec.Struct, frozen=True):

@@ -37,7 +37,7 @@ def check_home(home: str | os.PathLike[str], invitation: Invitation) -> None:
     if identity is not None and not _was_removed(identity):
         hint = (
             f"leave that cluster with `hw node rm {identity.name}`, or use --node NAME to create a second node on this "
-            "machine; nothing was changed"
+            "machine (with HEADWORKS_HOME unset, or set to a new directory); nothing was changed"
         )
         is_same = ca_fingerprint(Path(home, Layout.NODE_AUTHORITY).read_text()) == invitation.authority
         # boot.sh matches this text

@@ -140,11 +140,14 @@ def test_the_rule_of_an_app_is_routed_silenced_and_retired():
         send(here, {"quiet": 95, "gone": 95, "back": 95, "in/hunter 22/x": 95})
         wait_for(lambda: len(pager.alerts()) == 3 and len(alarms(here)) == 4, "the routed alarms")
 
+        here.hw("alert", "ack", "rule:shop/hot:back").good()
         here.hw("alert", "retire", "back").good()
         send(here, {"back": 99})
         here.hw("alert", "retire", "gone").good()
         wait_for(lambda: ("AlertSolved", "rule:shop/hot:gone") in pager.alerts(), "the retirement")
         wait_for(lambda: alarms(here).get("back", {}).get("reading", {}).get("value") == 99, "the returned device")
+        wait_for(lambda: sum(about.endswith(":back") for _, about in pager.alerts()) > 1, "its notification")
+        wait_for(lambda: alarms(here).get("back", {}).get("taken_by") == "", "the end of its acknowledgement")
         assert ("AlertRaised", "rule:shop/hot:quiet") not in pager.alerts()
 
         def history(query: str) -> list[dict]:

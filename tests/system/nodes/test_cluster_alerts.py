@@ -142,6 +142,7 @@ def test_the_alarms_of_an_edge_node_are_handled_on_any_server() -> None:
         wait_for(lambda: "on site" in a.hw("alert", "ls").out, "the acknowledgement of the edge node")
         assert a.hw("alert", "history", "p*", "--json").json["total"] == 50
         assert sorted(notified()) == sorted(set(keys) - {"p01", "p40"})
+        assert "rule hot (on box): " in str(hook.posts) and "conditions:more" not in str(hook.posts)
 
         box.hw("down").good()
         wait_for(lambda: alarms(a)["p31"]["state"] == "stale", "the last known alarms")
@@ -153,6 +154,38 @@ def test_the_alarms_of_an_edge_node_are_handled_on_any_server() -> None:
         wait_for(lambda: notified().count("p02") == 2, "the expiry")
         settle(a.home, b.home)
         assert notified().count("p02") == 2
+
+
+@pytest.mark.nightly
+def test_an_alarm_escalates_after_the_loss_of_its_server() -> None:
+    with http_server() as chat, http_server() as pager, machines("a", "b") as (a, b):
+
+        def alarms(node: Site) -> dict[str, dict]:
+            listed = Client(node.home).call("GET", "/v1/alerts?all=1")["alerts"]
+            return {alert["key"]: alert for alert in listed if alert["rule"]}
+
+        def send(celsius: int, *keys: str) -> None:
+            bootstrap = wait_for(lambda: Client(a.home).platform()["bootstrap"], "the broker")
+            produce(bootstrap, "readings", [{"key": key, "celsius": celsius} for key in keys])
+
+        routes = f"[{{to: '{pager.url}/', rules: hot, escalate_after: 20s}}]"
+        rules = "{hot: {topic: readings, when: celsius > 90}}"
+        a.up(f"topics: {{readings: {{}}}}\nalerts: {{after: 1s, to: '{chat.url}/', routes: {routes}, rules: {rules}}}")
+        send(95, "open", "taken")
+        wait_for(lambda: len(alarms(b)) == 2, "both alarms")
+        b.hw("alert", "ack", "rule:hot:taken").good()
+        settle(a.home, b.home)
+
+        power_off(a)
+        assert wait_for(pager.alerts, "the escalation") == [(RAISED, "rule:hot:open@a")]
+        assert alarms(b)["open"]["state"] == "stale" and alarms(b)["taken"]["taken_by"]
+        b.hw("alert", "ack", "rule:hot:open@a", "--note", "offline").good()
+        a.hw("up", "-d").good()
+        wait_for(lambda: alarms(a)["open"]["note"] == "offline", "the acknowledgement")
+        assert "rule:hot:open@a" in b.hw("alert", "ls", "--json").out
+        send(20, "open", "taken")
+        wait_for(lambda: (SOLVED, "rule:hot:open@a") in pager.alerts() and not alarms(b), "the recovery")
+        assert (RAISED, "rule:hot:open@a") not in chat.alerts()
 
 
 def assert_announced(servers, announced: set[str]) -> None:

@@ -9,22 +9,31 @@ from msgspec.structs import replace
 
 from headworks.core import notifications
 from headworks.core.alert_history import episodes_of, rank
-from headworks.core.alerts import GROUPED_MAX, Findings, Memory, judge
+from headworks.core.alerts import GROUPED_MAX, Findings, Memory, judge, reopened
 from headworks.core.cluster import alert_exchange
+from headworks.core.cluster.standby_alerts import TAKEOVER_S, StandbyAlerts
 from headworks.core.consequences import consequences
-from headworks.core.notification_routes import destination_name, receives_warnings, withheld
+from headworks.core.notification_routes import (
+    CONFIRMATION_S,
+    destination_name,
+    escalates,
+    receives_warnings,
+    unconfirmed,
+    withheld,
+)
 from headworks.core.refused_notices import Refusals
 from headworks.core.turn import step
 from headworks.model import codec
 from headworks.model.alert_controls import AlertControlsChanged, Retirement, Silence, SilenceIndex, silences_in
 from headworks.model.alert_rules import RuleSpec
-from headworks.model.alerts import Alert, AlertAcknowledged, Problem
+from headworks.model.alerts import Alert, AlertAcknowledged, AlertsSeen, Problem
 from headworks.model.conditions import Condition, Kind
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY
 from headworks.model.notifications import Notice, Outbox
 from headworks.model.specs import AlertRoute, AlertSettings, PlatformSpec, UnitSpec
 from headworks.model.stages import StageSpec
 from headworks.model.state import Now, State
+from headworks.system.alerts.floods import with_members
 
 START = 1_790_000_000.0
 HOT = Problem("rule:hot:pump-1", "too hot", final=True, severity="critical")
@@ -267,3 +276,66 @@ def test_a_flood_escalates_with_its_oldest_unacknowledged_member():
     node.fold(AlertAcknowledged(member("early").about, "ann"))
     node.check(50, OTHERS, member("early"), member("late"))
     assert withheld(node.state.alerts, settings, "url", START + 70)[OTHERS.about] == 40
+
+
+def test_a_standby_copy_keeps_the_deadline_and_ends_with_its_episode():
+    settings = replace(SETTINGS, routes=(AlertRoute(("url",), escalate_after_s=60.0),))
+    a, b, standby = Node("a"), Node("b"), StandbyAlerts()
+    a.check(0, HOT, replace(HOT, about="node:c", shared=True))
+    offer = alert_exchange.offer(a.state, "a", is_server=True)
+    assert alert_exchange.as_request(offer).alerts_digest and not alert_exchange.offer(a.state, "a").alerts
+    assert standby.record("a", offer.alerts) and not standby.record("a", offer.alerts)
+    assert standby.observe(["a"], 0) == TAKEOVER_S and not standby.missing(())
+    standby.observe(["a"], TAKEOVER_S)
+    (copy,) = standby.missing(())
+    assert b.fold(AlertsSeen((copy,))) == ["QuietAlertRaised"] and not standby.missing(b.state.alerts)
+    assert withheld(b.state.alerts, settings, "url", START + 45) == {f"{HOT.about}@a": 15}
+    assert escalates(copy.problem, settings, "url") and not escalates(copy.problem, settings, "chat")
+    assert not standby.has_ended(copy) and not StandbyAlerts().has_ended(copy)
+    a.check(70)
+    a.check(80, HOT)
+    standby.record("a", a.state.alerts.values())
+    assert standby.has_ended(copy)
+
+
+def test_an_alarm_that_outlasts_its_retirement_is_sent_again_also_by_a_server():
+    server, box, copy = Node("a"), Node("box"), replace(HOT, about=f"{HOT.about}@box", shared=True)
+    assert box.check(0, HOT) == server.check(0, copy) == box.notices() == server.notices()
+    box.fold(AlertAcknowledged(HOT.about, "ann"))
+    server.receive(box)
+    assert box.check(10, HOT) == server.check(10, copy) == []
+    retirement = ({HOT.about: HOT}, {HOT.about: START + 5}, box.now.wall)
+    box.fold(AlertsSeen(changed=reopened(box.state.alerts, *retirement)))
+    server.receive(box)
+    assert box.notices() == server.notices() == ["AlertRepeated"]
+    box.fold(AlertAcknowledged(HOT.about, "ann"))
+    assert not reopened(box.state.alerts, *retirement)
+
+
+@pytest.mark.parametrize("has_other_problem", [False, True])
+def test_the_alarms_of_another_node_are_grouped_by_rule(has_other_problem):
+    box, count = Node("box"), Problem("conditions:more@box", "")
+    ids = [*(f"rule:hot:{key}" for key in range(20)), "rule:fire:a", *["main/db"] * has_other_problem]
+    box.check(0, OTHERS, member("late"), *(replace(HOT, about=id) for id in ids))
+    flood = alert_exchange.flood_of(alert_exchange.offer(box.state, "box"), "box")
+    problems = with_members({count.about: count}, State(), {}, {"box": flood})
+    assert problems["rule:fire:a@box"].group == problems["rule:hot:+@box"].group == ""
+    assert problems["rule:hot:late@box"].group == "rule:hot:+@box"
+    assert (count.about in problems) == has_other_problem
+
+
+def test_a_restarted_server_waits_for_news_of_its_stored_copies():
+    raised_at = {"own": 0, "old@box": 0, "new@box": 11}
+    alerts = {id: Alert(Problem(id, ""), at, at, at) for id, at in raised_at.items()}
+    assert unconfirmed(alerts, 10, 2) == {"old@box"} and not unconfirmed(alerts, 10, CONFIRMATION_S)
+
+
+def test_a_queued_recovery_waits_while_its_problem_is_back():
+    id = "topics:broker@b"
+    alert = Alert(Problem(id, "", kind=Kind.TOPICS), 0, 0, 0)
+    outbox = Outbox(queue=[Notice("AlertSolved", alert, "", 0)])
+    assert not notifications.doubtful_recoveries(outbox, (), has_lost_store=False)
+    assert notifications.doubtful_recoveries(outbox, (), has_lost_store=True) == {id}
+    assert notifications.doubtful_recoveries(outbox, {id}, has_lost_store=False) == {id}
+    notifications.enqueue(outbox, {id: alert}, lambda _: "", 1)
+    assert not notifications.doubtful_recoveries(outbox, {id}, has_lost_store=True)

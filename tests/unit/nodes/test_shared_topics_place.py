@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from headworks.home import Layout
+from headworks.model.conditions import ConditionRegistry
 from headworks.model.events import Requested
 from headworks.model.placement import NodeChoice
 from headworks.model.specs import PlatformSpec, UnitSpec
@@ -55,6 +56,7 @@ class Node:
         controller: Any = SimpleNamespace(
             state=self.state, on_commit=[], report=self._report, now=lambda: SimpleNamespace(wall=0.0)
         )
+        controller.conditions = ConditionRegistry()
         self.broker = Broker(str(self.home), controller, boot)
         self.topics = ClusterTopics(str(self.home), nodes, self.broker, boot)
 

@@ -15,7 +15,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from headworks.core.alert_controls import unknown_part
-from headworks.core.alerts import ALERTS_MAX, GROUPED_MAX, complete_groups
+from headworks.core.alerts import ALERTS_MAX, GROUPED_MAX
 from headworks.core.notifications import SKEW_S
 from headworks.model.alert_controls import (
     CONTROLS_MAX,
@@ -24,6 +24,7 @@ from headworks.model.alert_controls import (
     Retirement,
     Silence,
 )
+from headworks.model.alert_rules import split_alarm_id
 from headworks.model.alerts import Alert, AlertAcknowledged, Problem
 from headworks.model.conditions import TEXT_CHARS_MAX
 from headworks.model.fleet import CONDITIONS_MAX, OMITTED_CONDITIONS
@@ -39,15 +40,21 @@ class FloodEntry(Struct, frozen=True):
     failed: bool
     severity: str
     kind: str
+    group: str = ""
 
 
 class AlertExchange(Struct, frozen=True):
-    """Body and response of POST /v1/nodes/alerts. `flood`: a node's problems, if its check-in cannot hold them."""
+    """Body and response of POST /v1/nodes/alerts. `flood`: a node's problems, if its check-in cannot hold them.
+
+    `alerts`: a server's own alerts (`standby_alerts.py`). A request has only their digest, so the receiver asks back.
+    """
 
     silences: tuple[Silence, ...] = ()
     retirements: tuple[Retirement, ...] = ()
     acknowledgements: tuple[AlertAcknowledged, ...] = ()
     flood: Annotated[tuple[FloodEntry, ...], Meta(max_length=ALERTS_MAX + GROUPED_MAX)] = ()
+    alerts: Annotated[tuple[Alert, ...], Meta(max_length=2 * (ALERTS_MAX + GROUPED_MAX))] = ()
+    alerts_digest: Annotated[str, Meta(max_length=100)] = ""
     schema: str = "hw.alerts.exchange/1"
 
 
@@ -56,24 +63,30 @@ def cluster_id(alert: Alert, local_node: str) -> str:
     return alert.problem.about if alert.problem.shared else on_node(alert.problem.about, local_node)
 
 
-def offer(state: State, local_node: str) -> AlertExchange:
+def offer(state: State, local_node: str, *, is_server: bool = False) -> AlertExchange:
     """Everything that a node has to share."""
     controls = state.alert_controls
     acknowledgements = tuple(
         AlertAcknowledged(
             cluster_id(alert, local_node), alert.taken_by or local_node, alert.note, not alert.taken_by,
-            alert.taken_serial, alert.taken_at,
+            alert.taken_serial, alert.taken_at or alert.resumed_at,
         )
         for alert in state.alerts.values()
         if alert.taken_serial
     )  # fmt: skip
-    groups = complete_groups(state.alerts)
-    own = tuple(alert.problem for id, alert in state.alerts.items() if not alert.problem.shared and id not in groups)
-    entries = (FloodEntry(item.about, item.text, item.failed, item.severity, item.kind) for item in own)
-    flood = tuple(entries) if len(own) >= CONDITIONS_MAX else ()
-    return AlertExchange(
-        tuple(controls.silences.values()), tuple(controls.retirements.values()), acknowledgements, flood
+    own = tuple(alert for alert in state.alerts.values() if not alert.problem.shared)
+    problems = (alert.problem for alert in own)
+    entries = (
+        FloodEntry(item.about, item.text, item.failed, item.severity, item.kind, item.group) for item in problems
     )
+    flood = tuple(entries) if len(own) >= CONDITIONS_MAX else ()
+    silences, retirements = tuple(controls.silences.values()), tuple(controls.retirements.values())
+    return AlertExchange(silences, retirements, acknowledgements, flood, own if is_server else ())
+
+
+def as_request(exchange: AlertExchange) -> AlertExchange:
+    """An offer without the alerts, which are sent only in responses."""
+    return replace(exchange, flood=(), alerts=(), alerts_digest=offer_digest(AlertExchange(alerts=exchange.alerts)))
 
 
 def offer_digest(exchange: AlertExchange) -> str:
@@ -120,7 +133,7 @@ def accepted_acknowledgements(
 
 
 def flood_of(exchange: AlertExchange, node: str) -> list[Problem]:
-    """A node's problems as members of the condition that counts the omitted ones in its check-in."""
+    """A node's problems. Alarms are grouped as on that node, and the others under the count in its check-in."""
     return [
         Problem(
             on_node(split_node(problem.about)[0], node),
@@ -131,7 +144,12 @@ def flood_of(exchange: AlertExchange, node: str) -> list[Problem]:
             shared=True,
             severity=problem.severity,
             kind=problem.kind,
-            group=on_node(OMITTED_CONDITIONS, node),
+            group=_flood_group(problem, node),
         )
         for problem in exchange.flood
     ]
+
+
+def _flood_group(entry: FloodEntry, node: str) -> str:
+    group = split_node(entry.group)[0] if split_alarm_id(entry.about)[0] else OMITTED_CONDITIONS
+    return group and on_node(group, node)

@@ -18,7 +18,20 @@ from headworks.names import split_node
 AlarmDetails = dict[str, dict[str, AlarmDetail]]  # the latest report of each rule's stage
 
 
-def members_of(
+def with_members(
+    listed: Mapping[str, Problem], state: State, details: AlarmDetails, floods: Mapping[str, list[Problem]]
+) -> dict[str, Problem]:
+    """Add the members of shared conditions. A check-in's count raises no alert if it stands only for alarms."""
+    problems = dict(listed)
+    for id, group in listed.items():
+        members = {item.about: item for item in _members_of(group, state, details, floods) if item.about not in listed}
+        problems |= members
+        if members and all(member.group != id for member in members.values()):
+            del problems[id]
+    return problems
+
+
+def _members_of(
     group: Problem, state: State, details: AlarmDetails, floods: Mapping[str, list[Problem]]
 ) -> Iterator[Problem]:
     """The problems behind a condition, if it is shared. Until their source has reported, the stored ones stay open."""
@@ -26,7 +39,8 @@ def members_of(
     rule = split_alarm_id(group.about)[0]
     stored = (alert.problem for alert in state.alerts.values() if alert.problem.group == group.about)
     if subject == OMITTED_CONDITIONS:
-        yield from floods.get(node, stored)
+        copies = (alert.problem for id, alert in state.alerts.items() if split_node(id)[1] == node)
+        yield from floods.get(node, (copy for copy in copies if copy.group or split_alarm_id(copy.about)[0]))
     elif group.about == others_id(rule):
         member = replace(group, group=group.about, recurred_at=0.0)
         reported = [

@@ -11,10 +11,10 @@ import asyncio
 from collections.abc import Iterable
 
 import msgspec
-from msgspec.structs import replace
 
 from headworks.core.cluster import alert_exchange
 from headworks.core.cluster.alert_exchange import AlertExchange
+from headworks.core.cluster.standby_alerts import StandbyAlerts
 from headworks.errors import Error, Unavailable
 from headworks.model.alert_controls import AlertControlsChanged
 from headworks.model.alerts import AlertAcknowledged, Problem
@@ -38,6 +38,8 @@ class AlertReplication:
         self._context = context
         self.wake = asyncio.Event()
         self.floods: dict[str, list[Problem]] = {}
+        self.standby = StandbyAlerts()
+        self._announced: dict[str, str] = {}  # by server: the digest of its alerts in its last request
         self._exchanged: dict[str, object] = {}  # by node: the situation at the last exchange
         self._lock = asyncio.Lock()
 
@@ -113,7 +115,7 @@ class AlertReplication:
     def _due_exchanges(self) -> dict[str, tuple[AlertExchange, object]]:
         nodes, state = self._context.nodes, self._context.controller.state
         check_ins = nodes.apps.check_ins.mirror.values if nodes.apps is not None else {}
-        own = replace(alert_exchange.offer(state, self.node), flood=())
+        own = alert_exchange.as_request(alert_exchange.offer(state, self.node, is_server=True))
         copies = dict[str, set[str]]()  # a new copy of an alert needs its acknowledgement
         for id, alert in state.alerts.items():
             if alert.problem.shared:
@@ -123,20 +125,42 @@ class AlertReplication:
             offer = alert_exchange.confined(own, node, is_incoming=False) if nodes.peers.is_edge(node) else own
             check_in = check_ins.get(node)
             digest, version = (check_in.alerts_digest, check_in.version) if check_in else ("", "")
-            situation = (offer, digest, version, copies.get(node), copies.get(""))
-            if (digest or offer != AlertExchange() or self.floods.get(node)) and situation != self._exchanged.get(node):
+            situation = (offer, digest, version, copies.get(node), copies.get(""), self._announced.get(node))
+            if check_in and not digest:
+                self.floods.setdefault(node, [])
+            has_content = digest or offer != AlertExchange() or self.floods.get(node)
+            is_followed = not nodes.peers.is_edge(node) and (node in self._announced or node in copies)
+            if (has_content or is_followed) and situation != self._exchanged.get(node):
                 due[node] = offer, situation
         return due
 
     async def _receive(self, node: str, response: AlertExchange) -> None:
         if self._context.nodes.peers.is_edge(node):
             response = alert_exchange.confined(response, node, is_incoming=True)
-        await self.merge(response, node)
+        elif self.standby.record(node, response.alerts):
+            self._context.controller.conditions.notify()
+        await self._merge(response, node)
         if (flood := alert_exchange.flood_of(response, node)) != self.floods.get(node):
             self.floods[node] = flood
             self._context.controller.conditions.notify()
 
-    async def merge(self, exchange: AlertExchange, sender: str) -> None:
+    async def respond(self, request: AlertExchange, sender: str) -> AlertExchange:
+        """Handle a server's request, and fetch its alerts if they have changed."""
+        self._announced[sender] = request.alerts_digest
+        self.wake.set()
+        await self._merge(request, sender)
+        return alert_exchange.offer(self._context.controller.state, self.node, is_server=not self.scope)
+
+    def silent_servers(self) -> set[str]:
+        """The other servers without a heartbeat. During an outage of the cluster store, that may be any of them."""
+        members, alerts = self._context.nodes.members, self._context.controller.state.alerts
+        if members is None or self.scope:
+            return set()
+        if not members.seen:  # restarted during the outage
+            return {split_node(id)[1] for id, alert in alerts.items() if alert.problem.is_standby}
+        return {name for name in self._context.nodes.peers.names if members.cut_off_at or not members.is_up(name)}
+
+    async def _merge(self, exchange: AlertExchange, sender: str) -> None:
         """Store the new part of another node's offer."""
         state = self._context.controller.state
         controls = alert_exchange.accepted_controls(state, exchange, self._context.clock.now().wall)

@@ -14,15 +14,17 @@ from math import inf
 from msgspec.structs import replace
 
 from headworks.core.alert_controls import next_change_s
-from headworks.core.alerts import Findings, Memory, judge, next_check_s
+from headworks.core.alerts import Findings, Memory, judge, next_check_s, reopened
 from headworks.core.consequences import consequences
+from headworks.core.notification_routes import CONFIRMATION_S, unconfirmed
 from headworks.model.alert_controls import AlertControlsChanged, silences_in
 from headworks.model.alert_rules import AlarmDetail, rule_unit, split_alarm_id
 from headworks.model.alerts import Alert, AlertsSeen, Problem
 from headworks.model.conditions import Condition
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY, PLATFORM_KEY
 from headworks.model.state import State
-from headworks.system.alerts.floods import AlarmDetails, members_of
+from headworks.names import split_node
+from headworks.system.alerts.floods import AlarmDetails, with_members
 from headworks.system.alerts.replication import AlertReplication
 from headworks.system.context import SystemContext
 from headworks.system.health.sources.rules import is_idle
@@ -40,7 +42,7 @@ class AlertWatch:
 
     def __init__(self, context: SystemContext, survey: ConditionSurvey, notifier: Notifier) -> None:
         self._controller, self._survey, self._notifier = context.controller, survey, notifier
-        self._unit_data = context.unit_data
+        self._unit_data, self._peers, self._started = context.unit_data, context.nodes.peers, context.clock.now()
         self.replication = AlertReplication(context)
         self._outlasted = dict[str, float]()  # by alert: the time of a retirement after which its device reported
         self.details: AlarmDetails = {}
@@ -95,12 +97,13 @@ class AlertWatch:
         problems, alerts = self._problems(state, conditions), self._open_alerts()
         controls, node = state.alert_controls, self.replication.node
         retired_at = {item.key: item.at for item in sorted(controls.retirements.values(), key=lambda item: item.at)}
-        self._outlasted = {id: at for id, at in self._outlasted.items() if id in alerts}
-        for id in alerts if retired_at else ():
-            rule, key = split_alarm_id(id)
-            unit = rule_unit(rule)
-            if key in retired_at and key in self.details.get(unit, ()) and unit not in controls.pending:
-                self._outlasted[id] = retired_at[key]
+        self._note_outlasted(state, alerts, retired_at)
+        standby, silent = self.replication.standby, self.replication.silent_servers()
+        servers, takeover_s = silent.union(self._peers.names), standby.observe(silent, now.steady)
+        copies, changes = standby.missing(alerts), reopened(alerts, problems, self._outlasted, now.wall)
+        if copies or changes:
+            self._report(AlertsSeen(copies, at=now.wall, changed=changes), alerts)
+            alerts = self._open_alerts()
 
         def is_retired(alert: Alert) -> bool:
             at = retired_at.get(split_alarm_id(alert.problem.about)[1], -inf)
@@ -109,12 +112,17 @@ class AlertWatch:
         def resolution(id: str, alert: Alert | None) -> str:
             if id in conditions or id in problems:
                 return ""
+            if alert is not None and alert.problem.is_standby and split_node(id)[1] in servers:
+                outcome = "retired" if is_retired(alert) else "resolved"
+                return f"{outcome}: {alert.problem.text}" if standby.has_ended(alert) else ""
             if alert is not None and is_retired(alert):
                 return f"retired: {alert.problem.text}"
             return self._survey.resolution(state, id, alert.problem.text if alert else "")
 
         resolved = {id: reason for id in {**self._memory.wrong, **alerts} if (reason := resolution(id, alerts.get(id)))}
-        self._memory.well |= {id: -inf for id in resolved if id in alerts and is_retired(alerts[id])}  # no delay
+        for id in resolved.keys() & alerts.keys():
+            if is_retired(alerts[id]) or alerts[id].problem.is_standby:
+                self._memory.well[id] = -inf  # no delay
         active, expired = (
             silences_in("active", controls, now.wall, node),
             silences_in("expired", controls, now.wall, node),
@@ -124,8 +132,15 @@ class AlertWatch:
             self._report(replace(seen, at=now.wall), alerts)
             alerts = self._open_alerts()
         self._release_rules(state)
+        uptime_s = now.steady - self._started.steady
+        restored = unconfirmed(alerts, self._started.wall, uptime_s)
+        doubtful = restored.union(resolved)
         delays = (
-            self._notifier.update(alerts, lambda alert: resolution(alert.problem.about, alert)),
+            self._notifier.update(
+                alerts, lambda alert: resolution(alert.problem.about, alert), doubtful, standby.unavailable
+            ),
+            CONFIRMATION_S - uptime_s if restored else None,
+            takeover_s,
             next_check_s(alerts, self._memory, settings, now),
             next_change_s(controls, now.wall),
             self._survey.next_update_s(),
@@ -135,10 +150,15 @@ class AlertWatch:
     def _problems(self, state: State, conditions: dict[str, Condition]) -> dict[str, Problem]:
         secondary = consequences(state, conditions.values())
         problems = {id: _problem(item) for id, item in conditions.items() if not item.pending and id not in secondary}
-        for group in list(problems.values()):
-            for member in members_of(group, state, self.details, self.replication.floods):
-                problems.setdefault(member.about, member)
-        return problems
+        return with_members(problems, state, self.details, self.replication.floods)
+
+    def _note_outlasted(self, state: State, alerts: dict[str, Alert], retired_at: dict[str, float]) -> None:
+        self._outlasted = {id: at for id, at in self._outlasted.items() if id in alerts}
+        for id in alerts if retired_at else ():
+            rule, key = split_alarm_id(id)
+            unit = rule_unit(rule)
+            if key in retired_at and key in self.details.get(unit, ()) and unit not in state.alert_controls.pending:
+                self._outlasted[id] = retired_at[key]
 
     def _release_rules(self, state: State) -> None:
         """Drop the reports of removed rules, and the pending retirements of rules that know no device."""

@@ -59,6 +59,7 @@ class ConditionSurvey:
         self._dead_letters = DeadLetterConditions(context)
         self._logged = LoggedIncidents(context, secrets)
         self._updating, self._polling = asyncio.Lock(), asyncio.Lock()
+        self._has_topic_outage = False  # of another node's broker, as of the last update
         self._polls = 0  # begun so far
         self._requested = asyncio.Event()
         self.is_complete = False  # every source has run at least once
@@ -124,6 +125,9 @@ class ConditionSurvey:
             else:
                 of_units = self.units.examine(snapshot, names)
             registry.set("units", of_units, limit=SUBJECTS_MAX)
+        if self._has_topic_outage != bool(context.broker.away):
+            self._has_topic_outage = bool(context.broker.away)
+            self.request()
         targets = self._targets = context.unit_data.stage_targets()
         registry.set("stage targets", self._stages.examine(state, targets, snapshot.now), limit=SUBJECTS_MAX)
         registry.set("rules", rules.rule_conditions(state, targets), limit=SUBJECTS_MAX)

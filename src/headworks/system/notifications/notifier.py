@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from math import inf
@@ -22,7 +22,7 @@ import msgspec
 
 from headworks.config.known_secrets import KnownSecrets
 from headworks.core import notifications
-from headworks.core.notification_routes import destination_name, receives_warnings, withheld
+from headworks.core.notification_routes import destination_name, escalates, receives_warnings, withheld
 from headworks.core.refused_notices import Refusals
 from headworks.errors import Error
 from headworks.foundation import files
@@ -115,26 +115,37 @@ class Notifier:
         has_queued = any(destination.outbox.queue for destination in self._destinations.values())
         return has_queued or self._unsaved.is_set() or self._is_saving
 
-    def update(self, alerts: Mapping[str, Alert], resolution: Callable[[Alert], str]) -> float | None:
+    def update(
+        self,
+        alerts: Mapping[str, Alert],
+        resolution: Callable[[Alert], str],
+        doubtful: Iterable[str],
+        unavailable: Container[str],
+    ) -> float | None:
         """Queue the notices for the open alerts. `resolution` explains why an alert is no longer among them.
 
+        `doubtful` alerts may have ended, and are held back. The alerts of `unavailable` servers escalate from here.
         Returns the delay after which it must be called again, as for an escalation.
         """
         self._configure()
         node = self._standby_node
         delays = [item.dropped_until - time.monotonic() for item in self._destinations.values()]
 
+        held = {name: inf for id in doubtful for name in (id, on_node(id, node))}
+
         def local_resolution(alert: Alert) -> str:
             return resolution(notifications.as_local(alert, node) if node else alert)
 
         for id, destination in self._destinations.items():
             own_alerts = {
-                subject: alert for subject, alert in alerts.items() if self._is_responsible(id, alert.problem)
+                subject: alert
+                for subject, alert in alerts.items()
+                if self._is_responsible(id, alert.problem, unavailable)
             }
             if node:
                 reported = (notifications.as_reported(alert, node) for alert in own_alerts.values())
                 own_alerts = {alert.problem.about: alert for alert in reported}
-            waiting = withheld(own_alerts, self._settings, destination.url, time.time())
+            waiting = withheld(own_alerts, self._settings, destination.url, time.time()) | held
             delays += waiting.values()
             if notifications.enqueue(destination.outbox, own_alerts, local_resolution, time.time(), waiting):
                 self._unsaved.set()
@@ -160,10 +171,14 @@ class Notifier:
             )
         self._report()
 
-    def _is_responsible(self, destination: str, problem: Problem) -> bool:
+    def _is_responsible(self, destination: str, problem: Problem, unavailable: Container[str]) -> bool:
         """Leave a node's alerts to it if it notifies this destination itself. Only servers send cluster alerts."""
         nodes, node = self._context.nodes, split_node(problem.about)[1]
         if problem.about.startswith(ID_PREFIX + destination):
+            return False
+        if node in unavailable and escalates(problem, self._settings, self._destinations[destination].url):
+            return True
+        if problem.is_standby:
             return False
         if nodes.identity is None or nodes.apps is None or not problem.shared:
             return True
@@ -231,11 +246,22 @@ class Notifier:
         """Digests are spaced out, and refused notices wait until no other is due."""
         outbox, now, remind_s = destination.outbox, time.monotonic(), self._settings.remind_s
         deferred = {notice.id for notice in outbox.queue if notice.alert.problem.group and now < destination.digest_at}
+        deferred |= self._doubtful_recoveries(outbox)
         parked = destination.refusals.parked
         batch = notifications.next_batch(outbox, peers, remind_s, listed, deferred | parked)
         if parked and not batch and now >= destination.parked_until:
             batch = notifications.next_batch(outbox, peers, remind_s, listed, deferred)
         return destination.refusals.narrow(batch)
+
+    def _doubtful_recoveries(self, outbox: Outbox) -> set[str]:
+        """A recovery can become false while it waits for the declaring server."""
+        node, members = self._standby_node, self._context.nodes.members
+        if not node or members is None:
+            return set()
+        conditions = (item for item in self._context.controller.conditions.all() if not item.pending)
+        failing = {item.id if item.cluster_wide or item.node else on_node(item.id, node) for item in conditions}
+        has_lost_store = 0 <= time.time() - members.cut_off_at < STANDBY_S
+        return notifications.doubtful_recoveries(outbox, failing, has_lost_store=has_lost_store)
 
     def _is_connecting(self) -> bool:
         """Whether this process has just started, and does not know yet which servers are up."""

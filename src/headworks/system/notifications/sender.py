@@ -69,7 +69,10 @@ def _digest(notices: Sequence[Notice], redactor: Redactor) -> Item:
     group = problems[0].group
     rule, node = split_alarm_id(group)[0], split_node(group)[1]
     names = [split_alarm_id(problem.about)[1] or short(problem.about) for problem in problems]
-    item = digest_item(group, f"rule {rule}" if rule else f"node {node}", redactor.cleaned(names), notices[-1].at)
+    place = f" (on {node})" if node else ""
+    item = digest_item(
+        group, f"rule {rule}{place}" if rule else f"node {node}", redactor.cleaned(names), notices[-1].at
+    )
     severities = {problem.severity for problem in problems}
     return replace(item, severity=next(filter(severities.__contains__, SEVERITIES), "warning"))
 

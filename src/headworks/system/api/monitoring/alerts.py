@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from headworks import names
 from headworks.core.alerts import complete_groups
-from headworks.core.cluster.alert_exchange import AlertExchange, offer
+from headworks.core.cluster.alert_exchange import AlertExchange
 from headworks.errors import Error, NotFound, Refused
 from headworks.model.alert_controls import NOTE_CHARS_MAX, silences_in
-from headworks.model.alert_rules import AlarmDetail, rule_unit
+from headworks.model.alert_rules import AlarmDetail, rule_unit, split_alarm_id
 from headworks.model.alerts import Alert, AlertAcknowledged
 from headworks.model.merged_response import Unreachable, with_node_suffix
 from headworks.model.state import State
@@ -124,7 +124,9 @@ async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
     by, note = await author_and_note(http, body.by, body.note)
     subject = local_id(context, http.path_params["about"])
     name, node = split_node(subject)
-    if node not in context.nodes.peers.managed:
+    if not node and split_alarm_id(name)[0] and name not in context.controller.state.alerts:
+        subject = await _alarm_on_other_node(context, name)
+    elif node not in context.nodes.peers.managed:
         subject = _resolve_subject(context.controller.state, subject)
     elif ":" not in name and "/" not in name:
         subject = names.DEFAULT_APP + subject
@@ -136,9 +138,9 @@ async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
 @endpoint("POST", replication.PATH, body=AlertExchange, nodes=True)
 async def exchange_alerts(context: ApiContext, http: Http) -> AlertExchange:
     """Exchange silences, retirements and acknowledgements between nodes."""
-    await context.alerts.replication.merge(await body_of(http, AlertExchange), calling_node(http) or "-")
-    response = offer(context.controller.state, context.alerts.replication.node)
-    return replace(response, flood=(await redacted(context, AlertExchange(flood=response.flood))).flood)
+    response = await context.alerts.replication.respond(await body_of(http, AlertExchange), calling_node(http) or "-")
+    cleaned = await redacted(context, AlertExchange(flood=response.flood, alerts=response.alerts))
+    return replace(response, flood=cleaned.flood, alerts=cleaned.alerts)
 
 
 async def acknowledge_ids(context: ApiContext, request: Acknowledgements) -> Acknowledged:
@@ -243,6 +245,18 @@ def _of_node(alert: AlertShape, node: str) -> AlertShape:
 def local_id(context: ApiContext, id: str) -> str:
     """The ID without the name of this node, which links include."""
     return id.removesuffix(f"@{context.alerts.replication.node}")
+
+
+async def _alarm_on_other_node(context: ApiContext, id: str) -> str:
+    """Complete the ID of an alarm with the node on which it is open."""
+    remote = (await _with_other_nodes(context, [])).alerts
+    known = {*context.controller.state.alerts, *(alert.about for alert in remote)}
+    matches = sorted(subject for subject in known if split_node(subject)[0] == id)
+    if len(matches) > 1:
+        raise Refused(f"cannot choose among the alerts for {id}", hint=f"name one of: {', '.join(matches)}")
+    if not matches:
+        raise _not_found(id)
+    return matches[0]
 
 
 def _resolve_subject(state: State, name: str) -> str:

@@ -374,6 +374,7 @@ class ClusterTopics:
         if not reason:
             if self._outage:
                 log(f"the topics on {location.node} are available again")
+                self._broker.controller.conditions.notify()
             self._outage, self._failed_at = "", 0.0
             if not was_reached:
                 self._broker.reached()
@@ -384,6 +385,7 @@ class ClusterTopics:
         text = _outage_text(location, reason)
         if not self._outage:
             log(text)
+            self._broker.controller.conditions.notify()
         self._outage = text
         return PROBE_INTERVAL_S / 3
 
